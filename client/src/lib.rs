@@ -133,6 +133,8 @@ pub use api::acquire::{Acquire, DEFAULT_LEASE, DEFAULT_WAIT};
 pub use api::client::{ADDRESSES_MAX, Client, ClientBuilder};
 pub use api::election::{Leaders, Leadership};
 pub use api::once::{Once, OnceOutcome};
+#[doc(hidden)]
+pub use api::run::{Begun, RunDecision};
 pub use api::sticky::{FOREVER, StickyGrant};
 pub use api::ticket::{Run, Ticket};
 pub use api::ticket_set::{KEYS_MAX, TicketSet};

@@ -33,20 +33,18 @@ pub enum Feed {
         /// The batch's outcomes.
         applied: Applied,
     },
-    /// The log takes the commands of this level from here on. Every node is fed this, whether it
-    /// leads or not.
-    Level(Level),
+    /// The log takes the commands of this format version from here on. Every node is fed this,
+    /// whether it leads or not.
+    FormatVersion(u8),
 }
 
-impl Feed {
-    /// Returns the message that a node writes this format version.
-    pub fn of_format_version(version: u8) -> Self {
-        Self::Level(match version {
-            ..2 => Level::One,
-            2 => Level::Two,
-            3 => Level::Three,
-            4.. => Level::Four,
-        })
+/// Returns the level of the protocol whose requests a log of this format version takes.
+pub fn level_of(format_version: u8) -> Level {
+    match format_version {
+        ..2 => Level::One,
+        2 => Level::Two,
+        3 => Level::Three,
+        4.. => Level::Four,
     }
 }
 

@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use wire::{Key, Token};
 
 use crate::lock_table::{
-    Applied, Batch, Change, Command, Lock, Outcome, RunCommand, Stamp, hold_end,
+    Applied, Batch, Change, Command, Lock, Outcome, RunCommand, RunExtras, Stamp, hold_end,
 };
 pub use crate::lock_table::{End, Ending};
 
@@ -51,12 +51,10 @@ pub struct AppliedBatch<'a> {
 
 impl AppliedBatch<'_> {
     /// Returns the steps of runs that were not refused, with their effects.
-    pub fn steps(&self) -> impl Iterator<Item = (&RunCommand, &Change)> {
+    pub fn steps(&self) -> impl Iterator<Item = (&RunCommand, &RunExtras, &Change)> {
         let results = self.batch.commands.iter().zip(&self.applied.outcomes);
-        results.filter_map(|result| match result {
-            (Command::Run(run) | Command::RunWith(run, _), Outcome::Changed(Ok(change))) => {
-                Some((&**run, &**change))
-            }
+        results.filter_map(|(command, outcome)| match (command.step()?, outcome) {
+            ((run, _, extras), Outcome::Changed(Ok(change))) => Some((run, extras, &**change)),
             _ => None,
         })
     }

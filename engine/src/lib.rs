@@ -176,5 +176,5 @@ mod testscripts;
 mod witness;
 
 pub use consensus::Consensus;
-pub use feed::{Activation, Feed, LeaderEpoch, Leadership, Status};
+pub use feed::{Activation, Feed, LeaderEpoch, Leadership, Status, level_of};
 pub use single::SingleNode;

@@ -9,7 +9,6 @@ use std::future::{pending, ready};
 use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
-use wire::level4::Level;
 
 use crate::consensus::Consensus;
 use crate::feed::{Activation, Feed, LeaderEpoch, Leadership, Status};
@@ -56,7 +55,10 @@ impl SingleNode {
         Self {
             table,
             began_at: now,
-            feed: VecDeque::from([Feed::Level(Level::Four), Feed::Activated(activation)]),
+            feed: VecDeque::from([
+                Feed::FormatVersion(VERSION_MAX),
+                Feed::Activated(activation),
+            ]),
             status: Some(status),
             history: None,
         }
@@ -152,7 +154,10 @@ mod tests {
     #[test]
     fn a_batch_is_applied_when_it_is_proposed() {
         let mut node = SingleNode::new(100);
-        assert!(matches!(node.feed(), Some(Feed::Level(Level::Four))));
+        assert!(matches!(
+            node.feed(),
+            Some(Feed::FormatVersion(VERSION_MAX))
+        ));
         assert!(matches!(node.feed(), Some(Feed::Activated(_))));
         assert_eq!(
             node.status().expect("the first").leadership,

@@ -14,7 +14,7 @@ use wire::level3::{Claim, HolderName, RunStep};
 use wire::{Key, Lease, Token};
 
 use crate::lock_table::{
-    Applicant, Applied, Attempt, Batch, Command, Outcome, RunDetails, STAMP_MAX, Slot,
+    Applicant, Applied, Attempt, Batch, Change, Command, Outcome, RunDetails, STAMP_MAX, Slot,
 };
 
 /// A key that a client believes to hold.
@@ -154,7 +154,10 @@ impl Witness {
                     assert_eq!(*ended, believed, "{command:?}");
                 }
                 (
-                    Command::Stick(_) | Command::Run(_) | Command::RunWith(..),
+                    Command::Stick(_)
+                    | Command::Run(_)
+                    | Command::RunWith(..)
+                    | Command::RunWithExtras(..),
                     Outcome::Changed(Err(_)),
                 ) if batch.stamp > STAMP_MAX => {}
                 (Command::Stick(stick), Outcome::Changed(outcome)) => {
@@ -163,9 +166,17 @@ impl Witness {
                 (Command::Run(run), Outcome::Changed(outcome)) => {
                     self.ran((taken_at, applied.now), run, RunDetails::LEVEL_3, outcome)
                 }
-                (Command::RunWith(run, details), Outcome::Changed(outcome)) => {
-                    self.ran((taken_at, applied.now), run, **details, outcome)
+                (Command::RunWithExtras(_, _, extras), Outcome::Changed(outcome))
+                    if extras.is_peek =>
+                {
+                    let is_unchanged =
+                        |change: &Change| change.reserving.is_none() && change.released.is_none();
+                    assert!(outcome.as_deref().map_or(true, is_unchanged), "{outcome:?}");
                 }
+                (
+                    Command::RunWith(run, details) | Command::RunWithExtras(run, details, _),
+                    Outcome::Changed(outcome),
+                ) => self.ran((taken_at, applied.now), run, **details, outcome),
                 (Command::Retire { .. }, Outcome::Retired(_)) => {}
                 (command, outcome) => panic!("{outcome:?} is no answer to {command:?}"),
             }

@@ -54,7 +54,7 @@ impl EntryContent {
     pub fn decode(payload: &Payload) -> Result<Self, codec::Error> {
         let (version, body) = FORMAT.split(&payload.0)?;
         let entry: Self = match version {
-            1..=4 => FORMAT.decode_body(body)?,
+            1..=5 => FORMAT.decode_body(body)?,
             _ => return Err(FORMAT.unknown(version)),
         };
         let is_valid = entry.is_in(version);

@@ -245,7 +245,7 @@ impl StateMachine {
     fn new_level(&mut self) -> Option<Feed> {
         let version = self.current_snapshot.written_version();
         let is_new = std::mem::replace(&mut self.version_fed, version) < version;
-        is_new.then(|| Feed::of_format_version(version))
+        is_new.then_some(Feed::FormatVersion(version))
     }
 
     fn record_hash(&self) {

@@ -170,8 +170,13 @@ pub struct NamedRun {
     pub early: Duration,
     /// The default wait for the job's key, which follows that sleep; `None` has no end.
     pub wait: Option<Duration>,
-    /// When the next run is due, in seconds from 1970.
+    /// When the next run is due, in seconds from 1970. With `at` it still follows the caller's
+    /// clock, because released libraries wait until then.
     pub due: Option<u64>,
+    /// The run's tick and the following one, in seconds from 1970.
+    pub ticks: Option<(u64, u64)>,
+    /// The seconds by which the call came after the tick of its schedule. It is 0 with `at`.
+    pub late: u64,
     /// True if callers may still name this run after the longest possible record has expired.
     pub outlasts_record: bool,
 }
@@ -186,8 +191,8 @@ impl NamedRun {
         at: Option<SystemTime>,
     ) -> Result<Self, ScheduleError> {
         let timestamp = |time| Timestamp::try_from(time).map_err(|_| ScheduleError::Time);
+        let seconds = |time: Timestamp| u64::try_from(time.as_second()).ok();
         let now = timestamp(now)?;
-        // The due time follows the clock, so that a late task does not set it back.
         let current = schedule.run_at(now, zone)?;
         let due = current.next.as_second();
         let run = match at {
@@ -202,6 +207,11 @@ impl NamedRun {
             early: start.duration_since(now).unsigned_abs(),
             wait: Some(Duration::from_secs(due.abs_diff(start.as_second()))),
             due: due.try_into().ok(),
+            ticks: seconds(run.tick).zip(seconds(run.next)),
+            late: at.map_or(
+                start.duration_since(run.tick).unsigned_abs().as_secs(),
+                |_| 0,
+            ),
             outlasts_record: run.next.duration_since(run.tick).unsigned_abs() > REMEMBER_MAX,
         })
     }
@@ -212,14 +222,17 @@ impl NamedRun {
         let tolerance = PERIOD_EARLY_MAX.min(period / 10);
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let number = (now + tolerance).as_secs() / period.as_secs();
+        let tick = number * period.as_secs();
         // The next run may begin at any time within its period.
         let due = (number + 2).saturating_mul(period.as_secs());
         Self {
             id: number.to_string(),
             remember: period.saturating_mul(2).clamp(REMEMBER_MIN, REMEMBER_MAX),
-            early: Duration::from_secs(number * period.as_secs()).saturating_sub(now),
+            early: Duration::from_secs(tick).saturating_sub(now),
             wait: Some(period),
             due: (due <= TIME_MAX).then_some(due),
+            ticks: (due <= TIME_MAX).then(|| (tick, tick + period.as_secs())),
+            late: 0,
             outlasts_record: period > REMEMBER_MAX,
         }
     }
@@ -232,6 +245,8 @@ impl NamedRun {
             early: Duration::ZERO,
             wait: None,
             due: None,
+            ticks: None,
+            late: 0,
             outlasts_record: false,
         }
     }

@@ -391,7 +391,7 @@ fn decode(bytes: &[u8; FILE_BYTES]) -> Result<Option<(u8, Metadata)>, UnknownVer
         return Ok(None);
     }
     let metadata: Option<Metadata> = match version {
-        1..=4 => codec::decode(body, METADATA_BYTES_MAX).ok(),
+        1..=5 => codec::decode(body, METADATA_BYTES_MAX).ok(),
         _ => return Err(UnknownVersion(version)),
     };
     Ok(metadata.map(|metadata| (version, metadata)))

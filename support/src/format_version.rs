@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The greatest version that this build reads.
-pub const VERSION_MAX: u8 = 4;
+pub const VERSION_MAX: u8 = 5;
 
 /// The smallest version that this build reads. New data directories begin with it, so that an empty
 /// node can join any cluster.

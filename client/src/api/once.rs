@@ -10,7 +10,7 @@ use wire::level4::{ATTEMPTS_MAX, GRACE_SECONDS_MAX, RunOutcome, TIME_MAX};
 
 use crate::api::acquire::{check_key, invalid};
 use crate::api::sticky::check_finite;
-use crate::api::ticket::{CheckedRun, Run};
+use crate::api::ticket::{CheckedRun, Run, RunTick};
 use crate::call::request::whole_seconds;
 use crate::{DEFAULT_LEASE, Error};
 
@@ -45,6 +45,8 @@ pub struct Once {
     pub(super) not_before: Option<Instant>,
     pub(super) remember: Option<Duration>,
     pub(super) due: Option<SystemTime>,
+    /// For a run that a server or the command line has named.
+    pub(super) tick: Option<RunTick>,
     grace: Option<Duration>,
     pub(super) at_most_once: bool,
     pub(super) max_attempts: Option<u16>,
@@ -126,6 +128,7 @@ impl Once {
             not_before: None,
             remember: None,
             due: None,
+            tick: None,
             grace: None,
             at_most_once: false,
             max_attempts: None,
@@ -154,9 +157,17 @@ impl Once {
     }
 
     /// Sets when the job's next run is due, for a caller with a calendar of its own. Unless set, it
-    /// is the next tick or the end of the next period, and a run with an id leaves it as it is.
+    /// is the tick after the run's, or the end of the period after the run's. A run with an id leaves it as it is.
     pub fn due(mut self, due: SystemTime) -> Self {
         self.due = Some(due);
+        self
+    }
+
+    /// Sets the run's tick and the following one, in seconds from 1970, and the seconds by which the
+    /// call is late. For the command line, and no part of the public API.
+    #[doc(hidden)]
+    pub fn ticks(mut self, (at, next): (u64, u64), late: u64) -> Self {
+        self.tick = Some(RunTick { at, next, late });
         self
     }
 
@@ -253,7 +264,7 @@ impl Once {
     /// Checks the options. The id of a schedule is `-` until a server has named the run.
     pub(super) fn check(&self, job: Key) -> Result<CheckedRun, Error> {
         let mut due = self.due.map(unix_seconds);
-        let mut not_before = self.not_before;
+        let (mut not_before, mut tick) = (self.not_before, self.tick);
         let id = match &self.id {
             RunId::Schedule { .. } => "-".to_owned(),
             RunId::Text(_) if self.grace.is_some() && due.is_none() => {
@@ -274,13 +285,22 @@ impl Once {
                 let called = SystemTime::now();
                 let now = called + EARLY_MAX.min(*period / 10);
                 let number = |time| unix_seconds(time) / period.as_secs();
-                // Counted from now, so that a run from a backlog does not set the due time back.
-                due = due.or((number(now) + 2).checked_mul(period.as_secs()));
+                let own = number(self.at.unwrap_or(now));
+                // A time in the wrong unit is sent as the latest one, so that the cluster reports it.
+                let start = |later| own.saturating_add(later).saturating_mul(period.as_secs());
+                let [at, next, end] = [0, 1, 2].map(start);
+                due = due.or(Some(if at > unix_seconds(now) {
+                    end.min(TIME_MAX)
+                } else {
+                    end
+                }));
+                let (at, next) = (at.min(TIME_MAX), next.min(TIME_MAX));
+                tick = Some(RunTick { at, next, late: 0 });
                 if self.at.is_none() {
                     let start = Duration::from_secs(number(now) * period.as_secs());
                     not_before = moment_of(UNIX_EPOCH + start, called, Instant::now());
                 }
-                number(self.at.unwrap_or(now)).to_string()
+                own.to_string()
             }
         };
         let runner = self.label.clone().unwrap_or_else(host_and_process);
@@ -291,6 +311,8 @@ impl Once {
             runner: label(&runner, "")?,
             grace_seconds: self.grace.map(check_grace).transpose()?,
             not_before,
+            tick,
+            is_peek: false,
             facts: Run {
                 id,
                 attempt: None,

@@ -11,11 +11,11 @@
 //! call sleeps, and continues as if it had been made on time.
 
 use std::fmt::Display;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 use wire::level3::{Label, Reply, Request, Run, RunStep};
-use wire::level4::{Attributes, Envelope, Level, RunOutcome, name};
+use wire::level4::{Attributes, Envelope, Level, RunOutcome, TIME_MAX, name};
 use wire::{Key, Owner};
 
 use crate::api::acquire::{check_key, invalid};
@@ -28,6 +28,36 @@ use crate::call::request::{RELEASE_TIMEOUT, StickyAnswer};
 use crate::clock::LONG_TIME;
 use crate::connection::dispatcher::Dispatcher;
 use crate::{Client, Error, Once, OnceOutcome, ReleaseOutcome, Ticket};
+
+/// The reply to a begin. For the command line, and no part of the public API.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Begun {
+    /// What the caller is to do.
+    pub decision: RunDecision,
+    /// Why the call is probably not what its owner meant.
+    pub warning: Option<String>,
+}
+
+/// See [`Begun`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum RunDecision {
+    /// The caller is to do the work.
+    Work,
+    /// The run has a record with this label.
+    Skip {
+        /// The record's label.
+        label: Label,
+        /// True if the caller was too late to ask for a further attempt.
+        is_peek: bool,
+    },
+    /// The call has waited for longer than a record lasts, so a missing one proves nothing.
+    TooLate {
+        /// True if that time ended during a begin that wrote the record.
+        wrote_record: bool,
+    },
+}
 
 impl Client {
     /// Does `work` unless this run of the job `key` has a record. Of several callers one works,
@@ -92,31 +122,28 @@ impl Client {
         let job = key.map_err(invalid)?;
         // The tick or period is the one of this moment, however long the wait takes.
         let once = once.named(&self.0, &job).await?;
-        let mut run = once.check(job)?;
+        let run = once.check(job)?;
         let key = run.key.clone();
         let remember = Duration::from_secs(run.remember.seconds().expect("it is finite").into());
         let early = run.not_before.unwrap_or(called) - called;
-        let is_overdue = || clock.now().since(began) >= early + remember;
+        let is_too_late = || clock.now().since(began) >= early + remember;
         if once.outlasts_records() {
             run_log::long_period(&key);
         }
         sleep_if_early(&self.0, &run).await?;
         let mut ticket = self.acquire_job(&run, &once).await?;
-        // An overdue caller will not work, so it must not record a start. Its due time is stale.
-        if is_overdue() {
-            (run.max_attempts, run.facts.due) = (None, None);
-        }
-        let writes_record = run.max_attempts.is_some();
-        let ended = match ticket.begin(run).await? {
-            Some(record) => {
-                run_log::skipped(&key, &record);
-                Ok(OnceOutcome::Skipped(record))
+        let begun = ticket.begin_in_time(run, is_too_late).await?;
+        run_log::warning(&self.0, &key, begun.warning);
+        let ended = match begun.decision {
+            RunDecision::Skip { label, .. } => {
+                run_log::skipped(&key, &label);
+                Ok(OnceOutcome::Skipped(label))
             }
-            None if is_overdue() => {
-                run_log::overdue(&key, remember, writes_record);
+            RunDecision::TooLate { wrote_record } => {
+                run_log::too_late(&key, remember, wrote_record);
                 Err(Error::Timeout)
             }
-            None => {
+            RunDecision::Work => {
                 let warning = UnrecordedWarning::new(key, &once);
                 // Blocking work cannot be cancelled, so it must not start after a loss.
                 if ticket.is_lost() {
@@ -168,7 +195,41 @@ impl Ticket {
         let once = once.named(&self.dispatcher, self.key()).await?;
         let run = once.check(self.key().clone())?;
         sleep_if_early(&self.dispatcher, &run).await?;
-        self.begin(run).await
+        let key = run.key.clone();
+        let (record, warning) = self.begin(run).await?;
+        run_log::warning(&self.dispatcher, &key, warning);
+        Ok(record)
+    }
+
+    /// Begins a run with an id, unless the caller is too late. It logs nothing. For the command
+    /// line, and no part of the public API.
+    #[doc(hidden)]
+    pub async fn begin_run_in_time(
+        &mut self,
+        once: Once,
+        is_too_late: impl Fn() -> bool,
+    ) -> Result<Begun, Error> {
+        let run = once.check(self.key().clone())?;
+        self.begin_in_time(run, is_too_late).await
+    }
+
+    async fn begin_in_time(
+        &mut self,
+        mut run: CheckedRun,
+        is_too_late: impl Fn() -> bool,
+    ) -> Result<Begun, Error> {
+        let is_peek = is_too_late();
+        if is_peek {
+            run.make_peek();
+        }
+        let wrote_record = run.max_attempts.is_some();
+        let (record, warning) = self.begin(run).await?;
+        let decision = match record {
+            Some(label) => RunDecision::Skip { label, is_peek },
+            None if is_too_late() => RunDecision::TooLate { wrote_record },
+            None => RunDecision::Work,
+        };
+        Ok(Begun { decision, warning })
     }
 
     /// Records the run that has [begun](Self::begin_run) and releases the lock, in one step. The
@@ -203,9 +264,25 @@ impl Ticket {
     /// # Errors
     ///
     /// Those of [`release`](Self::release).
-    pub async fn fail_run(mut self, outcome: &str) -> Result<ReleaseOutcome, Error> {
+    pub async fn fail_run(self, outcome: &str) -> Result<ReleaseOutcome, Error> {
+        self.fail(outcome, Attributes::default()).await
+    }
+
+    /// As [`fail_run`](Self::fail_run), for a command that did not end by itself. For the command
+    /// line, and no part of the public API.
+    #[doc(hidden)]
+    pub async fn fail_run_because(self, reason: &'static str) -> Result<ReleaseOutcome, Error> {
+        self.fail("failed", Attributes::default().with(name::REASON, reason))
+            .await
+    }
+
+    async fn fail(
+        mut self,
+        outcome: &str,
+        attributes: Attributes,
+    ) -> Result<ReleaseOutcome, Error> {
         self.retire();
-        let attributes = Attributes::default().with(name::OUTCOME, RunOutcome::Failed);
+        let attributes = attributes.with(name::OUTCOME, RunOutcome::Failed);
         let finished = self.finish(outcome, attributes.with(name::RETRY, ""), RELEASE_TIMEOUT);
         let answer = match finished.await {
             Ok(answer) => answer,
@@ -240,7 +317,11 @@ impl Ticket {
         Ok(())
     }
 
-    async fn begin(&mut self, mut run: CheckedRun) -> Result<Option<Label>, Error> {
+    /// Returns the label of the run's record, and the server's warning.
+    async fn begin(
+        &mut self,
+        mut run: CheckedRun,
+    ) -> Result<(Option<Label>, Option<String>), Error> {
         let step = match run.max_attempts {
             Some(_) => RunStep::BeginAtMostOnce,
             None => RunStep::Begin,
@@ -252,7 +333,7 @@ impl Ticket {
         run.facts.attempt = details.parse(name::ATTEMPT);
         run.facts.last_success = details.parse(name::LAST_SUCCESS);
         self.run = record.is_none().then(|| Box::new(run));
-        Ok(record)
+        Ok((record, details.parse(name::WARNING)))
     }
 
     async fn finish(
@@ -277,7 +358,8 @@ impl Ticket {
         attributes: Attributes,
         timeout: Duration,
     ) -> Result<StickyAnswer, Error> {
-        if self.is_lost() {
+        // Work that was stopped at its maximum hold counts as lost, and may still report that.
+        if self.is_lost() && attributes.get(name::REASON).is_none() {
             return Err(Error::LockLost);
         }
         let request = Request::Run(Box::new(Run {
@@ -289,8 +371,16 @@ impl Ticket {
             key: run.key.clone(),
             label: label(run.runner.as_str(), &format!(" {outcome}"))?,
         }));
-        let (request, deadline) = (Envelope::new(request, attributes), Instant::now() + timeout);
-        Ok(ask(&self.dispatcher, self.key().clone(), request, deadline).await?)
+        let deadline = Instant::now() + timeout;
+        let send = async |attributes| {
+            let request = Envelope::new(request.clone(), attributes);
+            Ok(ask(&self.dispatcher, self.key().clone(), request, deadline).await?)
+        };
+        // A cluster before format version 5 refuses some attributes, and a refusal changes nothing.
+        match (attributes.before_format_5(), send(attributes).await) {
+            (Some(older), Err(Error::UnsupportedOption(_))) => send(older).await,
+            (_, answer) => answer,
+        }
     }
 }
 
@@ -313,6 +403,19 @@ fn begin_attributes(run: &CheckedRun) -> Attributes {
         if let Some(grace) = run.grace_seconds {
             attributes = attributes.with(name::GRACE, grace);
         }
+        if let Some(tick) = run.tick {
+            let now = unix_seconds(SystemTime::now()).min(TIME_MAX);
+            attributes = attributes
+                .with(name::TICK, tick.at)
+                .with(name::NEXT, tick.next);
+            attributes = attributes.with(name::NOW, now);
+            if tick.late > 0 {
+                attributes = attributes.with(name::LATE, tick.late);
+            }
+        }
+    }
+    if run.is_peek {
+        attributes = attributes.with(name::PEEK, "");
     }
     match run.max_attempts {
         Some(attempts @ 2..) => attributes.with(name::MAX_ATTEMPTS, attempts),

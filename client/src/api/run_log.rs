@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use wire::level3::{Label, RunKey};
@@ -11,6 +12,9 @@ use crate::{Once, logging};
 
 /// Far longer than a failover, which needs no attention.
 const NO_LEADER_WARNING_AFTER: Duration = Duration::from_secs(30);
+
+/// The number of runs whose warnings a client does not repeat.
+const WARNED_RUNS_MAX: usize = 64;
 
 /// Warns of a run that began and has no confirmed record. It does so when it is dropped, which also
 /// covers a panic and a cancelled call.
@@ -63,7 +67,21 @@ pub(super) fn skipped(key: &RunKey, label: &Label) {
     }
 }
 
-pub(super) fn overdue(key: &RunKey, remember: Duration, wrote_record: bool) {
+/// Logs the server's warning, unless this client has logged one about the same run.
+pub(super) fn warning(dispatcher: &Dispatcher, key: &RunKey, warning: Option<String>) {
+    let Some(warning) = warning else { return };
+    let mut warned = dispatcher
+        .warned_runs
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
+    if !warned.contains(key.record()) {
+        warned.truncate(WARNED_RUNS_MAX - 1);
+        warned.push_front(key.record().clone());
+        logging::warn!(record = %key.record(), warning, "a run is probably not what was meant");
+    }
+}
+
+pub(super) fn too_late(key: &RunKey, remember: Duration, wrote_record: bool) {
     logging::warn!(
         record = %key.record(),
         "a run was not started: the call waited for longer than `remember` ({remember:?}), \

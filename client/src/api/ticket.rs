@@ -39,7 +39,28 @@ pub(super) struct CheckedRun {
     pub(super) max_attempts: Option<u16>,
     /// The tick or the start of the period, if the call came before it.
     pub(super) not_before: Option<Instant>,
+    /// `None` for a run with an id of the caller's.
+    pub(super) tick: Option<RunTick>,
+    /// The caller will not work, so the begin only asks whether the run has a record.
+    pub(super) is_peek: bool,
     pub(super) facts: Run,
+}
+
+/// The time that a scheduled run stands for, in seconds from 1970.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RunTick {
+    pub(super) at: u64,
+    /// The tick of the following run.
+    pub(super) next: u64,
+    /// The seconds by which a schedule's call came after `at`.
+    pub(super) late: u64,
+}
+
+impl CheckedRun {
+    /// Makes it a peek, which records no start and moves no due time.
+    pub(super) fn make_peek(&mut self) {
+        (self.is_peek, self.max_attempts, self.facts.due) = (true, None, None);
+    }
 }
 
 /// The run that a ticket's work belongs to, from [`Ticket::run`].

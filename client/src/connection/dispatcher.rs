@@ -66,6 +66,8 @@ pub(crate) struct Dispatcher {
     pub(crate) holdings: Holdings,
     /// The warning that the server forgets sticky grants and records.
     pub(crate) volatile_warning: std::sync::Once,
+    /// The records of the last runs that got a warning, the newest first.
+    pub(crate) warned_runs: Mutex<std::collections::VecDeque<wire::Key>>,
     state: Mutex<RoutesAndQueue>,
     pub(crate) lifecycle: Lifecycle,
     /// Wakes the dispatcher's own task.
@@ -105,6 +107,7 @@ impl Dispatcher {
             lifecycle: Lifecycle::new(),
             holdings: Holdings::default(),
             volatile_warning: std::sync::Once::new(),
+            warned_runs: Mutex::default(),
             demand: Notify::new(),
             wake: Notify::new(),
             changed: watch::Sender::new(()),

@@ -264,6 +264,7 @@ impl LockTable {
             (RunStep::Finish, Some(record)) if is_repeat => return Ok(Some(record.label.clone())),
             _ if !is_current => return Err(Cause::Ended),
             (_, None) if !records.is_empty() => return Err(Cause::Limit),
+            (RunStep::Begin, None) if options.get(name::PEEK).is_some() => return Ok(None),
             (RunStep::Begin, None) => {
                 *details = job.begin(run, None);
                 return Ok(None);

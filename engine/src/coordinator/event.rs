@@ -8,7 +8,7 @@ use crate::history::Waited;
 use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::{Applicant, Applied, Tenure};
 use wire::level3::{Reason, Reply, Request};
-use wire::level4::{Envelope, Level};
+use wire::level4::Envelope;
 use wire::{Key, Owner, Token};
 
 /// One authenticated client connection of this process; never reused.
@@ -71,8 +71,8 @@ pub enum Event {
     Retire(Key),
     /// The apply stream: this process may serve.
     Activated(Activation),
-    /// The apply stream: the log takes the commands of this level.
-    Level(Level),
+    /// The apply stream: the log takes the commands of this format version.
+    FormatVersion(u8),
     /// The apply stream: a batch was applied.
     Applied {
         /// The epoch it belongs to; one that is not the coordinator's current one is ignored.

@@ -1,10 +1,11 @@
-//! The coordinator's part in the state of jobs. The lock table keeps that state and decides by it,
-//! so there is no mirror: this module only translates between attributes and commands.
+//! The coordinator's part in the state of jobs. The lock table keeps that state, and no decision
+//! depends on it, so there is no mirror: this module only translates between attributes and commands.
 
 use wire::Key;
 use wire::level4::{Attributes, GRACE_SECONDS_DEFAULT, Level, TIME_MAX, name};
 
 use super::options::Options;
+use super::run_warnings::CallTiming;
 use super::serving::{RequestKind, Serving, TableRequest};
 use crate::lock_table::{Due, DueChange, Lock, Outcome, RunDetails, Verdict, WallTime};
 
@@ -43,7 +44,7 @@ pub(super) fn run_details(options: &Options, unix_ms: u64) -> RunDetails {
 }
 
 /// Returns the attributes of the reply to a step.
-pub(super) fn run_attributes(outcome: &Outcome) -> Attributes {
+pub(super) fn run_attributes(outcome: &Outcome, timing: &CallTiming) -> Attributes {
     let mut attributes = Attributes::default();
     let Outcome::Changed(Ok(change)) = outcome else {
         return attributes;
@@ -60,6 +61,10 @@ pub(super) fn run_attributes(outcome: &Outcome) -> Attributes {
         }
     } else if let Some(outcome) = change.sticky.as_ref().and_then(Lock::outcome) {
         attributes = attributes.with(name::OUTCOME, outcome);
+    }
+    if let Some(warning) = timing.warning(change) {
+        // It may quote an id, too.
+        let _ = attributes.push(name::WARNING, &warning.replace(char::is_control, " "));
     }
     attributes
 }

@@ -32,7 +32,7 @@
 //!   belonged to the epoch is dropped as a whole, and the session is marked. Every later
 //!   request of a marked session is refused, too, even when this node serves again.
 //! - **No command reaches the log before every node can read it.** Requests of a level are refused
-//!   until [`Event::Level`] reports its format switch. Before the first, acquires make old
+//!   until [`Event::FormatVersion`] reports its format switch. Before the first, acquires make old
 //!   commands.
 //! - **Everything is bounded.** Acquires by their gates, releases and renewals by the lane whose
 //!   places [`Effect::ReleaseSettled`] gives back, own releases by the number of grants, watches by
@@ -82,6 +82,7 @@ mod outcomes;
 mod queue_lengths;
 mod quotas;
 mod replacements;
+mod run_warnings;
 mod serving;
 mod sessions;
 mod step;
@@ -107,7 +108,7 @@ pub use event::{Effect, Event, Naming, SessionId, uses_release_lane};
 pub use holder_lists::is_long_list;
 pub use inspection::{InspectedWaiter, Inspection};
 pub use metrics::{BusyByGate, ClosedGates, CoordinatorGauges, CoordinatorMetrics};
-pub use options::{AttributeRefusal, ScheduledCall};
+pub use options::{AttributeRefusal, ScheduledCall, check_reason};
 pub use quotas::QuotaUsage;
 
 use acquires::Arrival;
@@ -129,6 +130,8 @@ pub struct Coordinator {
     disk_low: bool,
     /// The level whose commands the log takes. It never falls.
     level: Level,
+    /// True after the switch to format version 5.
+    takes_extras: bool,
     /// The newest [`Event::WallClock`].
     unix_ms: u64,
     /// The number of the newest batch; goes on from epoch to epoch.
@@ -151,6 +154,7 @@ impl Coordinator {
             stopping: false,
             disk_low: false,
             level: Level::One,
+            takes_extras: false,
             unix_ms: 0,
             sequence: 0,
             serving: None,
@@ -197,7 +201,10 @@ impl Coordinator {
                 };
                 step.named(session, reply);
             }
-            Event::Level(level) => self.raise_level(level, effects),
+            Event::FormatVersion(version) => {
+                self.takes_extras |= version >= 5;
+                self.raise_level(crate::level_of(version), effects);
+            }
             Event::InputEnded { session, last } => self.input_ended(now, session, last, effects),
             Event::Silent(session) => {
                 if let Some(serving) = &mut self.serving {
@@ -499,7 +506,7 @@ impl Coordinator {
             sessions: &mut self.sessions,
             effects,
         };
-        let options = match Options::of(&request) {
+        let options = match Options::of(&request, self.takes_extras) {
             Ok(options) => options,
             Err(refusal) => {
                 step.reply(id, refusal.reply_to(&request.message));

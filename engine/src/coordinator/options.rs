@@ -9,11 +9,15 @@ use std::str::FromStr;
 
 use wire::level3::{Cause, Reply, Request, RunStep};
 use wire::level4::name::{
-    AT, BAD_ATTRIBUTE, CAUSE, DETAILS, DUE, FOREVER, GRACE, MAX_ATTEMPTS, MESSAGE, NOW, OUTCOME,
-    RETRY, SCHEDULE, TZ, UNKNOWN_ATTRIBUTE, URGENT,
+    AT, BAD_ATTRIBUTE, CAUSE, DETAILS, DUE, FOREVER, GRACE, LATE, MAX_ATTEMPTS, MESSAGE, NEXT, NOW,
+    OUTCOME, PEEK, REASON, RETRY, SCHEDULE, TICK, TZ, UNKNOWN_ATTRIBUTE, URGENT,
 };
-use wire::level4::{ATTEMPTS_MAX, Attributes, Envelope, GRACE_SECONDS_MAX, RunOutcome, TIME_MAX};
+use wire::level4::{
+    ATTEMPTS_MAX, Attributes, Envelope, GRACE_SECONDS_MAX, REASON_BYTES_MAX, RunOutcome, TIME_MAX,
+};
 use wire::{Key, Owner};
+
+use crate::lock_table::{RunExtras, Tick, WallTime};
 
 /// The maximum length of a refusal's message, which may quote the client's text.
 const MESSAGE_BYTES_MAX: usize = 400;
@@ -36,6 +40,11 @@ pub(super) struct Options {
     pub(super) max_attempts: Option<u16>,
     pub(super) outcome: Option<RunOutcome>,
     pub(super) retry: bool,
+    pub(super) extras: RunExtras,
+    /// With a tick: the caller's clock.
+    pub(super) now: Option<u64>,
+    /// With a tick: the seconds by which the call came after it.
+    pub(super) late: Option<u64>,
     pub(super) scheduled: Option<Box<ScheduledCall>>,
 }
 
@@ -78,9 +87,13 @@ impl AttributeRefusal {
             GRACE => "due",
             MAX_ATTEMPTS => "step 2 of a run",
             OUTCOME => "the finish of a run",
-            RETRY => "the outcome failed",
+            RETRY | REASON => "the outcome failed",
+            TICK => "due",
+            NEXT | LATE => "tick",
+            PEEK => "step 1 of a run, without due",
+            NOW => "a schedule or tick",
             SCHEDULE => "step 1 of a run",
-            TZ | NOW | AT => "a schedule",
+            TZ | AT => "a schedule",
             _ => return Self::new(UNKNOWN_ATTRIBUTE, name, "this server has no such attribute"),
         };
         Self::bad(name, format_args!("it goes only with {place}"))
@@ -109,10 +122,23 @@ impl AttributeRefusal {
 }
 
 impl Options {
-    pub(super) fn of(request: &Envelope<Request>) -> Result<Self, AttributeRefusal> {
+    /// `takes_extras` is false before the switch to format version 5.
+    pub(super) fn of(
+        request: &Envelope<Request>,
+        takes_extras: bool,
+    ) -> Result<Self, AttributeRefusal> {
         let mut options = Self::default();
         if !request.attributes.is_empty() {
             options.read(request)?;
+        }
+        // As a server of the last release refuses them, so clients need one fallback for both.
+        if !takes_extras && options.extras != *RunExtras::NONE {
+            let problem = "they need format version 5, which this cluster has not switched to yet";
+            return Err(AttributeRefusal::new(
+                UNKNOWN_ATTRIBUTE,
+                "tick, peek and reason",
+                problem,
+            ));
         }
         Ok(options)
     }
@@ -140,7 +166,11 @@ impl Options {
                 Some(end @ Some(RunOutcome::Ok | RunOutcome::Failed)) => end,
                 Some(_) => return Err(AttributeRefusal::bad(OUTCOME, "expected ok or failed")),
             };
-            self.retry = self.outcome == Some(RunOutcome::Failed) && unread.flag(RETRY)?;
+            if self.outcome == Some(RunOutcome::Failed) {
+                self.retry = unread.flag(RETRY)?;
+                let reason = unread.text(REASON).map(check_reason).transpose();
+                self.extras.reason = reason.map_err(|why| AttributeRefusal::bad(REASON, why))?;
+            }
         } else if step == RunStep::Begin
             && let Some(schedule) = unread.text(SCHEDULE)
         {
@@ -155,6 +185,9 @@ impl Options {
             self.due = unread.number(DUE, 0..=TIME_MAX)?;
             if self.due.is_some() {
                 self.grace = unread.number(GRACE, 0..=GRACE_SECONDS_MAX)?;
+                self.read_tick(unread)?;
+            } else if step == RunStep::Begin {
+                self.extras.is_peek = unread.flag(PEEK)?;
             }
             if step == RunStep::BeginAtMostOnce {
                 self.max_attempts = unread.number(MAX_ATTEMPTS, 1..=ATTEMPTS_MAX)?;
@@ -162,6 +195,30 @@ impl Options {
         }
         Ok(())
     }
+
+    fn read_tick(&mut self, unread: &mut Unread) -> Result<(), AttributeRefusal> {
+        let Some(at) = unread.number(TICK, 0..=TIME_MAX)? else {
+            return Ok(());
+        };
+        let next = unread.number(NEXT, at..=TIME_MAX)?;
+        let next = next.ok_or_else(|| AttributeRefusal::bad(NEXT, "a tick needs it"))?;
+        let (at, next) = (WallTime(at), WallTime(next));
+        self.extras.tick = Some(Tick { at, next });
+        self.now = unread.number(NOW, 0..=TIME_MAX)?;
+        self.late = unread.number(LATE, 0..=TIME_MAX)?;
+        Ok(())
+    }
+}
+
+/// Checks the reason of a failed run, which pages, logs and terminals show.
+pub fn check_reason(text: &str) -> Result<String, String> {
+    let is_printable = text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+    if !is_printable || !(1..=REASON_BYTES_MAX).contains(&text.len()) {
+        return Err(format!(
+            "expected 1 to {REASON_BYTES_MAX} printable ASCII characters"
+        ));
+    }
+    Ok(text.to_owned())
 }
 
 /// The names and values that have not been taken yet.

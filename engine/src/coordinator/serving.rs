@@ -19,6 +19,7 @@ use super::keys::{Keys, MirroredGrant};
 use super::metrics::{ClosedGates, CoordinatorGauges, CoordinatorMetrics};
 use super::queue_lengths::QueueLengths;
 use super::quotas::{Charge, Quotas};
+use super::run_warnings::CallTiming;
 use super::sessions::Sessions;
 use super::waiters::{Waiter, WaiterId, Waiters};
 use super::watch_table::Watches;
@@ -140,8 +141,9 @@ pub(super) struct Demand {
 /// The purpose of a [`StickyRequest`], which decides its reply together with the outcome.
 #[derive(Clone, Debug)]
 pub(super) enum Purpose {
-    /// Nothing: a renewal, a release or a step of a run.
+    /// Nothing: a renewal or a release.
     Plain,
+    Step(CallTiming),
     Acquire(Demand),
     LookUp(HolderName),
 }
@@ -156,8 +158,7 @@ impl StickyRequest {
     pub(super) fn unsettles(&self) -> Option<Token> {
         match &self.command {
             Command::Stick(stick) => stick.short.map(|(token, _)| token),
-            Command::Run(run) | Command::RunWith(run, _) => Some(run.token),
-            _ => None,
+            command => command.step().map(|(run, ..)| run.token),
         }
     }
 }

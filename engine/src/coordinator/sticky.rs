@@ -31,13 +31,14 @@ use super::names::no_change;
 use super::options::{Flags, Options};
 use super::outcomes::Answer;
 use super::quotas::Charge;
+use super::run_warnings::CallTiming;
 use super::serving::{Demand, Purpose, RequestKind, Serving, StickyRequest, TableRequest};
 use super::step::Step;
 use super::waiters::Waiter;
 use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::{
-    Change, Command, Lock, Outcome, PLACES_MAX, Refusal, RunCommand, Stamp, StickCommand, Sticky,
-    Tenure,
+    Change, Command, Lock, Outcome, PLACES_MAX, Refusal, RunCommand, RunExtras, Stamp,
+    StickCommand, Sticky, Tenure,
 };
 
 impl Serving {
@@ -159,6 +160,11 @@ impl Serving {
         }
         self.quotas.add(identity.charged_name(), &record, charge);
         let is_known = self.unsettle(&job, (run.token, run.claim), &identity.name);
+        let runner = self.grants(&job).find(|held| held.grant.token == run.token);
+        let held = runner.map_or(0, |held| {
+            self.clock.at(step.now).0.saturating_sub(held.since.0)
+        });
+        let timing = CallTiming::of(options, unix_ms / 1_000, held / 1_000_000_000);
         let command = Box::new(RunCommand {
             step: run.step,
             job,
@@ -171,12 +177,22 @@ impl Serving {
             // The maximum hold bounds the job's grant, which no step extends.
             hold_seconds_max: None,
         });
-        let command = if self.level >= Level::Four {
-            Command::RunWith(command, Box::new(run_details(options, unix_ms)))
+        let details = || Box::new(run_details(options, unix_ms));
+        let command = if options.extras != *RunExtras::NONE {
+            Command::RunWithExtras(command, details(), Box::new(options.extras.clone()))
+        } else if self.level >= Level::Four {
+            Command::RunWith(command, details())
         } else {
             Command::Run(command)
         };
-        self.submit(id, run.owner, command, Purpose::Plain, options.flags, step);
+        self.submit(
+            id,
+            run.owner,
+            command,
+            Purpose::Step(timing),
+            options.flags,
+            step,
+        );
     }
 
     pub(super) fn grants(&self, key: &Key) -> impl Iterator<Item = &MirroredGrant> {
@@ -232,8 +248,11 @@ impl Serving {
         {
             held.unsettled -= 1;
         }
-        if let Command::Run(run) | Command::RunWith(run, _) = &request.command {
-            of_run = request.wants_details.then(|| run_attributes(&outcome));
+        if let (Some((run, ..)), Purpose::Step(timing)) = (request.command.step(), &request.purpose)
+        {
+            of_run = request
+                .wants_details
+                .then(|| run_attributes(&outcome, timing));
             let charge = Charge::grant(Limit::EXCLUSIVE);
             self.quotas
                 .remove(request.identity.charged_name(), &run.record, charge);
@@ -278,7 +297,7 @@ impl Serving {
         // Also without a release: a repeated claim may have waited for this outcome.
         self.end_grant(&key, released, step);
         let reply = match &request.purpose {
-            Purpose::Plain => reply,
+            Purpose::Plain | Purpose::Step(_) => reply,
             Purpose::Acquire(demand) => self
                 .grant_of_name(&key, &demand.holder, &request.identity.name)
                 .and_then(|held| self.objection(held, demand, &request.identity, now))

@@ -1,10 +1,11 @@
-//! Counts the users of the sticky places, for notices. No decision depends on it.
+//! Counts the users of the sticky places and of the job table, for notices. No decision depends on it.
 
 use std::collections::BTreeMap;
 
 use wire::Key;
 
 use super::LockTable;
+use super::job_table::{JOBS_MAX, JobTable};
 use super::tenure::Tenure;
 
 /// The sticky grants, records and reservations of a table, summed up.
@@ -16,8 +17,38 @@ pub struct Census {
     pub largest: Option<PlaceUser>,
     /// By identity: the number of its sticky locks without the records, and the key of one.
     pub locks: BTreeMap<String, (usize, Key)>,
-    /// The last scheduled job that found no room in the job table, until there is room again.
+    /// The last scheduled or failed job that found no room in the job table, until one is retired.
     pub job_without_room: Option<Key>,
+    /// `Some` once 80 % of the job table cannot be evicted.
+    pub job_crowd: Option<JobCrowd>,
+}
+
+/// The jobs that are scheduled, running or in need of attention, when they are many.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobCrowd {
+    /// Their number.
+    pub jobs: usize,
+    /// The beginning that most of their keys share.
+    pub prefix: String,
+    /// The number of those with that prefix.
+    pub with_prefix: usize,
+}
+
+impl JobCrowd {
+    fn of(table: &JobTable) -> Option<Self> {
+        let jobs = Some(table.kept()).filter(|kept| kept * 5 >= JOBS_MAX * 4)?;
+        let mut counts = BTreeMap::<&str, usize>::new();
+        for job in table.with_prefix("").filter(|job| !job.is_evictable()) {
+            *counts.entry(job_stem(job.key.as_str())).or_default() += 1;
+        }
+        let (prefix, with_prefix) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+        let prefix = prefix.to_owned();
+        Some(Self {
+            jobs,
+            prefix,
+            with_prefix,
+        })
+    }
 }
 
 /// The places that one identity has taken under similar keys.
@@ -60,6 +91,7 @@ impl LockTable {
             }),
             locks: locks.into_iter().map(owned).collect(),
             job_without_room: self.jobs.as_ref().and_then(|jobs| jobs.without_room()),
+            job_crowd: self.jobs.as_ref().and_then(JobCrowd::of),
         }
     }
 }
@@ -78,6 +110,13 @@ fn stem(key: &str) -> &str {
     }
 }
 
+/// As [`stem`], but a key without an id may end in a name, such as `digest/alice`.
+fn job_stem(key: &str) -> &str {
+    let stem = stem(key);
+    let folder = stem.rfind(['/', ':', '-', '_']).filter(|_| stem == key);
+    folder.map_or(stem, |end| &key[..=end])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,6 +131,13 @@ mod tests {
             ("deploy/production", "deploy/production"),
         ] {
             assert_eq!(stem(key), expected);
+        }
+        for (key, expected) in [
+            ("digest/alice", "digest/"),
+            ("digest/user-17/daily", "digest/user-"),
+            ("backup", "backup"),
+        ] {
+            assert_eq!(job_stem(key), expected);
         }
     }
 }

@@ -9,6 +9,7 @@ use wire::{Key, Lease, Token};
 
 use super::applicant::Applicant;
 use super::run_details::{Recorded, RunDetails, Verdict};
+use super::run_extras::RunExtras;
 use super::slots::Slot;
 use super::tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
@@ -131,6 +132,8 @@ pub enum Command {
         /// The job's key.
         key: Key,
     },
+    /// Begin or finish a run, with a tick, a peek or a reason.
+    RunWithExtras(Box<RunCommand>, Box<RunDetails>, Box<RunExtras>),
 }
 
 impl Command {
@@ -141,6 +144,17 @@ impl Command {
             Self::AcquireAs { .. } | Self::Renew { .. } | Self::Withdraw { .. } => 2,
             Self::Stick(_) | Self::Unstick { .. } | Self::Run(_) | Self::Force { .. } => 3,
             Self::RunWith(..) | Self::Retire { .. } => 4,
+            Self::RunWithExtras(..) => 5,
+        }
+    }
+
+    /// Returns its parts if it is a step of a run, in whichever format.
+    pub fn step(&self) -> Option<(&RunCommand, RunDetails, &RunExtras)> {
+        match self {
+            Self::Run(run) => Some((run, RunDetails::LEVEL_3, RunExtras::NONE)),
+            Self::RunWith(run, details) => Some((run, **details, RunExtras::NONE)),
+            Self::RunWithExtras(run, details, extras) => Some((run, **details, extras)),
+            _ => None,
         }
     }
 
@@ -156,7 +170,7 @@ impl Command {
             | Self::Retire { key }
             | Self::Unstick { key, .. } => key,
             Self::Stick(stick) => &stick.key,
-            Self::Run(run) | Self::RunWith(run, _) => &run.job,
+            Self::Run(run) | Self::RunWith(run, _) | Self::RunWithExtras(run, ..) => &run.job,
         }
     }
 }
@@ -290,8 +304,10 @@ pub struct Change {
     pub reserving: Option<Lock>,
     /// The short grant or the job's grant, if it was released.
     pub released: Option<Token>,
-    /// For a step of a run, except a repeated finish.
+    /// For a step of a run, except a repeated finish and a peek that finds no record.
     pub verdict: Option<Verdict>,
+    /// For a begin: the id of the job's newest run, if the caller's schedule cannot have made it.
+    pub misfit: Option<String>,
 }
 
 /// A lock that is held, or that has just ended.

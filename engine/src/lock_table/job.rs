@@ -7,6 +7,7 @@ use wire::level4::RunOutcome;
 use wire::{Key, Token};
 
 use super::command::Stamp;
+use super::ordering::{Failure, Order, Position};
 use super::run_details::{Due, WallTime};
 
 /// The replicated state of a job. It outlives the records of its runs.
@@ -16,14 +17,18 @@ pub struct Job {
     pub key: Key,
     /// The identity of its latest runner.
     pub identity: String,
-    /// Its latest run.
+    /// The run that began last. That may be a late attempt at an old tick.
     pub latest: JobRun,
-    /// Its latest successful run.
+    /// Its newest successful run.
     pub success: Option<Success>,
     /// `None` unless it is scheduled.
     pub due: Option<Due>,
-    /// True if the run that ended before the latest one failed or was interrupted.
-    pub failed_before: bool,
+    /// True if the run that ended before the latest one failed or was interrupted. It counts only
+    /// while there is no `order`.
+    pub(super) failed_before: bool,
+    /// `None` before the switch to format version 5. Snapshots store it apart.
+    #[serde(skip)]
+    pub(super) order: Option<Order>,
 }
 
 /// One attempt at a run.
@@ -61,9 +66,9 @@ pub struct Success {
 /// The state of a job as people see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobState {
-    /// The latest run succeeded.
+    /// No failure is waiting for a success.
     Ok,
-    /// The latest run failed.
+    /// A run failed, and neither it nor a newer one has succeeded since.
     Failed,
     /// A runner has begun, and holds the key.
     Running,
@@ -104,10 +109,12 @@ impl ListedJob {
     /// Returns its state when the reader's clock shows `now`.
     pub fn state(&self, now: WallTime) -> JobState {
         let has_passed = |due: Due| now.0.saturating_sub(due.at.0) > due.grace_seconds.into();
-        if self.job.due.is_some_and(has_passed) {
-            JobState::Overdue
-        } else {
-            self.run_state()
+        match self.failure() {
+            _ if self.job.due.is_some_and(has_passed) => JobState::Overdue,
+            _ if self.run_state() == JobState::Running => JobState::Running,
+            Some(failure) if failure.is_interrupted => JobState::Interrupted,
+            Some(_) => JobState::Failed,
+            None => JobState::Ok,
         }
     }
 
@@ -121,13 +128,41 @@ impl ListedJob {
         }
     }
 
-    /// Returns true if the last run that ended failed or was interrupted. Only a success clears it,
-    /// so an alert does not resolve each time that a broken job starts.
-    pub fn is_failing(&self) -> bool {
-        match self.run_state() {
-            JobState::Running => self.job.failed_before,
-            state => state.needs_attention(),
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.run_state() == JobState::Interrupted
+    }
+
+    /// Returns the run that has failed or was interrupted, if any. Only a success clears it, so an
+    /// alert does not resolve each time that a broken job starts.
+    pub fn failure(&self) -> Option<Failure> {
+        let (job, position) = (&*self.job, Position::Arrival);
+        match (&job.order, self.run_state()) {
+            (_, JobState::Interrupted) => Some(Failure::interruption(job, position)),
+            (Some(order), _) => order.failure.clone(),
+            (None, JobState::Ok) => None,
+            (None, JobState::Running) if !job.failed_before => None,
+            (None, _) => Some(Failure::without_reason(job, position)),
         }
+    }
+
+    /// Returns true if it has a [failure](Self::failure).
+    pub fn is_failing(&self) -> bool {
+        self.failure().is_some()
+    }
+}
+
+impl Job {
+    /// Returns true if a run has failed, and no success has cleared that. It is false before
+    /// format version 5.
+    pub(super) fn has_failed(&self) -> bool {
+        self.order.as_ref().is_some_and(|it| it.failure.is_some())
+    }
+
+    /// Returns true if a new job may take its place. A run that has not finished may have been
+    /// interrupted, which the entry alone does not tell.
+    pub(super) fn is_evictable(&self) -> bool {
+        let is_fine = self.latest.outcome == RunOutcome::Ok && !self.has_failed();
+        self.due.is_none() && (is_fine || self.order.is_none())
     }
 }
 
@@ -138,6 +173,6 @@ pub struct JobListing {
     pub is_kept: bool,
     /// In order of key.
     pub jobs: Vec<ListedJob>,
-    /// The last scheduled job that found no room, under any prefix, until there is room again.
+    /// The last scheduled or failed job that found no room, under any prefix, until a job is retired.
     pub without_room: Option<Key>,
 }

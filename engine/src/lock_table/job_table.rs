@@ -2,10 +2,12 @@
 //! always agree, and each costs a few lookups in a tree.
 //!
 //! Handles: a program that makes a job of each order, and so fills the table. A new job then
-//! replaces the unscheduled one whose latest run is the oldest. A scheduled job is never evicted,
-//! not even by its own identity, which many clusters have only one of: the oldest would be the
-//! job that has stopped running, and its alert would end silently. If all jobs are scheduled, the
-//! new one runs without an entry, and the table keeps its key for a notice.
+//! replaces the oldest that is unscheduled and `ok`. No other is evicted, not even by its own
+//! identity, which many clusters have only one of: its alert would end silently. If there is none,
+//! the new job runs without an entry. If it is scheduled or fails, the table keeps its key for a
+//! notice, until an operator retires a job.
+//!
+//! Before format version 5 every unscheduled job is evictable, and room alone ends the notice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -16,6 +18,7 @@ use wire::Key;
 use super::command::Stamp;
 use super::fingerprint::{bytes_hash, chain, text_hash};
 use super::job::Job;
+use super::ordering::Order;
 
 /// The maximum number of jobs. Replicas apply it, so another value needs a new format version.
 pub const JOBS_MAX: usize = 4_096;
@@ -25,23 +28,53 @@ pub const JOBS_MAX: usize = 4_096;
 pub(super) struct JobTable {
     /// Listings and images share the entries.
     jobs: BTreeMap<Key, Arc<Job>>,
-    /// The jobs without a due time, by the start of their latest run.
-    unscheduled: BTreeSet<(Stamp, Key)>,
+    /// The evictable jobs, by the start of their latest run.
+    evictable: BTreeSet<(Stamp, Key)>,
     /// The sum of the entries' hashes.
     hash: u64,
-    /// The last scheduled job that found no room, while there is none.
+    /// The last scheduled or failed job that found no room.
     without_room: Option<Key>,
+    /// True after the switch to format version 5, when every job has an order.
+    is_ordered: bool,
 }
 
 impl JobTable {
     /// Rebuilds a table from the parts in a snapshot.
-    pub(super) fn of(jobs: Vec<Arc<Job>>, without_room: Option<Key>) -> Self {
+    pub(super) fn of(jobs: Vec<Arc<Job>>, without_room: Option<Key>, is_ordered: bool) -> Self {
         let mut table = Self::default();
         jobs.into_iter().for_each(|job| table.put(job));
         Self {
             without_room,
+            is_ordered,
             ..table
         }
+    }
+
+    /// Applies the switch to format version 5.
+    pub(super) fn order(&mut self) {
+        let ordered = |job: &Arc<Job>| {
+            let order = Some(Order::at_switch(job));
+            Arc::new(Job {
+                order,
+                ..Job::clone(job)
+            })
+        };
+        if !self.is_ordered {
+            *self = Self::of(
+                self.jobs.values().map(ordered).collect(),
+                self.without_room(),
+                true,
+            );
+        }
+    }
+
+    pub(super) fn is_ordered(&self) -> bool {
+        self.is_ordered
+    }
+
+    /// Returns the number of jobs that no new one can replace.
+    pub(super) fn kept(&self) -> usize {
+        self.jobs.len() - self.evictable.len()
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&Arc<Job>> {
@@ -68,18 +101,17 @@ impl JobTable {
     pub(super) fn put(&mut self, job: Arc<Job>) {
         self.remove(&job.key);
         if self.jobs.len() == JOBS_MAX {
-            let Some((_, oldest)) = self.unscheduled.first().cloned() else {
-                if job.due.is_some() {
+            let Some((_, oldest)) = self.evictable.first().cloned() else {
+                if job.due.is_some() || job.has_failed() {
                     self.without_room = Some(job.key.clone());
                 }
                 return;
             };
             self.remove(&oldest);
         }
-        if job.due.is_none() {
-            self.unscheduled.insert((job.latest.since, job.key.clone()));
-            // The next scheduled job can take its place.
-            self.without_room = None;
+        if job.is_evictable() {
+            self.evictable.insert((job.latest.since, job.key.clone()));
+            self.without_room.take_if(|_| !self.is_ordered);
         }
         self.hash = self.hash.wrapping_add(job_hash(&job));
         self.jobs.insert(job.key.clone(), job);
@@ -98,14 +130,17 @@ impl JobTable {
         let Some((key, job)) = self.jobs.remove_entry(key) else {
             return false;
         };
-        self.unscheduled.remove(&(job.latest.since, key));
+        self.evictable.remove(&(job.latest.since, key));
         self.hash = self.hash.wrapping_sub(job_hash(&job));
         true
     }
 }
 
-/// Hashes a job as a snapshot of format version 4 has it. It contains no claim.
+/// Hashes a job as a snapshot has it. It contains no claim.
 fn job_hash(job: &Job) -> u64 {
-    let bytes = support::codec::encode(job).expect("a job is plain data");
+    let mut bytes = support::codec::encode(job).expect("a job is plain data");
+    if let Some(order) = &job.order {
+        support::codec::encode_into(order, &mut bytes).expect("an order is plain data");
+    }
     chain(0, bytes_hash(&bytes))
 }

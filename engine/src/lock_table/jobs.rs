@@ -7,7 +7,9 @@
 //! - **No way of ending a grant is missed.** A reader checks whether the runner's token is still
 //!   current. So releases and expiry do not touch the entries, and pay nothing for them.
 //! - **A skip hides nothing.** It never changes the latest run, and moves the due time only if it
-//!   skips that very run.
+//!   skips the newest run.
+//! - **The state only moves forward,** by the rules of `ordering`. Before format version 5 a job
+//!   has no order, and the run that arrives last counts as the newest.
 //! - **An entry decides nothing.** Only the record skips a run or limits its attempts, so a job
 //!   that was evicted or retired, or that found no room, runs as before.
 
@@ -19,15 +21,19 @@ use wire::level4::RunOutcome;
 use super::LockTable;
 use super::command::{Lock, Stamp};
 use super::job::{Job, JobListing, JobRun, ListedJob, Success};
+use super::ordering::{Order, OrderedStep, Position};
 use super::run_details::{DueChange, Recorded, RunDetails, WallTime};
+use super::run_extras::RunExtras;
 use super::tenure::RunCommand;
 
 /// The facts about an attempt that a step has established.
-pub(super) struct Progress {
+pub(super) struct Progress<'a> {
     /// The runner's grant.
     pub(super) runner: Lock,
     /// `Started` for a begin.
     pub(super) outcome: RunOutcome,
+    /// Why the attempt has failed, if it has.
+    pub(super) reason: Option<&'a str>,
     /// The number of the attempt, if the record counts it.
     pub(super) counted: Option<u16>,
     /// True if the run has a record now.
@@ -64,38 +70,49 @@ impl LockTable {
         Some(self.job(key)?.success.as_ref()?.id.clone())
     }
 
+    /// Returns the id of the job's newest run, if the step's schedule cannot have made it.
+    pub(super) fn misfit(&self, key: &Key, step: &OrderedStep) -> Option<String> {
+        Some(self.job(key)?.order.as_ref()?.misfit(step)?.to_owned())
+    }
+
+    /// Returns the order of a job that gets its first entry.
+    fn first_order(&self) -> Option<Order> {
+        self.jobs.as_ref()?.is_ordered().then_some(Order::EMPTY)
+    }
+
     /// Notes the begin or the finish of an attempt, and returns its number.
     pub(super) fn note_run(
         &mut self,
         run: &RunCommand,
-        details: RunDetails,
-        step: &Progress,
+        step: &OrderedStep,
+        progress: &Progress,
     ) -> u32 {
         let old = self.job(&run.job).map(|job| self.listed(job, self.now));
         let old = old.as_ref();
         let is_own = |job: &&Job| job.latest.token == Some(run.token) && job.latest.id == run.id();
         let mut job = match old.map(|old| &*old.job).filter(is_own) {
             Some(job) => job.clone(),
-            None => self.with_new_run(old, run, details, step),
+            None => self.with_new_run(old, run, step, progress),
         };
         let latest = &mut job.latest;
-        let attempt = step.counted.map_or(latest.attempt, u32::from);
-        (latest.attempt, latest.outcome) = (attempt, step.outcome);
-        latest.is_recorded = step.is_recorded;
-        latest.started_at = latest.started_at.or(self.wall_time(details, latest.since));
-        if step.outcome != RunOutcome::Started {
+        let attempt = progress.counted.map_or(latest.attempt, u32::from);
+        (latest.attempt, latest.outcome) = (attempt, progress.outcome);
+        latest.is_recorded = progress.is_recorded;
+        latest.started_at = (latest.started_at).or(self.wall_time(step.details, latest.since));
+        let position = job.order.as_ref().map_or(Position::Arrival, |it| it.latest);
+        if progress.outcome == RunOutcome::Started {
+            job.begin(position, step);
+        } else {
             latest.duration_nanos = Some(self.now.0 - latest.since.0);
             // The key has permits, and another runner is at work. It must stay in view.
             if let Some(old) = old.filter(|old| old.running_nanos.is_some()) {
                 job = Job::clone(&old.job);
-                job.failed_before = step.outcome != RunOutcome::Ok;
+                job.failed_before = progress.outcome != RunOutcome::Ok;
             }
+            job.end(position, progress.reason, step.details.at, step);
+            job.set_due(step.details.due);
         }
-        if step.outcome == RunOutcome::Ok {
-            let (id, at) = (run.id().to_owned(), details.at);
-            job.success = Some(Success { id, at });
-        }
-        self.store(job, details.due);
+        self.store(job);
         attempt
     }
 
@@ -104,52 +121,82 @@ impl LockTable {
         &self,
         old: Option<&ListedJob>,
         run: &RunCommand,
-        details: RunDetails,
-        step: &Progress,
+        step: &OrderedStep,
+        progress: &Progress,
     ) -> Job {
         // After an attempt with a record, the run begins again only if that record is gone.
         let previous = old.map(|old| &old.job.latest);
         let previous = previous.filter(|latest| latest.id == run.id() && !latest.is_recorded);
+        // A finish has no known begin if that came before the switch, or the entry is gone.
+        let is_begin = progress.outcome == RunOutcome::Started;
         let latest = JobRun {
             id: run.id().to_owned(),
-            runner: step.runner.applicant.label().to_owned(),
+            runner: progress.runner.applicant.label().to_owned(),
             token: Some(run.token),
             attempt: previous.map_or(1, |latest| latest.attempt.saturating_add(1)),
-            // A finish without a known begin: that came before the switch, or the entry is gone.
-            since: match step.outcome {
-                RunOutcome::Started => self.now,
-                _ => step.runner.since,
+            since: if is_begin {
+                self.now
+            } else {
+                progress.runner.since
             },
             started_at: None,
             duration_nanos: None,
-            outcome: step.outcome,
-            is_recorded: step.is_recorded,
+            outcome: progress.outcome,
+            is_recorded: progress.is_recorded,
         };
         let due = old.and_then(|old| old.job.due);
+        let mut order = old.map_or_else(|| self.first_order(), |old| Order::after(old, step));
+        let mut is_newest = true;
+        if let Some(order) = &mut order {
+            order.latest = match is_begin {
+                true => order.position(step, due.is_some()),
+                false => order.position_without_begin(step),
+            };
+            is_newest = order.note_begin(order.latest, step);
+        }
         Job {
             key: run.job.clone(),
             identity: run.identity.clone(),
             latest,
             success: old.and_then(|old| old.job.success.clone()),
-            due: due.filter(|_| details.due != DueChange::Remove),
+            due: due.filter(|_| !(is_newest && step.details.due == DueChange::Remove)),
             failed_before: old.is_some_and(ListedJob::is_failing),
+            order,
         }
     }
 
     /// Notes that a caller skips the run of `record`. A job without an entry gets one from it.
-    pub(super) fn note_skip(&mut self, run: &RunCommand, details: RunDetails, record: &Lock) {
-        if let Some(job) = self.job(&run.job) {
-            if job.latest.id == run.id() {
-                self.store(Job::clone(job), details.due);
+    pub(super) fn note_skip(&mut self, run: &RunCommand, step: &OrderedStep, record: &Lock) {
+        let Some(old) = self.job(&run.job) else {
+            return self.store(self.job_of_record(run, step, record));
+        };
+        let mut job = Job::clone(old);
+        let sets_due = match &mut job.order {
+            None => job.latest.id == run.id(),
+            Some(order) if order.position(step, job.due.is_some()) == Position::Ahead => {
+                order.note_tick_ahead(step);
+                false
             }
-            return;
+            Some(order) => {
+                order.is_newest(run.id()) && (step.has_due_of_its_tick() || job.due.is_none())
+            }
+        };
+        if sets_due {
+            job.set_due(step.details.due);
         }
+        if job != **old {
+            self.store(job);
+        }
+    }
+
+    fn job_of_record(&self, run: &RunCommand, step: &OrderedStep, record: &Lock) -> Job {
         let Recorded {
             outcome, attempts, ..
         } = record.recorded().expect("it is a record");
+        let label = record.applicant.label();
         let latest = JobRun {
             id: run.id().to_owned(),
-            runner: runner_of(record.applicant.label()).to_owned(),
+            runner: runner_of(label).to_owned(),
             token: None,
             attempt: attempts.into(),
             since: record.since,
@@ -158,22 +205,34 @@ impl LockTable {
             outcome,
             is_recorded: true,
         };
-        let (id, at) = (run.id().to_owned(), self.wall_time(details, record.since));
-        let job = Job {
+        let mut job = Job {
             key: run.job.clone(),
             identity: record.applicant.identity().to_owned(),
             latest,
-            success: (outcome == RunOutcome::Ok).then_some(Success { id, at }),
+            success: None,
             due: None,
             failed_before: false,
+            order: self.first_order(),
         };
-        self.store(job, details.due);
+        let mut position = Position::Arrival;
+        if let Some(order) = &mut job.order {
+            position = order.position(step, false);
+            order.latest = position;
+        }
+        job.begin(position, step);
+        if outcome != RunOutcome::Started {
+            let reason = (outcome != RunOutcome::Ok).then(|| RunExtras::NONE.reason(label));
+            job.end(
+                position,
+                reason,
+                self.wall_time(step.details, record.since),
+                step,
+            );
+        }
+        job
     }
 
-    fn store(&mut self, mut job: Job, due: DueChange) {
-        if let DueChange::Set(due) = due {
-            job.due = Some(due);
-        }
+    fn store(&mut self, job: Job) {
         if let Some(jobs) = &mut self.jobs {
             jobs.put(Arc::new(job));
         }
@@ -183,6 +242,36 @@ impl LockTable {
     fn wall_time(&self, details: RunDetails, stamp: Stamp) -> Option<WallTime> {
         let seconds_ago = (self.now.0 - stamp.0) / 1_000_000_000;
         Some(WallTime(details.at?.0.saturating_sub(seconds_ago)))
+    }
+}
+
+impl Job {
+    fn begin(&mut self, position: Position, step: &OrderedStep) {
+        let order = self.order.as_mut();
+        if order.is_none_or(|order| order.note_begin(position, step)) {
+            self.set_due(step.details.due);
+        }
+    }
+
+    /// Notes that the step's run has ended `at` this time. It has failed if there is a `reason`.
+    fn end(
+        &mut self,
+        position: Position,
+        reason: Option<&str>,
+        at: Option<WallTime>,
+        step: &OrderedStep,
+    ) {
+        let order = self.order.as_mut();
+        if order.map_or(reason.is_none(), |it| it.note_end(position, reason, step)) {
+            let id = step.id.to_owned();
+            self.success = Some(Success { id, at });
+        }
+    }
+
+    fn set_due(&mut self, change: DueChange) {
+        if let DueChange::Set(due) = change {
+            self.due = Some(due);
+        }
     }
 }
 

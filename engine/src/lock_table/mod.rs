@@ -33,9 +33,10 @@
 //!   could disagree about.
 //! - **Slots and jobs begin at one entry of the log,** the switch to format version 4. Before it,
 //!   the state and its hash are those of the builds that know neither. After it, every entry
-//!   maintains both, even one that a new leader still wrote in an older version.
+//!   maintains both, even one that a new leader still wrote in an older version. The order of a job's
+//!   runs begins in the same way, at the switch to version 5.
 //!
-//! Further rules are in `slots`, `sticky`, `runs` and `jobs`.
+//! Further rules are in `slots`, `sticky`, `runs`, `jobs` and `ordering`.
 //!
 //! What is deliberately missing: waiters, sessions and wall clocks. They belong to the leader
 //! alone.
@@ -51,8 +52,10 @@ mod job;
 mod job_table;
 mod jobs;
 mod key_table;
+mod ordering;
 mod places;
 mod run_details;
+mod run_extras;
 mod runs;
 mod slots;
 mod snapshot;
@@ -69,7 +72,7 @@ use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
 
 pub use applicant::Applicant;
 pub(crate) use applicant::fits;
-pub use census::{Census, PlaceUser};
+pub use census::{Census, JobCrowd, PlaceUser};
 pub use command::{
     Applied, Attempt, Batch, Change, Command, Grant, Listed, Listing, Lock, Outcome, Stamp,
     Summary, TokenFloor,
@@ -78,8 +81,10 @@ pub use endings::{End, Ending};
 pub(crate) use fingerprint::{chain, text_hash};
 pub use job::{Job, JobListing, JobRun, JobState, ListedJob, Success};
 pub use job_table::JOBS_MAX;
+pub use ordering::{AHEAD_SECONDS_MAX, Failure};
 pub use places::PLACES_MAX;
 pub use run_details::{Due, DueChange, RunDetails, Verdict, WallTime};
+pub use run_extras::{RunExtras, Tick};
 pub use slots::Slot;
 pub use snapshot::{Image, format_version};
 pub use tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
@@ -137,6 +142,9 @@ impl LockTable {
         if version >= 4 && !self.has_switched() {
             self.jobs = Some(JobTable::default());
             self.grants.assign_slots();
+        }
+        if let Some(jobs) = self.jobs.as_mut().filter(|_| version >= 5) {
+            jobs.order();
         }
     }
 
@@ -372,15 +380,18 @@ impl LockTable {
             Command::Unstick { key, token, holder } => {
                 Outcome::Withdrawn(self.unstick(key, *token, &holder.0, &holder.1))
             }
-            Command::Stick(_) | Command::Run(_) | Command::RunWith(..) if !dated => {
+            Command::Stick(_)
+            | Command::Run(_)
+            | Command::RunWith(..)
+            | Command::RunWithExtras(..)
+                if !dated =>
+            {
                 Outcome::Changed(Err(Refusal::Ended))
             }
             Command::Stick(stick) => Outcome::Changed(self.stick(stick, version).map(Box::new)),
-            Command::Run(run) => {
-                Outcome::Changed(self.run(run, RunDetails::LEVEL_3, version).map(Box::new))
-            }
-            Command::RunWith(run, details) => {
-                Outcome::Changed(self.run(run, **details, version).map(Box::new))
+            Command::Run(_) | Command::RunWith(..) | Command::RunWithExtras(..) => {
+                let (run, details, extras) = command.step().expect("it is a step");
+                Outcome::Changed(self.run(run, details, extras, version).map(Box::new))
             }
             Command::Retire { key } => {
                 Outcome::Retired(self.jobs.as_mut().is_some_and(|jobs| jobs.retire(key)))

@@ -21,7 +21,9 @@ use wire::{Lease, Token};
 use super::command::{Change, Grant, Held, Lock};
 use super::endings::End;
 use super::jobs::Progress;
+use super::ordering::OrderedStep;
 use super::run_details::{Recorded, RunDetails, Verdict};
+use super::run_extras::RunExtras;
 use super::tenure::{Refusal, RunCommand, Sticky, Tenure};
 use super::{Applicant, LockTable, places};
 
@@ -30,8 +32,11 @@ impl LockTable {
         &mut self,
         run: &RunCommand,
         details: RunDetails,
+        extras: &RunExtras,
         version: u8,
     ) -> Result<Change, Refusal> {
+        let (id, tick) = (run.id(), extras.tick);
+        let step = &OrderedStep { id, details, tick };
         let is_runner = |held: &&Held| held.is_claimed((run.token, run.claim), &run.identity);
         let runner = self.grants.of(&run.job).iter().find(is_runner);
         let record = self
@@ -46,6 +51,7 @@ impl LockTable {
         let is_finish = run.step == RunStep::Finish;
         let mut change = Change {
             sticky: record,
+            misfit: self.misfit(&run.job, step),
             ..Change::default()
         };
         let Some(runner) = runner else {
@@ -58,18 +64,25 @@ impl LockTable {
         if let Some(record) = &change.sticky
             && !(is_finish || is_repeat || self.may_take_over(run, details, record))
         {
-            self.note_skip(run, details, record);
+            self.note_skip(run, step, record);
             change.verdict = Some(Verdict::Skip);
+            return Ok(change);
+        }
+        if extras.is_peek {
             return Ok(change);
         }
         if !(is_finish && details.retry) {
             self.check_room(run, runner, change.sticky.is_some(), version)?;
         }
         let runner = runner.lock(&run.job);
-        Ok(if is_finish {
-            self.finish(run, details, runner, change.sticky)
+        let changed = if is_finish {
+            self.finish(run, step, extras, runner, change.sticky)
         } else {
-            self.begin(run, details, runner, change.sticky)
+            self.begin(run, step, runner, change.sticky)
+        };
+        Ok(Change {
+            misfit: change.misfit,
+            ..changed
         })
     }
 
@@ -90,7 +103,7 @@ impl LockTable {
     fn begin(
         &mut self,
         run: &RunCommand,
-        details: RunDetails,
+        step: &OrderedStep,
         runner: Lock,
         mut record: Option<Lock>,
     ) -> Change {
@@ -109,7 +122,8 @@ impl LockTable {
             let recorded = Recorded {
                 outcome,
                 attempts: before.map_or(1, |before| before.attempts + u16::from(!is_repeat)),
-                attempts_max: before.map_or(details.max_attempts, |before| before.attempts_max),
+                attempts_max: before
+                    .map_or(step.details.max_attempts, |before| before.attempts_max),
             };
             record = Some(self.write_record(run, recorded));
             counted = Some(recorded.attempts);
@@ -117,32 +131,32 @@ impl LockTable {
         let progress = Progress {
             runner,
             outcome,
+            reason: None,
             counted,
             is_recorded: record.is_some(),
         };
         let verdict = Verdict::Work {
-            attempt: self.note_run(run, details, &progress),
+            attempt: self.note_run(run, step, &progress),
             last_success: self.last_success(&run.job),
         };
         Change {
             sticky: record,
             reserving,
-            released: None,
             verdict: Some(verdict),
+            ..Change::default()
         }
     }
 
     fn finish(
         &mut self,
         run: &RunCommand,
-        details: RunDetails,
+        step: &OrderedStep,
+        extras: &RunExtras,
         runner: Lock,
         mut record: Option<Lock>,
     ) -> Change {
-        let outcome = match details
-            .outcome
-            .unwrap_or(RunOutcome::of_label(run.label.as_str()))
-        {
+        let (details, label) = (step.details, run.label.as_str());
+        let outcome = match details.outcome.unwrap_or(RunOutcome::of_label(label)) {
             RunOutcome::Ok => RunOutcome::Ok,
             _ => RunOutcome::Failed,
         };
@@ -171,15 +185,16 @@ impl LockTable {
         let progress = Progress {
             runner,
             outcome,
+            reason: (outcome != RunOutcome::Ok).then(|| extras.reason(label)),
             counted,
             is_recorded: record.is_some(),
         };
-        let attempt = self.note_run(run, details, &progress);
+        let attempt = self.note_run(run, step, &progress);
         Change {
             sticky: record,
-            reserving: None,
             released,
             verdict: Some(Verdict::Ended { outcome, attempt }),
+            ..Change::default()
         }
     }
 

@@ -7,7 +7,8 @@
 //! `apply` could have made. The order of deadlines and the state hash are not written: they follow
 //! from the locks. Version 2 may list a key several times, and adds each grant's holder.
 //! Version 3 appends the tenures, so an ordinary grant takes no more room than before. Version 4
-//! may have more of them, and appends the slots, the fields of records, and the jobs.
+//! may have more of them, and appends the slots, the fields of records, and the jobs. Version 5
+//! appends the order of each job.
 //!
 //! Taking an [`Image`] costs one reference count per lock and is done between two entries; encoding
 //! it takes longer and needs the table no more.
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wire::level3::LABEL_BYTES_MAX;
+use wire::level4::REASON_BYTES_MAX;
 use wire::{KEY_BYTES_MAX, Key, Lease, Token};
 
 use super::applicant::Applicant;
@@ -25,6 +27,7 @@ use super::endings::Endings;
 use super::grants::Grants;
 use super::job::Job;
 use super::job_table::{JOBS_MAX, JobTable};
+use super::ordering::Order;
 use super::run_details::Recorded;
 use super::slots::Slot;
 use super::sticky::end_of;
@@ -61,6 +64,9 @@ struct Switched {
     /// In order of key.
     jobs: Vec<Arc<Job>>,
     without_room: Option<Key>,
+    /// True after the switch to format version 5.
+    #[serde(skip)]
+    is_ordered: bool,
 }
 
 /// The table without its grants.
@@ -114,6 +120,11 @@ impl Image {
             version >= 4 || self.switched.is_none(),
             "format version {version} has no room for slots and jobs"
         );
+        let orders = self.orders();
+        assert!(
+            version >= 5 || orders.is_none(),
+            "format version {version} has no room for the order of runs"
+        );
         let mut bytes = match version {
             1 => {
                 let is_plain = self.locks.iter().all(|(_, holder)| holder.is_none());
@@ -123,10 +134,32 @@ impl Image {
             }
             2 => FORMAT.encode(version, &(self.state, &self.locks)),
             3 => FORMAT.encode(version, &(self.state, &self.locks, &self.tenures)),
-            _ => FORMAT.encode(version, self),
+            4 => FORMAT.encode(version, self),
+            _ => FORMAT.encode(version, &(self, orders)),
         };
         bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
         bytes
+    }
+
+    /// Returns the order of each job; `None` before the switch to format version 5.
+    fn orders(&self) -> Option<Vec<&Order>> {
+        let jobs = &self.switched.as_ref().filter(|it| it.is_ordered)?.jobs;
+        Some(jobs.iter().flat_map(|job| &job.order).collect())
+    }
+
+    /// Reverses [`orders`](Self::orders).
+    fn with_orders((mut image, orders): (Self, Option<Vec<Order>>)) -> Result<Self, codec::Error> {
+        let Some(orders) = orders else {
+            return Ok(image);
+        };
+        let switched = image.switched.as_mut();
+        let switched = switched.filter(|switched| switched.jobs.len() == orders.len());
+        let switched = switched.ok_or_else(|| FORMAT.damaged("its lists differ in length"))?;
+        switched.is_ordered = true;
+        for (job, order) in switched.jobs.iter_mut().zip(orders) {
+            Arc::make_mut(job).order = Some(order);
+        }
+        Ok(image)
     }
 }
 
@@ -164,6 +197,7 @@ impl LockTable {
             recorded: tenures.iter().map(recorded).collect(),
             jobs: jobs.with_prefix("").cloned().collect(),
             without_room: jobs.without_room(),
+            is_ordered: jobs.is_ordered(),
         });
         Image {
             state,
@@ -203,6 +237,7 @@ impl LockTable {
             }
             3 => older(FORMAT.decode_body(body)?),
             4 => FORMAT.decode_body(body)?,
+            5 => Image::with_orders(FORMAT.decode_body(body)?)?,
             _ => return Err(FORMAT.unknown(version)),
         };
         if image.tenures.len() > places::for_lock(version) {
@@ -306,13 +341,14 @@ fn check_shared(grants: &[(HeldKey, Option<Holder>)]) -> Result<(), &'static str
     Ok(())
 }
 
-/// Checks the state that format version 4 adds.
+/// Checks the state that format versions 4 and 5 add.
 fn check_switched(image: &Image) -> Result<(), &'static str> {
     let Some(Switched {
         slots,
         recorded,
         jobs,
         without_room,
+        is_ordered,
     }) = &image.switched
     else {
         return Ok(());
@@ -337,7 +373,8 @@ fn check_switched(image: &Image) -> Result<(), &'static str> {
     if jobs.len() > JOBS_MAX || !jobs.is_sorted_by(|a, b| a.key < b.key) {
         return Err("its jobs are too many, or not in order");
     }
-    if without_room.is_some() && jobs.iter().filter(|job| job.due.is_some()).count() < JOBS_MAX {
+    let has_room = jobs.len() < JOBS_MAX || !is_ordered && jobs.iter().any(|it| it.is_evictable());
+    if without_room.is_some() && has_room {
         return Err("a job was left out although there is room");
     }
     for job in jobs {
@@ -345,8 +382,11 @@ fn check_switched(image: &Image) -> Result<(), &'static str> {
             .success
             .iter()
             .map(|success| &success.id)
-            .chain([&job.latest.id]);
+            .chain([&job.latest.id])
+            .chain(job.order.iter().flat_map(Order::ids));
+        let failure = job.order.as_ref().and_then(|order| order.failure.as_ref());
         if ids.any(|id| id.len() > KEY_BYTES_MAX)
+            || failure.is_some_and(|failure| failure.reason.len() > REASON_BYTES_MAX)
             || job.identity.len() > NAME_BYTES_MAX
             || job.latest.runner.len() > LABEL_BYTES_MAX
         {
@@ -401,7 +441,8 @@ impl From<Image> for LockTable {
             quarantine_end: state.quarantine_end,
             active_keys_max: state.active_keys_max,
             grants,
-            jobs: has_switched.then(|| JobTable::of(switched.jobs, switched.without_room)),
+            jobs: has_switched
+                .then(|| JobTable::of(switched.jobs, switched.without_room, switched.is_ordered)),
             endings: Endings::default(),
         }
     }

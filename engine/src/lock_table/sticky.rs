@@ -107,9 +107,8 @@ impl LockTable {
         let released = self.end(key, End::Withdrawn, is_short);
         Ok(Change {
             sticky,
-            reserving: None,
             released,
-            verdict: None,
+            ..Change::default()
         })
     }
 

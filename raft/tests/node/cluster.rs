@@ -427,7 +427,7 @@ async fn receive(mut feed: mpsc::Receiver<Feed>, coordinator: Arc<Mutex<Coordina
         match message {
             Feed::Activated(activation) => coordinator.activations.push(activation),
             Feed::Applied { epoch, applied } => coordinator.applied.push((epoch, applied)),
-            Feed::Level(_) => {}
+            Feed::FormatVersion(_) => {}
         }
     }
 }

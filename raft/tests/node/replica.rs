@@ -50,8 +50,11 @@ async fn a_new_cluster_offers_level_2_before_it_serves() {
         }
     });
     let first = first.await.unwrap();
-    let is_level_4 = matches!(first, Feed::Level(wire::level4::Level::Four));
-    assert!(is_level_4, "{first:?}");
+    let is_newest = matches!(
+        first,
+        Feed::FormatVersion(support::format_version::VERSION_MAX)
+    );
+    assert!(is_newest, "{first:?}");
     node.shutdown().await;
 }
 

@@ -16,7 +16,7 @@ pub struct Jobs {
     pub now_unix_ms: u64,
     /// True if a relayed response was cut to fit.
     pub more: bool,
-    /// True if a scheduled job is missing because the table is full.
+    /// True if a scheduled or failed job is missing because the table is full.
     pub full: bool,
     /// The jobs.
     pub jobs: Vec<ListedJob>,
@@ -27,13 +27,15 @@ pub struct Jobs {
 pub struct ListedJob {
     /// The key of `once`.
     pub key: String,
-    /// `overdue`, or else the state of the latest run.
+    /// `overdue`, or else `running`, or else `failed` or `interrupted` if it is failing, or `ok`.
     pub state: String,
     /// The name of the runner's identity.
     pub identity: String,
-    /// True from a failed or interrupted run until the end of a successful one.
+    /// True from a failed or interrupted run until a success of that run or a newer one.
     pub failing: bool,
-    /// The latest run.
+    /// The run for which it is failing.
+    pub failure: Option<JobFailure>,
+    /// The run that began last.
     pub run: ListedRun,
     /// The latest successful run.
     pub last_success: Option<JobSuccess>,
@@ -60,6 +62,15 @@ pub struct ListedRun {
     pub started_unix_ms: Option<u64>,
     /// The duration so far; null if the run was interrupted.
     pub duration_ms: Option<u64>,
+}
+
+/// A run that needs attention.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JobFailure {
+    /// The run's id.
+    pub id: String,
+    /// A few words, such as `exit 3`, `interrupted`, or `failed` if no more is known.
+    pub reason: String,
 }
 
 /// A successful run.

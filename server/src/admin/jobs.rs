@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use wire::Key;
 
 use super::health;
-use super::job_rows::{JobSuccess, Jobs, ListedJob, ListedRun};
+use super::job_rows::{JobFailure, JobSuccess, Jobs, ListedJob, ListedRun};
 use super::locks::NANOS_PER_MS;
 use super::report::{ANSWER_TIMEOUT, CHANGE_TIMEOUT, NodeReport, NodeView, POLL_INTERVAL};
 
@@ -64,6 +64,10 @@ fn row(listed: &lock_table::ListedJob, now: WallTime) -> ListedJob {
         state: listed.state(now).as_str().to_owned(),
         identity: job.identity.clone(),
         failing: listed.is_failing(),
+        failure: listed.failure().map(|failure| JobFailure {
+            id: failure.id,
+            reason: failure.reason,
+        }),
         run: ListedRun {
             id: run.id.clone(),
             runner: run.runner.clone(),

@@ -3,7 +3,7 @@
 //! - *Places that run out.* Jobs and freezes would be refused without any warning.
 //! - *Locks whose identity is gone,* as after the move from `AUTH_TOKEN` to identities. Names count
 //!   within an identity, so no client can release them, and some never expire.
-//! - *A full job table.* A scheduled job without an entry still runs, but could stop unnoticed.
+//! - *A full job table.* A job without an entry still runs, but could fail or stop unnoticed.
 
 use engine::lock_table::{Census, JOBS_MAX};
 use raft::node::{Notices, Topic};
@@ -30,7 +30,7 @@ pub(super) fn check(census: &Census, identities: &Identities, notices: &Notices)
     notices.set_with_keys(Topic::StickyPlaces, places(census));
     notices.set_with_keys(Topic::OrphanedLocks, orphans(census, identities));
     notices.set_with_keys(Topic::JobTable, full_job_table(census));
-    census.places / PLACES_PER_POLL
+    (census.places + census.job_crowd.as_ref().map_or(0, |crowd| crowd.jobs)) / PLACES_PER_POLL
 }
 
 fn places(census: &Census) -> Option<(String, String)> {
@@ -46,12 +46,30 @@ fn places(census: &Census) -> Option<(String, String)> {
 }
 
 fn full_job_table(census: &Census) -> Option<(String, String)> {
-    let key = census.job_without_room.as_ref()?.as_str();
+    let crowd = census.job_crowd.as_ref();
+    let largest = crowd.map_or(String::new(), |crowd| {
+        format!(
+            ". {} jobs have the prefix {:?}",
+            crowd.with_prefix, crowd.prefix
+        )
+    });
+    let remedy = "Remove unused jobs with `ticketing jobs --retire KEY` or `--retire 'PREFIX*'`";
+    let Some(key) = &census.job_without_room else {
+        let text = format!(
+            "{} jobs are scheduled, running or failing, and the table has room for {JOBS_MAX}. \
+             Beyond that, a job is not watched. {remedy}",
+            crowd?.jobs
+        );
+        return Some((text, largest));
+    };
     let text = format!(
-        "the table of {JOBS_MAX} jobs has no room for a scheduled job. It still runs, but no alert \
-         reports if it fails or stops. Remove unused jobs with `ticketing jobs --retire KEY`"
+        "the table of {JOBS_MAX} jobs had no room for a scheduled or failed job. It still runs, \
+         but no alert reports if it fails or stops. {remedy}"
     );
-    Some((text, format!(". The latest such job is {key:?}")))
+    Some((
+        text,
+        format!(". The latest such job is {:?}{largest}", key.as_str()),
+    ))
 }
 
 fn orphans(census: &Census, identities: &Identities) -> Option<(String, String)> {

@@ -308,9 +308,10 @@ impl<C: Consensus> Driver<C> {
                 self.pipeline.applied(now, applied.sequence);
                 Event::Applied { epoch, applied }
             }
-            Feed::Level(level) => {
+            Feed::FormatVersion(version) => {
+                let level = engine::level_of(version);
                 self.level.send_modify(|known| *known = level.max(*known));
-                Event::Level(level)
+                Event::FormatVersion(version)
             }
         };
         self.handle(now, event);

@@ -88,10 +88,16 @@ fn answer(naming: &Naming) -> Answer {
     let time = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
     let run = NamedRun::of_schedule(&schedule, &zone, time(call.now), call.at.map(time));
     let run = run.map_err(invalid)?;
-    let named = Attributes::default()
+    let mut named = Attributes::default()
         .with(name::ID, run.id)
         .with(name::REMEMBER, run.remember.as_secs())
         .with(name::DUE, run.due.expect("the next tick is after 1970"));
+    if let Some((tick, next)) = run.ticks {
+        named = named.with(name::TICK, tick).with(name::NEXT, next);
+    }
+    if run.late > 0 {
+        named = named.with(name::LATE, run.late);
+    }
     // The reply is not delayed instead: released clients would take that for an outage.
     Ok(match run.early.as_secs() {
         0 => named,

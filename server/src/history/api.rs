@@ -69,6 +69,9 @@ pub struct PastGrant {
     /// With `run`: `ok`, `failed`, `skipped`, `interrupted` or `running`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,
+    /// With `failed`: why, such as `exit 3`, if the runner has told.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// A time of day, by the clock of the node that was asked.

@@ -104,6 +104,7 @@ fn write_line(key: &Key, grant: &PastGrant) {
         slot = grant.slot,
         run = grant.run,
         outcome = grant.outcome,
+        reason = grant.reason,
         "a grant ended"
     );
 }

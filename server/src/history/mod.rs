@@ -50,7 +50,7 @@ use api::NANOS_PER_MS;
 use grants::Grants;
 use log::GrantLog;
 use ranking::Ranking;
-use record::{Outcome, Record};
+use record::{Outcome, Record, RunStep};
 use timeline::{Reading, Timeline};
 
 /// The maximum number of notes: what a hash table of 32,768 slots holds at half its load, so that
@@ -70,8 +70,8 @@ struct State {
     grants: Grants,
     /// Facts about current grants that the lock table does not keep.
     notes: HashMap<Token, Note>,
-    /// The skip or finish under a grant, with the key of the run's record, until that grant ends.
-    steps: HashMap<Token, (Key, Outcome)>,
+    /// The skip or finish under a grant, until that grant ends.
+    steps: HashMap<Token, RunStep>,
     ranking: Ranking,
     timeline: Timeline,
     /// Every batch after this stamp was recorded.
@@ -259,7 +259,7 @@ impl State {
         if self.steps.len() >= SKIPS_MAX {
             self.steps.clear();
         }
-        for (run, change) in batch.steps() {
+        for (run, extras, change) in batch.steps() {
             let outcome = match change.verdict {
                 Some(Verdict::Skip) => Outcome::Skipped,
                 Some(Verdict::Ended { outcome, .. }) => match outcome {
@@ -268,7 +268,18 @@ impl State {
                 },
                 _ => continue,
             };
-            self.steps.insert(run.token, (run.record.clone(), outcome));
+            let reason = Some(extras.reason(run.label.as_str())).filter(|reason| {
+                outcome == Outcome::Failed && *reason != RunOutcome::Failed.as_str()
+            });
+            let (record, reason) = (run.record.clone(), reason.unwrap_or_default().into());
+            self.steps.insert(
+                run.token,
+                RunStep {
+                    record,
+                    outcome,
+                    reason,
+                },
+            );
         }
     }
 
@@ -278,7 +289,7 @@ impl State {
         lock: &'a Lock,
         end: End,
         now: Stamp,
-        step: Option<&'a (Key, Outcome)>,
+        step: Option<&'a RunStep>,
     ) -> Record<'a> {
         let note = take_note(&mut self.notes, lock).unwrap_or_default();
         let deadline = lock.grant.deadline;

@@ -1,6 +1,6 @@
 //! One grant in the history, and its bytes in memory.
 //!
-//! A record is its five texts and then a trailer of fixed size. The lengths come last, because
+//! A record is its six texts and then a trailer of fixed size. The lengths come last, because
 //! records are read from the newest to the oldest.
 
 use engine::history::End;
@@ -12,7 +12,7 @@ use super::api::{NANOS_PER_MS, PastGrant};
 use super::timeline::Timeline;
 
 /// The size of a record without its texts.
-pub(super) const TRAILER_BYTES: usize = 44;
+pub(super) const TRAILER_BYTES: usize = 45;
 
 // The offsets of the fields in the trailer.
 const TOKEN: usize = 0;
@@ -65,6 +65,15 @@ const OUTCOMES: [(Outcome, &str); 5] = [
     (Outcome::Running, "running"),
 ];
 
+/// The skip or finish under a grant.
+pub(super) struct RunStep {
+    /// The key of the run's record.
+    pub(super) record: Key,
+    pub(super) outcome: Outcome,
+    /// Why the run has failed, or empty.
+    pub(super) reason: Box<str>,
+}
+
 /// A grant, with texts that are borrowed from the lock table or from a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Record<'a> {
@@ -76,6 +85,8 @@ pub(super) struct Record<'a> {
     /// The id of the run that `outcome` is about, or empty.
     pub(super) run: &'a str,
     pub(super) outcome: Option<Outcome>,
+    /// Why the run has failed, or empty.
+    pub(super) reason: &'a str,
     pub(super) token: u64,
     pub(super) slot: Option<u16>,
     pub(super) limit: u16,
@@ -92,13 +103,12 @@ pub(super) struct Record<'a> {
 pub(super) struct Trailer<'a>(&'a [u8; TRAILER_BYTES]);
 
 impl<'a> Record<'a> {
-    /// `step` is the skip or finish under this grant, with the key of the run's record.
     pub(super) fn of(
         lock: &'a Lock,
         until: Stamp,
         end: Option<End>,
         waited_ms: Option<u32>,
-        step: Option<&'a (Key, Outcome)>,
+        step: Option<&'a RunStep>,
     ) -> Self {
         // The lock table marks a runner's grant, so this also holds after a snapshot.
         let run = match (lock.tenure.as_deref(), end) {
@@ -106,7 +116,7 @@ impl<'a> Record<'a> {
             (Some(Tenure::Reserving(run)), Some(end)) if end != End::Finished => {
                 Some((run, Outcome::Interrupted))
             }
-            _ => step.map(|(run, outcome)| (run, *outcome)),
+            _ => step.map(|step| (&step.record, step.outcome)),
         };
         let id = run.and_then(|(run, _)| run.as_str().rsplit('@').next());
         Self {
@@ -116,6 +126,7 @@ impl<'a> Record<'a> {
             name: lock.sticky().map_or("", |sticky| sticky.holder.as_str()),
             run: id.unwrap_or_default(),
             outcome: run.map(|(_, outcome)| outcome),
+            reason: step.map_or("", |step| &step.reason),
             token: lock.grant.token.get(),
             slot: lock.slot,
             limit: lock.applicant.limit.get(),
@@ -129,7 +140,7 @@ impl<'a> Record<'a> {
     /// Returns the size of its encoding.
     pub(super) fn len(&self) -> usize {
         let holder = self.identity.len() + self.label.len() + self.name.len();
-        self.key.len() + holder + self.run.len() + TRAILER_BYTES
+        self.key.len() + holder + self.run.len() + self.reason.len() + TRAILER_BYTES
     }
 
     /// Appends an ended grant to `bytes`, with `tag` from the hash of its key.
@@ -144,7 +155,14 @@ impl<'a> Record<'a> {
         trailer[END] = self.end.map_or(u8::MAX, |end| end as u8);
         trailer[SLOT..OUTCOME].copy_from_slice(&self.slot.unwrap_or(NO_SLOT).to_le_bytes());
         trailer[OUTCOME] = self.outcome.map_or(u8::MAX, |outcome| outcome as u8);
-        let texts = [self.key, self.identity, self.label, self.name, self.run];
+        let texts = [
+            self.key,
+            self.identity,
+            self.label,
+            self.name,
+            self.run,
+            self.reason,
+        ];
         for (text, length) in texts.into_iter().zip(&mut trailer[LENGTHS..]) {
             *length = u8::try_from(text.len()).expect("each text has at most 128 bytes");
             if !text.is_empty() {
@@ -158,7 +176,7 @@ impl<'a> Record<'a> {
     pub(super) fn last_of(bytes: &'a [u8]) -> Self {
         let trailer = Trailer::last_of(bytes);
         let mut texts = &bytes[bytes.len() - trailer.record_len()..];
-        let [key, identity, label, name, run] = trailer.field(LENGTHS).map(|length| {
+        let [key, identity, label, name, run, reason] = trailer.field(LENGTHS).map(|length| {
             let text = texts.split_off(..length.into());
             let text = text.and_then(|text| str::from_utf8(text).ok());
             text.expect("it was encoded from a text")
@@ -171,6 +189,7 @@ impl<'a> Record<'a> {
             label,
             name,
             run,
+            reason,
             outcome: outcome.map(|(outcome, _)| *outcome),
             token: u64::from_le_bytes(trailer.field(TOKEN)),
             slot: Some(u16::from_le_bytes(trailer.field(SLOT))).filter(|slot| *slot != NO_SLOT),
@@ -201,6 +220,7 @@ impl<'a> Record<'a> {
             slot: self.slot,
             run: text(self.run),
             outcome: self.outcome.map(|it| OUTCOMES[it as usize].1.to_owned()),
+            reason: text(self.reason),
         }
     }
 }
@@ -222,7 +242,7 @@ impl<'a> Trailer<'a> {
     }
 
     pub(super) fn record_len(self) -> usize {
-        let lengths = self.field::<5>(LENGTHS).map(usize::from);
+        let lengths = self.field::<6>(LENGTHS).map(usize::from);
         lengths.iter().sum::<usize>() + TRAILER_BYTES
     }
 

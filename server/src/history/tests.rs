@@ -399,6 +399,7 @@ fn push_longest(node: &Node, key: &str, token: u64) {
         name: &TEXT[..64],
         run: "",
         outcome: None,
+        reason: "",
         token,
         slot: None,
         limit: 1,

@@ -11,8 +11,9 @@
 //! | a finish is sent twice | the record knows the claim that wrote it, and keeps its outcome |
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
 
+use engine::coordinator::check_reason;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use wire::level3::{Acquire, LABEL_BYTES_MAX, Limit, Reply, Request, Run, RunStep, Withdraw};
@@ -20,7 +21,7 @@ use wire::level4::{Attributes, Envelope, RunOutcome, name};
 use wire::{Token, Wait};
 
 use super::fields::{Fields, bad, draw_claim};
-use super::gateway::{Failure, Gateway, OWNER, Undelivered, sure_millis, wait_after};
+use super::gateway::{Failure, Gateway, OWNER, Outcome, Undelivered, sure_millis, wait_after};
 use super::handle::{Handle, RunTerms};
 use super::outcomes::{problem, run_problem};
 use super::problem::{Code, Problem};
@@ -98,10 +99,15 @@ pub(super) async fn begin(
     check_in_time()?;
     let handle = Handle { token, claim, key };
     let request = step(&handle, terms, plan.step, RunOutcome::Started);
-    let request = Envelope::new(request, plan.attributes);
+    let mut attributes = plan.attributes;
+    if attributes.get(name::TICK).is_some() {
+        let clock = UNIX_EPOCH.elapsed().unwrap_or_default();
+        attributes = attributes.with(name::NOW, clock.as_secs());
+    }
+    let request = Envelope::new(request, attributes);
     // An election may take the rest of the wait, but the grant is of no use after its lease.
     let patience = Wait(wait_after(wait, started.elapsed()).0.min(lease.seconds()));
-    let (outcome, details) = gateway.call_with(caller, request, patience).await;
+    let (outcome, details) = send_step(gateway, caller, request, patience).await;
     let Ok(Reply::Run {
         recorded,
         durable,
@@ -113,6 +119,9 @@ pub(super) async fn begin(
     };
     let due_unix_ms = due.map(|seconds| seconds * 1000);
     let mut run = json!({ "id": terms.key.id(), "due_unix_ms": due_unix_ms, "durable": durable });
+    if let Some(warning) = details.get(name::WARNING) {
+        run["warning"] = warning.into();
+    }
     if recorded {
         run["record"] = json!({ "label": label.as_str(), "outcome": details.get(name::OUTCOME) });
         // Released before the response, or the caller's next request could find the key held.
@@ -179,7 +188,7 @@ pub(super) async fn finish(
     caller: &Caller,
     body: &[u8],
 ) -> Result<Value, Problem> {
-    let fields = Fields::of_body(body, &["handle", "ok", "retry_failed"])?;
+    let fields = Fields::of_body(body, &["handle", "ok", "retry_failed", "reason"])?;
     let (handle, terms) = fields.required("handle", |text| match Handle::decode(text) {
         Some((handle, Some(terms))) => Ok((handle, terms)),
         _ => Err("it is not a handle from /v1/once"),
@@ -193,12 +202,36 @@ pub(super) async fn finish(
     if fields.flag("retry_failed")? == Some(true) && outcome == RunOutcome::Failed {
         attributes = attributes.with(name::RETRY, "");
     }
+    // A script may send its exit code as the reason, whatever that is.
+    let reason = fields.text("reason", check_reason)?;
+    if let Some(reason) = reason.filter(|_| outcome == RunOutcome::Failed) {
+        attributes = attributes.with(name::REASON, reason);
+    }
     let request = Envelope::new(step(&handle, &terms, RunStep::Finish, outcome), attributes);
-    match gateway.call_with(caller, request, Wait(0)).await {
+    match send_step(gateway, caller, request, Wait(0)).await {
         (Ok(Reply::Run { .. }), record) => {
             Ok(json!({ "outcome": record.get(name::OUTCOME).unwrap_or(outcome.as_str()) }))
         }
         other => Err(run_problem(other)),
+    }
+}
+
+/// Sends a step of a run. A leader before format version 5 gets it again without what it refuses.
+async fn send_step(
+    gateway: &Gateway,
+    caller: &Caller,
+    request: Envelope<Request>,
+    wait: Wait,
+) -> (Outcome, Attributes) {
+    let answer = gateway.call_with(caller, request.clone(), wait).await;
+    let is_unknown = answer.1.get(name::CAUSE) == Some(name::UNKNOWN_ATTRIBUTE);
+    match request.attributes.before_format_5().filter(|_| is_unknown) {
+        Some(older) => {
+            gateway
+                .call_with(caller, Envelope::new(request.message, older), wait)
+                .await
+        }
+        None => answer,
     }
 }
 

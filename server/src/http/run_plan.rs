@@ -25,6 +25,9 @@ struct Naming {
     remember_seconds: u64,
     /// When the next run is due, in seconds from 1970.
     due: Option<u64>,
+    /// The run's tick and the following one.
+    ticks: Option<(u64, u64)>,
+    late: Option<u64>,
     early: Duration,
 }
 
@@ -62,6 +65,9 @@ impl RunPlan {
         let mut attributes = Attributes::default().with(name::DETAILS, "");
         for (name, value) in [
             (name::DUE, naming.due),
+            (name::TICK, naming.ticks.map(|(tick, _)| tick)),
+            (name::NEXT, naming.ticks.map(|(_, next)| next)),
+            (name::LATE, naming.late),
             (name::GRACE, grace),
             (name::MAX_ATTEMPTS, attempts_max),
         ] {
@@ -101,6 +107,8 @@ fn by_id_or_period(fields: &Fields, now: SystemTime) -> Result<Naming, Problem> 
         id: run.id,
         remember_seconds: run.remember.as_secs(),
         due: run.due,
+        ticks: run.ticks,
+        late: None,
         early: run.early,
     })
 }
@@ -136,6 +144,8 @@ async fn by_schedule(
                 id,
                 remember_seconds,
                 due: named.parse(name::DUE),
+                ticks: named.parse(name::TICK).zip(named.parse(name::NEXT)),
+                late: named.parse(name::LATE),
                 early: start.saturating_sub(now),
             })
         }

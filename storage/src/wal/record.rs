@@ -290,7 +290,7 @@ impl Record<'_> {
     /// Returns the operation; `None` if the payload makes no sense.
     pub(crate) fn op(&self) -> Result<Option<Op>, UnknownVersion> {
         match self.version {
-            1..=4 => Ok(Op::read_payload(self.kind, self.payload)),
+            1..=5 => Ok(Op::read_payload(self.kind, self.payload)),
             version => Err(UnknownVersion(version)),
         }
     }

@@ -113,7 +113,7 @@ impl Head {
             return Ok(None);
         };
         let head: Option<Head> = match record.version {
-            1..=4 => codec::decode(record.payload, HEAD_BYTES_MAX).ok(),
+            1..=5 => codec::decode(record.payload, HEAD_BYTES_MAX).ok(),
             version => return Err(UnknownVersion(version)),
         };
         let head = head.filter(|head| head.magic == MAGIC && head.number == number);

@@ -1,6 +1,6 @@
 //! A cluster that is updated to the next version while it works, back, and for good.
 //!
-//! The next version is this one with `next-version.patch`: format version 5, with one field more in
+//! The next version is this one with `next-version.patch`: format version 6, with one field more in
 //! log entries, snapshots, the record of a data directory and the proofs of peers.
 
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::harness::{Cluster, SETTLE, Server, eventually};
 const DOWNGRADE_MINUTES: &str = "--cluster-downgrade-minutes";
 
 /// The advice of a build that is too old.
-const ADVICE: &str = "format version 5, and this build reads up to 4: start the newer build again";
+const ADVICE: &str = "format version 6, and this build reads up to 5: start the newer build again";
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -107,11 +107,11 @@ fn next_version_is_taken_back_and_then_kept_without_losing_a_lock() {
     clients.check("before the update");
 
     update(&mut cluster, Some(&next), &clients, "during the update");
-    eventually("the leader knows that all read version 5", SETTLE, || {
-        (read_by_members(&mut cluster) == [5, 5, 5]).then_some(())
+    eventually("the leader knows that all read version 6", SETTLE, || {
+        (read_by_members(&mut cluster) == [6, 6, 6]).then_some(())
     });
     update(&mut cluster, None, &clients, "while it is taken back");
-    assert_eq!(written(&cluster), [4, 4, 4]);
+    assert_eq!(written(&cluster), [5, 5, 5]);
 
     for node in &mut cluster.nodes {
         node.set_flag(DOWNGRADE_MINUTES, "0");
@@ -123,7 +123,7 @@ fn next_version_is_taken_back_and_then_kept_without_losing_a_lock() {
     eventually("a warning that the versions differ", SETTLE, || {
         status(first)["notices"]["versions"]
             .as_str()?
-            .contains("(format 4)")
+            .contains("(format 5)")
             .then_some(())
     });
     update(
@@ -132,10 +132,10 @@ fn next_version_is_taken_back_and_then_kept_without_losing_a_lock() {
         &clients,
         "during the second update",
     );
-    eventually("all nodes write version 5", SETTLE, || {
-        (written(&cluster) == [5, 5, 5]).then_some(())
+    eventually("all nodes write version 6", SETTLE, || {
+        (written(&cluster) == [6, 6, 6]).then_some(())
     });
-    clients.check("when version 5 is written");
+    clients.check("when version 6 is written");
 
     // A downgrade is refused by the data directory, and by the others if that one is new.
     let leader = cluster.leader();
@@ -154,7 +154,7 @@ fn next_version_is_taken_back_and_then_kept_without_losing_a_lock() {
     node.set_binary(Some(&next));
     node.start();
     await_ready(node);
-    // What version 5 has written is read again: by one node, and by all of them.
+    // What version 6 has written is read again: by one node, and by all of them.
     for node in &mut cluster.nodes {
         node.kill();
     }

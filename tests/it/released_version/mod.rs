@@ -73,8 +73,8 @@ fn upgrade_with_sticky_locks_and_records(released: &Path, while_mixed: impl Fn(&
         restart_with(&mut cluster.nodes[index], None);
     }
     for node in &cluster.nodes {
-        eventually("the switch to format version 4", SETTLE, || {
-            (status(node)["format_version_written"] == 4).then_some(())
+        eventually("the switch to format version 5", SETTLE, || {
+            (status(node)["format_version_written"] == 5).then_some(())
         });
     }
     kill_all(&mut cluster);
@@ -196,7 +196,7 @@ fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_ba
     assert!(holder.try_run("job", "1").expect("a leader"));
     clients.check("after the switch");
     eventually("a follower has switched", SETTLE, || {
-        (status(&cluster.nodes[1])["format_version_written"] == 4).then_some(())
+        (status(&cluster.nodes[1])["format_version_written"] == 5).then_some(())
     });
 
     kill_all(&mut cluster);
@@ -205,7 +205,7 @@ fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_ba
     node.spawn();
     eventually("the released build refuses the data", SETTLE, || {
         node.log()
-            .find("has format version 4, and this build reads up to 2")
+            .find("has format version 5, and this build reads up to 2")
     });
     node.kill();
     node.set_binary(None);
@@ -317,7 +317,7 @@ fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_conn
     // The leader keeps its connections, and announces the switch on them.
     restart_with(&mut cluster.nodes[2], None);
     let ticket = eventually("level 2", SETTLE, || holder.try_hold("job").ok());
-    assert_eq!(status(&cluster.nodes[1])["format_version_written"], 4);
+    assert_eq!(status(&cluster.nodes[1])["format_version_written"], 5);
     kill_all(&mut cluster);
     cluster.start_all();
     assert!(holder.renew(&ticket));

@@ -29,6 +29,9 @@ pub const GRACE_SECONDS_DEFAULT: u32 = 300;
 /// The maximum of [`name::MAX_ATTEMPTS`].
 pub const ATTEMPTS_MAX: u16 = 1_000;
 
+/// The maximum length of [`name::REASON`].
+pub const REASON_BYTES_MAX: usize = 32;
+
 /// A level of the protocol. Each includes those below it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]

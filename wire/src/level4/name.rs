@@ -12,7 +12,7 @@ pub const SLOT: &str = "slot";
 pub const SCHEDULE: &str = "schedule";
 /// With a schedule: its time zone.
 pub const TZ: &str = "tz";
-/// With a schedule: the caller's clock, in seconds from 1970.
+/// With a schedule or a tick: the caller's clock, in seconds from 1970.
 pub const NOW: &str = "now";
 /// With a schedule: the time for which a queued task was scheduled, in seconds from 1970.
 pub const AT: &str = "at";
@@ -24,6 +24,14 @@ pub const REMEMBER: &str = "remember";
 pub const NOT_BEFORE: &str = "not_before";
 /// On a begin, and the reply to a schedule: when the next run is due, in seconds from 1970.
 pub const DUE: &str = "due";
+/// On a begin, and the reply to a schedule: the time that the run stands for, in seconds from 1970.
+pub const TICK: &str = "tick";
+/// With a tick: that of the following run.
+pub const NEXT: &str = "next";
+/// With the tick of a schedule: the seconds by which the call came after it.
+pub const LATE: &str = "late";
+/// On step 1 of a run: the caller will not work, and only asks whether the run has a record.
+pub const PEEK: &str = "peek";
 /// On a begin: by how many seconds the next run may be late.
 pub const GRACE: &str = "grace";
 /// On a begin that writes the record: how often the run may be started.
@@ -32,6 +40,10 @@ pub const MAX_ATTEMPTS: &str = "max_attempts";
 pub const OUTCOME: &str = "outcome";
 /// On the finish of a failed run: leaves the run to the next caller.
 pub const RETRY: &str = "retry";
+/// On the finish of a failed run: why it has failed, in a few words.
+pub const REASON: &str = "reason";
+/// On the reply to a begin: why the call is probably not what its owner meant, for people.
+pub const WARNING: &str = "warning";
 /// On the reply to a begin: the number of this attempt, from 1.
 pub const ATTEMPT: &str = "attempt";
 /// On the reply to a begin: the id of the job's last successful run.

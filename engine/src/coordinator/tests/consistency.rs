@@ -187,7 +187,9 @@ fn records_to_come(serving: &Serving, keys: &[Key]) -> usize {
         Tenure::Sticky(_) => None,
     });
     let asked = sticky_requests(serving).filter_map(|request| match &request.command {
-        Command::Run(run) | Command::RunWith(run, _) => Some(&run.record),
+        Command::Run(run) | Command::RunWith(run, _) | Command::RunWithExtras(run, ..) => {
+            Some(&run.record)
+        }
         _ => None,
     });
     let missing = reserved

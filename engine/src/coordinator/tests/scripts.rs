@@ -47,7 +47,7 @@ use crate::lock_table::{Batch, Command, STAMP_MAX, Stamp, TokenFloor};
 use crate::{LeaderEpoch, Leadership};
 use goldenscript::{ArgumentConsumer, Context, Runner};
 use wire::level3::{Holders, Reason, Reply, Request};
-use wire::level4::{Attributes, Envelope, Level};
+use wire::level4::{Attributes, Envelope};
 use wire::{Key, Owner, Token};
 
 use super::requests::{Outcome, parse};
@@ -141,7 +141,8 @@ impl Script {
             }
             "wall" => Event::WallClock(positional(args)?.parse::<u64>()? * 1_000),
             "retire" => Event::Retire(key(args)?),
-            "level_4" => Event::Level(Level::Four),
+            "level_4" => Event::FormatVersion(4),
+            "format_5" => Event::FormatVersion(5),
             "stop" => Event::Stopping,
             _ => return Ok(None),
         }))
@@ -427,7 +428,7 @@ fn describe_batch(batch: &Batch) -> String {
                 write!(output, "{comma} unstick {key} {}", holder.0)
             }
             Command::Retire { key } => write!(output, "{comma} retire {key}"),
-            Command::Run(run) | Command::RunWith(run, _) => {
+            Command::Run(run) | Command::RunWith(run, _) | Command::RunWithExtras(run, ..) => {
                 write!(output, "{comma} {:?} {}", run.step, run.record)
             }
             Command::Renew { key, token, .. } => {

@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
 use wire::level3::Reason;
-use wire::level4::Level;
 
 use crate::applier::Applier;
 use crate::identity::{Identity, Quota, Requester};
@@ -260,7 +259,7 @@ impl World {
 
     /// This node applies the switch to format version 3.
     pub(super) fn switch(&mut self) -> Vec<Effect> {
-        self.handle(Event::Level(Level::Three))
+        self.handle(Event::FormatVersion(3))
     }
 
     /// Lets all tables begin in format version 3, without slots or jobs.
@@ -454,7 +453,7 @@ impl World {
             EntryContent::Switch => {
                 node.version = VERSION_MAX;
                 node.applier.switch_to(VERSION_MAX);
-                (None, Some(Event::Level(Level::Four)))
+                (None, Some(Event::FormatVersion(VERSION_MAX)))
             }
             EntryContent::Activate { origin, epoch } => {
                 let activated = node.applier.activate(term, origin, epoch, active_keys_max);
@@ -591,8 +590,8 @@ fn describe(event: &Event) -> String {
         Event::Closed(session) => format!("close s{}", session.0),
         Event::Undelivered { key, token } => format!("undelivered {key} token={token}"),
         Event::ForcedRelease { key, token } => format!("force {key} token={token}"),
-        Event::Level(Level::Four) => "level_4".to_owned(),
-        Event::Level(_) => "switch".to_owned(),
+        Event::FormatVersion(4..) => "level_4".to_owned(),
+        Event::FormatVersion(_) => "switch".to_owned(),
         Event::WallClock(_) | Event::Named(..) | Event::Retire(_) => unreachable!("no life has it"),
         Event::Stopping => "stop".to_owned(),
         Event::Tick => "tick".to_owned(),

@@ -66,6 +66,57 @@ fn a_full_table_evicts_only_unscheduled_jobs_and_reports_a_scheduled_one_without
 }
 
 #[test]
+#[ignore = "heavy: fills a table"]
+fn a_crowd_evicts_no_job_that_needs_attention_and_a_failure_without_room_is_reported() {
+    let runners = &mut Runners::new();
+    runners.version = 5;
+    let (scheduled, plain) = (runners.details(Some(9)), runners.details(None));
+    let end = |runners: &mut Runners, job: &str, tail| {
+        let record = format!("{job}@1");
+        runners.step(Begin, &record, 1, "", plain).unwrap();
+        match tail {
+            "interrupted" => runners.release(job, 1),
+            _ => drop(runners.step(Finish, &record, 1, tail, plain).unwrap()),
+        }
+    };
+    end(runners, "a-failed", "exit 3");
+    end(runners, "a-interrupted", "interrupted");
+    end(runners, "a-ok", "ok");
+    for number in 3..JOBS_MAX {
+        let is_crowded = runners.table.jobs.as_ref().unwrap().kept() >= 3_277;
+        if number % 100 == 0 || (3_270..3_280).contains(&number) {
+            assert_eq!(runners.table.census().job_crowd.is_some(), is_crowded);
+        }
+        assert!(run(runners, &format!("user/{number}"), scheduled));
+    }
+    let crowd = runners.table.census().job_crowd.unwrap();
+    assert_eq!(
+        (crowd.jobs, &*crowd.prefix, crowd.with_prefix),
+        (4_095, "user/", 4_093)
+    );
+    let kept = |runners: &mut Runners| {
+        runners.restart();
+        let listing = runners.table.jobs("a", Stamp(0));
+        let keys = Vec::from_iter(listing.jobs.iter().map(|listed| listed.job.key.as_str()));
+        (
+            keys.join(" "),
+            listing.without_room.map(|key| key.to_string()),
+        )
+    };
+    assert!(run(runners, "user/last", scheduled));
+    assert!(!run(runners, "a-unlisted", plain));
+    let both = "a-failed a-interrupted".to_owned();
+    assert_eq!(kept(runners), (both.clone(), None));
+    end(runners, "a-lost", "exit 3");
+    assert_eq!(kept(runners), (both.clone(), Some("a-lost".to_owned())));
+    // There is room again, but the failure is still missing.
+    assert!(run(runners, "a-failed", plain));
+    assert_eq!(kept(runners), (both.clone(), Some("a-lost".to_owned())));
+    runners.retire("user/last");
+    assert_eq!(kept(runners), (both, None));
+}
+
+#[test]
 fn the_state_of_a_job_is_what_its_runners_did() {
     for seed in 0..200 {
         let (mut random, mut runners) = (fastrand::Rng::with_seed(seed), Runners::new());

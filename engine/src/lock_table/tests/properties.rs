@@ -356,7 +356,7 @@ impl Model {
             Command::Run(run) => {
                 Outcome::Changed(self.run(&run, RunDetails::LEVEL_3).map(Box::new))
             }
-            Command::RunWith(run, details) => {
+            Command::RunWith(run, details) | Command::RunWithExtras(run, details, _) => {
                 Outcome::Changed(self.run(&run, *details).map(Box::new))
             }
             Command::Retire { .. } => Outcome::Retired(false),

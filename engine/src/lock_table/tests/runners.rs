@@ -4,8 +4,9 @@
 //! - `begin JOB@ID by=N [max=N] [due=T]`: acquires the key unless it holds it, and begins; with
 //!   `max` it writes the record first. A client that skips releases the key
 //! - `finish JOB@ID by=N OUTCOME [retry]`
+//! - from version 5, a begin takes `tick=T`, whose next is `due`, or `peek=1`; a finish `exit=N`
 //! - `forget JOB@ID`, `retire JOB`, `jobs`, `slots`
-//! - `version N`, `switch`: the format version of the following entries; the switch to version 4
+//! - `version N`, `switch`: the format version of the following entries; the switch to version 4, or to that
 //!
 //! Every command takes `at=T`, in seconds of both cluster time and wall time. A step with `level=3`
 //! has no attributes. The grace is 5 s. After each command the table goes through a snapshot.
@@ -20,14 +21,16 @@ use wire::{Lease, Token};
 
 use crate::lock_table::{
     ACTIVE_KEYS_MAX, Attempt, Batch, Change, Command, Due, DueChange, ListedJob, LockTable,
-    Outcome, Refusal, RunCommand, RunDetails, Stamp, Verdict, WallTime,
+    Outcome, Refusal, RunCommand, RunDetails, RunExtras, Stamp, Tick, Verdict, WallTime,
 };
 use crate::testscripts::{applicant, claim, play, time};
 
 pub(super) struct Runners {
     pub(super) table: LockTable,
     pub(super) seconds: u64,
-    version: u8,
+    pub(super) version: u8,
+    /// For the next step only.
+    pub(super) extras: RunExtras,
     /// The newest grant of each client.
     tokens: BTreeMap<u64, Token>,
 }
@@ -38,6 +41,7 @@ impl Runners {
             table: LockTable::new(ACTIVE_KEYS_MAX),
             seconds: 0,
             version: 4,
+            extras: RunExtras::default(),
             tokens: BTreeMap::new(),
         }
     }
@@ -119,13 +123,16 @@ impl Runners {
         });
         let command = match self.version {
             ..4 => Command::Run(run),
-            _ => Command::RunWith(run, details.into()),
+            4 => Command::RunWith(run, details.into()),
+            _ => {
+                Command::RunWithExtras(run, details.into(), std::mem::take(&mut self.extras).into())
+            }
         };
         let Some(Outcome::Changed(change)) = self.apply(Some(command)) else {
             panic!("it is no outcome of a step");
         };
         change.inspect(|change| {
-            if change.verdict == Some(Verdict::Skip) {
+            if step != RunStep::Finish && change.reserving.is_none() {
                 self.release(job, by);
             }
         })
@@ -138,7 +145,7 @@ impl Runners {
 
     /// Replaces the table with what its snapshot decodes to.
     pub(super) fn restart(&mut self) {
-        let decoded = LockTable::decode(&self.table.image().encode(4)).unwrap();
+        let decoded = LockTable::decode(&self.table.image().encode(self.version.max(4))).unwrap();
         assert_eq!(decoded.image(), self.table.image());
         assert_eq!(decoded.summary(), self.table.summary());
         self.table = decoded;
@@ -150,9 +157,10 @@ impl Runner for Runners {
 
     fn run(&mut self, command: &Self::Command, _: &Context) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
-        let [at, by, limit, attempt, max, due, level] =
-            ["at", "by", "limit", "attempt", "max", "due", "level"]
-                .map(|name| args.take_key(name).map(|text| text.parse::<u16>().unwrap()));
+        let [at, by, limit, attempt, max, due, level, tick, peek, exit] = [
+            "at", "by", "limit", "attempt", "max", "due", "level", "tick", "peek", "exit",
+        ]
+        .map(|name| args.take_key(name).map(|text| text.parse::<u16>().unwrap()));
         self.seconds = at.map_or(self.seconds, u64::from);
         let (key, by) = (args.next_pos().unwrap_or(""), by.unwrap_or(1).into());
         let tail = args.next_pos().unwrap_or("started");
@@ -167,11 +175,20 @@ impl Runner for Runners {
             "-"
         };
         args.reject_next()?;
+        let wall = |seconds: u16| WallTime(seconds.into());
+        self.extras = RunExtras {
+            tick: tick.zip(due).map(|(at, next)| Tick {
+                at: wall(at),
+                next: wall(next),
+            }),
+            is_peek: peek.is_some(),
+            reason: exit.map(|code| format!("exit {code}")),
+        };
         let begin = max.map_or(RunStep::Begin, |_| RunStep::BeginAtMostOnce);
         let mut lines = Vec::new();
         match command.name.as_str() {
             "version" => self.version = key.parse()?,
-            "switch" => self.table.switch_to(4),
+            "switch" => self.table.switch_to(self.version.max(4)),
             "permit" => {
                 lines.push(self.permit(key, by, attempt.unwrap_or(1).into(), limit.unwrap()))
             }
@@ -219,10 +236,16 @@ fn of_step(result: Result<Box<Change>, Refusal>) -> String {
         ),
         Some(Verdict::Ended { outcome, attempt }) => format!("{outcome} attempt={attempt}"),
         Some(Verdict::Skip) => "skip".to_owned(),
+        None if change.sticky.is_none() => "peeked".to_owned(),
         None => "repeated".to_owned(),
     };
     let record = change.sticky.and_then(|record| record.outcome());
-    format!("{verdict} record={}", shown(record))
+    let misfit = change.misfit.map(|id| format!(" misfit={id}"));
+    format!(
+        "{verdict} record={}{}",
+        shown(record),
+        misfit.unwrap_or_default()
+    )
 }
 
 fn of_job(listed: &ListedJob, seconds: u64) -> String {
@@ -242,7 +265,10 @@ fn of_job(listed: &ListedJob, seconds: u64) -> String {
                 .map(|run| format!("{}/{}", run.id, wall(run.at)))
         ),
         wall(job.due.map(|due| due.at)),
-        listed.is_failing(),
+        match listed.failure().filter(|_| job.order.is_some()) {
+            Some(failure) => format!("{} ({})", failure.id, failure.reason),
+            None => listed.is_failing().to_string(),
+        },
     )
 }
 

@@ -25,6 +25,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use storage::Storage;
 use wire::KEY_BYTES_MAX;
 use wire::level3::LABEL_BYTES_MAX;
+use wire::level4::REASON_BYTES_MAX;
 
 use crate::state_machine::RaftHandle;
 use crate::transport::PeerNetwork;
@@ -43,11 +44,12 @@ const LOG_BYTES_MAX: u64 = 96 << 20;
 
 /// Largest snapshot: a full table with the longest keys, labels and names of identities. Each grant
 /// takes some numbers besides. The largest tenure is a reservation, which names a second key. A
-/// job's key and its two ids are no longer than two keys.
+/// job's key and its four ids are no longer than four keys.
 pub const SNAPSHOT_BYTES_MAX: u64 = ACTIVE_KEYS_MAX as u64
     * (KEY_BYTES_MAX + LABEL_BYTES_MAX + NAME_BYTES_MAX + 68) as u64
     + (PLACES_MAX * (KEY_BYTES_MAX + 21)) as u64
-    + (JOBS_MAX * (2 * KEY_BYTES_MAX + LABEL_BYTES_MAX + NAME_BYTES_MAX + 108)) as u64
+    + (JOBS_MAX * (4 * KEY_BYTES_MAX + LABEL_BYTES_MAX + NAME_BYTES_MAX + REASON_BYTES_MAX + 190))
+        as u64
     + 256;
 
 /// Most that a data directory takes: the log at its greatest length and what is written to it
@@ -173,8 +175,8 @@ mod tests {
     use std::sync::Arc;
 
     use engine::lock_table::{
-        Applicant, Batch, Command, Due, DueChange, LockTable, RunCommand, RunDetails, Stamp,
-        StickCommand, WallTime,
+        Applicant, Batch, Command, Due, DueChange, LockTable, RunCommand, RunDetails, RunExtras,
+        Stamp, StickCommand, Tick, WallTime,
     };
 
     #[test]
@@ -225,7 +227,12 @@ mod tests {
                 label: longest.label.clone(),
                 hold_seconds_max: Some(1),
             };
-            Command::RunWith(run.into(), details.into())
+            let extras = RunExtras {
+                tick: Some(Tick { at, next: at }),
+                is_peek: false,
+                reason: Some("x".repeat(REASON_BYTES_MAX)),
+            };
+            Command::RunWithExtras(run.into(), details.into(), extras.into())
         };
         let batch_of = |commands| Batch {
             origin: 1,

@@ -58,7 +58,7 @@ impl Proof {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, codec::Error> {
         let (version, body) = FORMAT.split(bytes)?;
         match version {
-            1..=4 => FORMAT.decode_body(body),
+            1..=5 => FORMAT.decode_body(body),
             _ => Err(FORMAT.unknown(version)),
         }
     }

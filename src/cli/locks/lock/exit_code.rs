@@ -36,6 +36,16 @@ impl CommandEnd {
     pub(super) fn is_out_of_time(&self) -> bool {
         self.code == EXIT_LEASE_OVER && self.ending != Ending::Exited
     }
+
+    /// Returns why a command that did not end by itself has failed, unless it was interrupted.
+    pub(in crate::cli::locks) fn failure_reason(&self) -> Option<&'static str> {
+        match (self.ending, self.cause) {
+            _ if self.is_interrupted => None,
+            (Ending::NotStarted, _) => Some("not started"),
+            (Ending::Stopped, StopCause::MaxHold) => Some("stopped at --max-hold"),
+            _ => None,
+        }
+    }
 }
 
 /// Why the lease ended, if it did before the command.

@@ -5,7 +5,7 @@
 //!
 //! Handles: a run that is skipped although it never got to its end. Only a command that ended by
 //! itself is recorded. If it was stopped, interrupted or never started, the lock is released
-//! without a record, and the next caller takes over.
+//! without a record, and the next caller takes over. The job keeps the reason, if there is one.
 //!
 //! Handles: a caller that waits for so long that the run's record is written and expires meanwhile.
 //! A missing record then proves nothing, so that caller fails.
@@ -21,6 +21,7 @@ mod zone;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::ArgGroup;
+use client::{Begun, RunDecision};
 use client::{Error, FOREVER, Label, Once, RunOutcome, Ticket};
 use rustix::process::Signal;
 use wire::level4::{ATTEMPTS_MAX, GRACE_SECONDS_MAX};
@@ -104,13 +105,12 @@ pub struct OnceArgs {
 
 impl OnceArgs {
     /// Returns the options of the begin.
-    fn describe(&self, run: &NamedRun, label: &Label, is_too_late: bool) -> Once {
+    fn describe(&self, run: &NamedRun, label: &Label) -> Once {
         let mut once = Once::id(&run.id)
             .remember(run.remember)
             .label(label.as_str());
-        // A caller that will not start the command must not record a start, or a stale due time.
-        if is_too_late {
-            return once;
+        if let Some(ticks) = run.ticks {
+            once = once.ticks(ticks, run.late);
         }
         if let Some(due) = run.due {
             once = once.due(UNIX_EPOCH + Duration::from_secs(due));
@@ -126,11 +126,11 @@ impl OnceArgs {
     }
 
     /// Reports a run that has begun, and that this caller does not record as ended.
-    fn report_unfinished(&self, run: &client::Run) {
+    fn report_unfinished(&self, run: &client::Run, state: RunOutcome) {
         match self.max_attempts {
             // A cluster that does not count attempts accepts only a limit of 1.
             Some(max) => notices::attempt_used(&self.key, &run.id, run.attempt.unwrap_or(1), max),
-            None => notices::unfinished(&self.key, &run.id, self.at_most_once),
+            None => notices::unfinished(&self.key, &run.id, self.at_most_once.then_some(state)),
         }
     }
 }
@@ -208,40 +208,45 @@ async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), C
     }
     let tickets = job.acquire(WaitStyle::Scheduled).await?;
     let mut ticket = tickets.into_iter().next().expect("there is one key");
+    let once = args.describe(run, &request.label(std::process::id(), None));
     let is_too_late = || called.elapsed() >= run.remember;
-    let label = request.label(std::process::id(), None);
-    let was_too_late = is_too_late();
-    let once = args.describe(run, &label, was_too_late);
+    let begun = ticket.begin_run_in_time(once, is_too_late);
+    let decision = begin(args, &mut job, begun).await.map(|begun| {
+        if let Some(warning) = begun.warning.filter(|_| !request.is_quiet()) {
+            complain!("warning: {record:?}: {warning}");
+        }
+        begun.decision
+    });
     let has_succeeded = |record: &Label| RunOutcome::of_label(record.as_str()) == RunOutcome::Ok;
-    let early_end = match begin(args, &mut job, &mut ticket, once).await {
-        Ok(None) if is_too_late() => {
-            if !was_too_late && (args.at_most_once || args.max_attempts.is_some()) {
-                args.report_unfinished(ticket.run().expect("it has begun"));
+    let result = match decision {
+        Ok(RunDecision::Work) => {
+            request.warn_if_volatile(&job.client, "the record of this run");
+            return work(args, &mut job, ticket, record).await;
+        }
+        Ok(RunDecision::Skip { label, is_peek }) => match args.max_attempts {
+            // A peek has not asked for an attempt, so there may be one left.
+            Some(_) if !has_succeeded(&label) && is_peek => {
+                Err(waited_too_long(record, run.remember))
             }
-            Some(Err(waited_too_long(record, run.remember)))
+            Some(_) if !has_succeeded(&label) => {
+                Err(notices::no_attempt_left(&args.key, &run.id, label.as_str()))
+            }
+            _ => {
+                notices::skipped(&args.key, &run.id, label.as_str(), request.is_quiet());
+                Ok(())
+            }
+        },
+        Ok(RunDecision::TooLate { wrote_record }) => {
+            if wrote_record {
+                args.report_unfinished(ticket.run().expect("it has begun"), RunOutcome::Started);
+            }
+            Err(waited_too_long(record, run.remember))
         }
-        Ok(None) => None,
-        Ok(Some(label)) if args.max_attempts.is_some() && !has_succeeded(&label) => {
-            // A late caller has not asked for an attempt, so there may be one left.
-            Some(Err(if was_too_late {
-                waited_too_long(record, run.remember)
-            } else {
-                notices::no_attempt_left(&args.key, &run.id, label.as_str())
-            }))
-        }
-        Ok(Some(label)) => {
-            notices::skipped(&args.key, &run.id, label.as_str(), request.is_quiet());
-            Some(Ok(()))
-        }
-        Err(error) => Some(Err(error)),
+        Err(error) => Err(error),
     };
-    if let Some(result) = early_end {
-        // If the release fails, the lease ends the grant.
-        let _ = ticket.release().await;
-        return result;
-    }
-    request.warn_if_volatile(&job.client, "the record of this run");
-    work(args, &mut job, ticket, record).await
+    // If the release fails, the lease ends the grant.
+    let _ = ticket.release().await;
+    result
 }
 
 /// Runs the command of a run that has begun, and reports its end.
@@ -259,15 +264,18 @@ async fn work(
     ];
     let tickets = ticket.into();
     let end = job.run_command(&tickets, &variables).await;
-    let end = end.inspect_err(|_| args.report_unfinished(&run))?;
+    let end = end.inspect_err(|_| args.report_unfinished(&run, RunOutcome::Started))?;
     let ticket = tickets.into_iter().next().expect("there is one key");
-    let released = match outcome(end) {
-        Some(outcome) if args.retry_failed && end.code != 0 => ticket.fail_run(&outcome).await,
-        Some(outcome) => return finish(args, job, ticket, record, &outcome, end.code).await,
-        None => ticket.release().await,
+    let (released, state) = match (outcome(end), end.failure_reason()) {
+        (Some(outcome), _) if args.retry_failed && end.code != 0 => {
+            (ticket.fail_run(&outcome).await, RunOutcome::Failed)
+        }
+        (Some(outcome), _) => return finish(args, job, ticket, record, &outcome, end.code).await,
+        (None, Some(reason)) => (ticket.fail_run_because(reason).await, RunOutcome::Failed),
+        (None, None) => (ticket.release().await, RunOutcome::Started),
     };
     let result = job.exit(end, &released);
-    args.report_unfinished(&run);
+    args.report_unfinished(&run, state);
     result
 }
 
@@ -313,15 +321,14 @@ async fn unless_signalled<T>(
     }
 }
 
-/// Begins the run. Returns its record, if it has one. A signal ends the wait for the reply.
+/// Waits for the reply to the begin, and words its error. A signal ends the wait.
 async fn begin(
     args: &OnceArgs,
     job: &mut LockedJob<'_>,
-    ticket: &mut Ticket,
-    run: Once,
-) -> Result<Option<Label>, CliError> {
-    let error = match unless_signalled(job, ticket.begin_run(run)).await? {
-        Ok(record) => return Ok(record),
+    begun: impl Future<Output = Result<Begun, Error>>,
+) -> Result<Begun, CliError> {
+    let error = match unless_signalled(job, begun).await? {
+        Ok(begun) => return Ok(begun),
         Err(error) => error,
     };
     let failure = diagnose(&args.connect, &job.client, &error).await;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use client::RunOutcome;
+
 use crate::cli::error::CliError;
 use crate::cli::output::is_watched;
 
@@ -21,12 +23,12 @@ pub(super) fn skipped(key: &str, id: &str, label: &str, is_quiet: bool) {
     }
 }
 
-/// Reports a run that has begun, and whose end is not recorded.
-pub(super) fn unfinished(key: &str, id: &str, is_at_most_once: bool) {
+/// Reports a run whose command did not end by itself. With `--at-most-once` it has a record.
+pub(super) fn unfinished(key: &str, id: &str, recorded: Option<RunOutcome>) {
     let record = format!("{key}@{id}");
-    if is_at_most_once {
+    if let Some(state) = recorded {
         let advice = how_to_repeat(key, id);
-        complain!("{record:?} stays recorded as started. {advice}");
+        complain!("{record:?} stays recorded as {state}. {advice}");
     } else {
         complain!("{record:?} was not recorded, so the next caller may repeat it");
     }

@@ -185,7 +185,7 @@ impl Life {
 
     fn switch(&mut self) {
         if self.setup.level == Level::Four && self.world.node().version >= 4 {
-            self.handle(Event::Level(Level::Four));
+            self.handle(Event::FormatVersion(self.world.node().version));
         } else if self.setup.level > Level::One {
             let effects = self.world.switch();
             self.observe(&effects);

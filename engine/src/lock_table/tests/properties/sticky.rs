@@ -194,6 +194,7 @@ impl Model {
             sticky: Some(self.set(at, terms, label, stick.hold_seconds_max)),
             reserving: None,
             verdict: None,
+            misfit: None,
             released: named
                 .and(short)
                 .map(|at| self.locks.remove(at).0.grant.token),

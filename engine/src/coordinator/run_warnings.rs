@@ -1,0 +1,97 @@
+//! Words the warning for a call of `once` that is valid, but probably not what its owner meant.
+//!
+//! Handles: *runs that are lost or doubled in silence,* because callers disagree about the schedule
+//! or the time. The leader decides and words it, so that all clients give the same warning.
+
+use wire::level4::GRACE_SECONDS_DEFAULT;
+
+use super::options::Options;
+use crate::lock_table::{AHEAD_SECONDS_MAX, Change, Verdict};
+
+/// The time that a scheduler may take to start a call, which is never late.
+const START_SECONDS_MAX: u64 = 30;
+
+/// The facts about a begin that are known when it arrives. All times are seconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CallTiming {
+    /// How far the caller's clock is ahead of the leader's, if that is too far.
+    clock_ahead: Option<u64>,
+    /// How far it is behind, if that is too far.
+    clock_behind: Option<u64>,
+    /// How far the run's tick is ahead of the leader's clock, if that is too far.
+    tick_ahead: Option<u64>,
+    /// How long after its tick the call came, if that is more than the grace.
+    late: Option<u64>,
+}
+
+impl CallTiming {
+    /// `now` is the leader's clock. The caller has read its own during the `held` seconds of its
+    /// grant, so a begin that was retried during an outage is not taken for a slow clock.
+    pub(super) fn of(options: &Options, now: u64, held: u64) -> Self {
+        let excess = |later: u64, earlier: u64, allowed: u64| {
+            later.checked_sub(earlier).filter(|gap| *gap > allowed)
+        };
+        let (clock, tick) = (options.now, options.extras.tick);
+        let grace = options.grace.unwrap_or(GRACE_SECONDS_DEFAULT);
+        Self {
+            clock_ahead: clock.and_then(|clock| excess(clock, now, AHEAD_SECONDS_MAX)),
+            clock_behind: clock.and_then(|clock| excess(now, clock, AHEAD_SECONDS_MAX + held)),
+            tick_ahead: tick.and_then(|tick| excess(tick.at.0, now, AHEAD_SECONDS_MAX)),
+            // With a grace of 0, the few seconds that cron takes to start a call are still on time.
+            late: options
+                .late
+                .filter(|late| *late > u64::from(grace).max(START_SECONDS_MAX)),
+        }
+    }
+
+    /// Returns the warning for the step that has made `change`. A wrong clock comes first, because
+    /// it also explains the others.
+    pub(super) fn warning(&self, change: &Change) -> Option<String> {
+        let clock = |seconds, side| {
+            format!(
+                "this host's clock is {} {side} the leader's, so hosts may name different runs. \
+                 Check the time on both",
+                span(seconds)
+            )
+        };
+        let tick = |seconds| {
+            format!(
+                "this run's tick is {} in the future, so the job needs attention, and the call \
+                 at that time will be skipped unless the run is forgotten. Check `at` and its unit",
+                span(seconds)
+            )
+        };
+        let misfit = |id| {
+            format!(
+                "this call's schedule does not fit the job's newest run, {id}, so runs may be \
+                 lost or doubled. Unless you have just changed it, the callers differ in their \
+                 schedule, time zone or zone data, or two jobs share this key"
+            )
+        };
+        let late = |seconds| {
+            format!(
+                "this call came {} after its run's tick, and is skipped because that run has a \
+                 record. If cron made the call, its fields differ from the schedule. To run the \
+                 job again, first use `ticketing once --forget`",
+                span(seconds)
+            )
+        };
+        let is_skipped = change.verdict == Some(Verdict::Skip);
+        (self.clock_ahead.map(|seconds| clock(seconds, "ahead of")))
+            .or_else(|| self.clock_behind.map(|seconds| clock(seconds, "behind")))
+            .or_else(|| self.tick_ahead.map(tick))
+            .or_else(|| change.misfit.as_ref().map(misfit))
+            .or_else(|| self.late.filter(|_| is_skipped).map(late))
+    }
+}
+
+/// Formats a duration in one unit, rounded to the nearest.
+fn span(seconds: u64) -> String {
+    let (unit, name) = match seconds {
+        0..120 => (1, "seconds"),
+        120..7_200 => (60, "minutes"),
+        7_200..172_800 => (3_600, "hours"),
+        _ => (86_400, "days"),
+    };
+    format!("{} {name}", (seconds + unit / 2) / unit)
+}

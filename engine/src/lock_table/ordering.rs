@@ -1,0 +1,295 @@
+//! Orders the runs of a job by their ticks, from format version 5.
+//!
+//! Handles: *callers that come late, twice, out of order, or with a wrong clock.* If the last one to
+//! arrive were believed, a job that has failed or stopped could be shown as `ok`.
+//!
+//! | rule | so that |
+//! |---|---|
+//! | A skip sets the due time only if that follows from the run's tick | a duplicate of an old task does not clear `overdue` |
+//! | A run never moves the due time or the last success to an earlier tick | an incremental job is not sent back |
+//! | Any failure shows, until a success of that run or a newer one | a late retry does not hide tonight's failure |
+//! | On a scheduled job, a run with an id of the caller's is older than all others, unless it names the newest | a backfill changes nothing |
+//! | A tick far ahead of the leader's clock moves nothing, and counts as a failure | a wrong clock cannot silence a job for a year |
+//!
+//! If the leader shared the caller's wrong clock, such a tick was stored. It stops counting once a
+//! leader sees it in the future, so the next run repairs the job.
+//!
+//! None of this refuses or skips a run: a leader with a wrong clock raises alerts, and stops no job.
+
+use serde::{Deserialize, Serialize};
+use wire::level4::RunOutcome;
+
+use super::job::{Job, ListedJob};
+use super::run_details::{DueChange, RunDetails, WallTime};
+use super::run_extras::{Tick, tick_in_id};
+
+/// How far a tick may be ahead of the leader's clock. Replicas apply it, so another value needs a
+/// new format version.
+pub const AHEAD_SECONDS_MAX: u64 = 120;
+
+const INTERRUPTED: &str = "interrupted";
+const AHEAD: &str = "tick in the future";
+
+/// The fields that format version 5 adds to a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Order {
+    /// The run that has set the due time; `None` if all ticks so far were in the future.
+    newest: Option<Newest>,
+    /// The position of [`Job::latest`].
+    pub(super) latest: Position,
+    /// The tick of [`Job::success`].
+    success_tick: Option<WallTime>,
+    /// The newest failure that no success has cleared. The latest run may have been interrupted since.
+    pub(super) failure: Option<Failure>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Newest {
+    id: String,
+    tick: Option<WallTime>,
+    /// The following tick, if the caller has sent it.
+    next: Option<WallTime>,
+}
+
+/// The place of a run among those of its job. The position of a variant is its number in snapshots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Position {
+    /// Its tick is not known, so it is newer than the runs that arrived before it.
+    Arrival,
+    /// It has this tick.
+    At(WallTime),
+    /// It has an id of the caller's, on a scheduled job.
+    Backfill,
+    /// Its tick was in the future.
+    Ahead,
+}
+
+/// A run that needs attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    /// The run's id.
+    pub id: String,
+    /// A few words, such as `exit 3`.
+    pub reason: String,
+    /// True if its runner's grant ended without an outcome.
+    pub is_interrupted: bool,
+    position: Position,
+    /// True if it also stands for another run, so that repeating this one does not clear it.
+    needs_newer_run: bool,
+}
+
+impl Failure {
+    fn new(id: &str, position: Position, reason: &str) -> Self {
+        Self {
+            id: id.to_owned(),
+            reason: reason.to_owned(),
+            is_interrupted: false,
+            position,
+            needs_newer_run: false,
+        }
+    }
+
+    /// Returns the interruption of the job's latest run.
+    pub(super) fn interruption(job: &Job, position: Position) -> Self {
+        Self {
+            is_interrupted: true,
+            ..Self::new(&job.latest.id, position, INTERRUPTED)
+        }
+    }
+
+    /// Returns the failure of a job from before format version 5, which kept no reason.
+    pub(super) fn without_reason(job: &Job, position: Position) -> Self {
+        Self::new(&job.latest.id, position, RunOutcome::Failed.as_str())
+    }
+}
+
+/// One step of a run, as far as it matters to the order.
+pub(super) struct OrderedStep<'a> {
+    pub(super) id: &'a str,
+    pub(super) details: RunDetails,
+    pub(super) tick: Option<Tick>,
+}
+
+impl OrderedStep<'_> {
+    /// Returns true if the step's due time follows from its tick. A released caller of a schedule
+    /// counts it from its own clock.
+    pub(super) fn has_due_of_its_tick(&self) -> bool {
+        self.tick.is_some() || tick_in_id(self.id).is_none()
+    }
+
+    fn is_ahead(&self, tick: WallTime) -> bool {
+        let now = self.details.at;
+        now.is_some_and(|now| tick.0.saturating_sub(now.0) > AHEAD_SECONDS_MAX)
+    }
+
+    /// Returns true if a run at `position` is the one with the tick `other`, or newer.
+    fn reaches(&self, position: Position, other: Option<WallTime>) -> bool {
+        match position {
+            Position::Arrival => true,
+            Position::At(tick) => other.is_none_or(|other| tick >= other || self.is_ahead(other)),
+            Position::Backfill | Position::Ahead => false,
+        }
+    }
+}
+
+impl Position {
+    fn tick(self) -> Option<WallTime> {
+        match self {
+            Self::At(tick) => Some(tick),
+            _ => None,
+        }
+    }
+}
+
+impl Order {
+    /// The order of a job without runs.
+    pub(super) const EMPTY: Self = Self {
+        newest: None,
+        latest: Position::Arrival,
+        success_tick: None,
+        failure: None,
+    };
+
+    /// Returns the order of a job at the switch. Its latest run counts as the newest.
+    pub(super) fn at_switch(job: &Job) -> Self {
+        let tick = |id: &str| tick_in_id(id).filter(|_| job.due.is_some());
+        let (id, newest_tick) = (job.latest.id.clone(), tick(&job.latest.id));
+        let latest = newest_tick.map_or(Position::Arrival, Position::At);
+        let has_failed = match job.latest.outcome {
+            RunOutcome::Ok => false,
+            RunOutcome::Started => job.failed_before,
+            _ => true,
+        };
+        Self {
+            newest: Some(Newest {
+                id,
+                tick: newest_tick,
+                next: None,
+            }),
+            latest,
+            success_tick: job.success.as_ref().and_then(|success| tick(&success.id)),
+            failure: has_failed.then(|| Failure::without_reason(job, latest)),
+        }
+    }
+
+    /// Returns the order of `old` for another attempt, which replaces its latest run.
+    pub(super) fn after(old: &ListedJob, step: &OrderedStep) -> Option<Self> {
+        let mut order = old.job.order.clone()?;
+        if old.is_interrupted() {
+            order.note_failure(Failure::interruption(&old.job, order.latest), step);
+        }
+        Some(order)
+    }
+
+    /// Returns the position of a run that begins, or that a caller skips.
+    pub(super) fn position(&self, step: &OrderedStep, is_scheduled: bool) -> Position {
+        // Only a caller that has chosen the id leaves the due time as it is.
+        let has_own_id = step.tick.is_none() && step.details.due == DueChange::Keep;
+        if has_own_id && is_scheduled && !self.is_newest(step.id) {
+            return Position::Backfill;
+        }
+        let in_id = || tick_in_id(step.id).filter(|_| !has_own_id);
+        self.position_at(step.tick.map(|tick| tick.at).or_else(in_id), step)
+    }
+
+    /// Returns the position of a run that finishes, and whose begin is not known.
+    pub(super) fn position_without_begin(&self, step: &OrderedStep) -> Position {
+        self.position_at(tick_in_id(step.id), step)
+    }
+
+    fn position_at(&self, tick: Option<WallTime>, step: &OrderedStep) -> Position {
+        let of_newest = || self.newest.as_ref().filter(|it| it.id == step.id)?.tick;
+        match tick.or_else(of_newest) {
+            Some(tick) if step.is_ahead(tick) => Position::Ahead,
+            Some(tick) => Position::At(tick),
+            None => Position::Arrival,
+        }
+    }
+
+    pub(super) fn is_newest(&self, id: &str) -> bool {
+        self.newest.as_ref().is_some_and(|newest| newest.id == id)
+    }
+
+    /// Notes that a run has begun. Returns true if it is the newest, and so sets the due time.
+    pub(super) fn note_begin(&mut self, position: Position, step: &OrderedStep) -> bool {
+        if position == Position::Ahead {
+            self.note_tick_ahead(step);
+        }
+        let is_newest = step.reaches(position, self.newest.as_ref().and_then(|it| it.tick));
+        if is_newest {
+            let before = self.newest.take().filter(|newest| newest.id == step.id);
+            self.newest = Some(Newest {
+                id: step.id.to_owned(),
+                tick: position.tick(),
+                next: step.tick.map(|tick| tick.next).or_else(|| before?.next),
+            });
+        }
+        is_newest
+    }
+
+    /// Notes a call whose tick is in the future. The runs of the next two minutes do not clear it,
+    /// because the healthy hosts of the same cron line call at about the same time.
+    pub(super) fn note_tick_ahead(&mut self, step: &OrderedStep) {
+        let now = step.details.at.unwrap_or_default();
+        let position = Position::At(WallTime(now.0.saturating_add(AHEAD_SECONDS_MAX)));
+        self.failure = Some(Failure {
+            needs_newer_run: true,
+            ..Failure::new(step.id, position, AHEAD)
+        });
+    }
+
+    /// Notes the end of a run: a failure with its reason, or a success. Returns true if it is now
+    /// the last success.
+    pub(super) fn note_end(
+        &mut self,
+        position: Position,
+        reason: Option<&str>,
+        step: &OrderedStep,
+    ) -> bool {
+        if let Some(reason) = reason {
+            self.note_failure(Failure::new(step.id, position, reason), step);
+            return false;
+        }
+        self.failure.take_if(|failure| {
+            step.reaches(position, failure.position.tick())
+                || failure.id == step.id && !failure.needs_newer_run
+        });
+        let is_last = step.reaches(position, self.success_tick);
+        if is_last {
+            self.success_tick = position.tick();
+        }
+        is_last
+    }
+
+    /// Keeps the newer of two failures: whatever clears it also clears the other.
+    fn note_failure(&mut self, mut new: Failure, step: &OrderedStep) {
+        if new.position == Position::Ahead {
+            return self.note_tick_ahead(step);
+        }
+        match &self.failure {
+            Some(old)
+                if (old.position, new.position) == (Position::Backfill, Position::Backfill) =>
+            {
+                new.needs_newer_run = old.needs_newer_run || old.id != new.id;
+            }
+            Some(old) if !step.reaches(new.position, old.position.tick()) => return,
+            _ => {}
+        }
+        self.failure = Some(new);
+    }
+
+    /// Returns the id of the newest run if it overlaps the step's run without being the same. No
+    /// single schedule has both.
+    pub(super) fn misfit(&self, step: &OrderedStep) -> Option<&str> {
+        let (own, newest) = (step.tick?, self.newest.as_ref()?);
+        let (at, next) = newest.tick.zip(newest.next)?;
+        let overlaps = own.at < next && at < own.next;
+        (overlaps && own != Tick { at, next }).then_some(&newest.id)
+    }
+
+    /// Returns the ids that it keeps.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &String> {
+        let newest = self.newest.iter().map(|newest| &newest.id);
+        newest.chain(self.failure.iter().map(|failure| &failure.id))
+    }
+}
