@@ -301,7 +301,7 @@ mod tests {
         let error = EntryContent::decode(&Payload(bytes.into())).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "a log entry has format version 9, and this build reads up to 4: \
+            "a log entry has format version 9, and this build reads up to 5: \
              start the newer build again"
         );
     }

@@ -419,7 +419,7 @@ mod tests {
         file.write_at(0, &bytes).unwrap();
         let line = open().unwrap_err().to_string();
         let expected = "/sim/record.1: the metadata has format version 9, and this build reads up \
-                        to 4: start the newer build again";
+                        to 5: start the newer build again";
         assert_eq!(line, expected);
     }
 }

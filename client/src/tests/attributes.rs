@@ -139,13 +139,14 @@ async fn level_3_is_sent_nothing_that_it_would_misread() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_that_is_to_be_retried_is_reported_or_else_released() {
-    for (level, begin) in [(3, ""), (4, "+details+due 200000000000+grace 2")] {
+    let details = "+details+due 200000000000+grace 2+tick 0+next 100000000000";
+    for (level, begin) in [(3, ""), (4, details)] {
         let (_server, client, mut peer) = connected_at(level).await;
         let once = Once::per(Duration::from_secs(100_000_000_000)).grace(ms(1500));
         let fail = async |_: &Ticket| Err::<(), _>(Error::Busy);
         let (failed, ()) = tokio::join!(client.once("k", once.retry_failed(), fail), async {
             peer.grant_job().await;
-            assert_eq!(peer.answer_step(Ok("")).await, begin);
+            assert_eq!(without_clock(&peer.answer_step(Ok("")).await), begin);
             if level == 4 {
                 return assert_eq!(peer.answer_step(Ok("")).await, "+outcome failed+retry");
             }
@@ -155,6 +156,29 @@ async fn a_failure_that_is_to_be_retried_is_reported_or_else_released() {
         assert_error!(failed, Err(Error::Busy));
         peer.expect_silence(60_000).await;
     }
+}
+
+/// Removes `now` from the attributes of a begin. It must be there if they have a tick.
+fn without_clock(attributes: &str) -> String {
+    let (clock, others): (Vec<_>, Vec<_>) =
+        attributes.split('+').partition(|it| it.starts_with("now "));
+    assert_eq!(clock.len(), usize::from(attributes.contains("+tick")));
+    others.join("+")
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tick_of_a_schedule_is_passed_on_unless_the_server_does_not_know_it() {
+    let (_server, client, mut peer) = connected_at(4).await;
+    let call = start(&client, Once::schedule("@daily", "UTC").wait(ms(20_000)));
+    let named = "+id x\n+remember 300\n+due 900\n+tick 5\n+next 9\n+late 3\n";
+    peer.answer_step(Ok(named)).await;
+    peer.grant_job().await;
+    peer.raw(b"+cause unknown_attribute\n").await;
+    let begin = peer.answer_step(Err(Cause::Forbidden)).await;
+    assert_eq!(without_clock(&begin), "+details+due 9+tick 5+next 9+late 3");
+    assert_eq!(peer.answer_step(Ok("")).await, "+details+due 9");
+    assert_eq!(peer.answer_step(Ok("")).await, "+outcome ok");
+    assert!(matches!(call.await.unwrap(), Ok(OnceOutcome::Ran(_))));
 }
 
 #[tokio::test(start_paused = true)]

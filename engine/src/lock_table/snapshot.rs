@@ -634,12 +634,15 @@ mod tests {
             applicant: crate::testscripts::applicant(3, 1, 2, ""),
             hold_seconds_max: None,
         };
-        table.apply(&Batch {
-            origin: 1,
-            sequence: 1,
-            stamp: Stamp(5),
-            commands: vec![Command::RunWith(run.into(), details.into()), acquire],
-        });
+        table.apply_in(
+            4,
+            &Batch {
+                origin: 1,
+                sequence: 1,
+                stamp: Stamp(5),
+                commands: vec![Command::RunWith(run.into(), details.into()), acquire],
+            },
+        );
         table.image()
     }
 

@@ -362,8 +362,8 @@ async fn a_cluster_that_goes_on_to_an_unknown_version_stops_this_build() {
     let error = process.apply(1, newer).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "cannot apply 1.2: the cluster writes format version 5 from now on, and this build reads \
-         up to 4: start the newer build again"
+        "cannot apply 1.2: the cluster writes format version 6 from now on, and this build reads \
+         up to 5: start the newer build again"
     );
     assert_eq!(process.snapshots.written_version().get(), VERSION_MAX);
 }
@@ -377,7 +377,7 @@ async fn an_entry_of_an_unknown_version_stops_applying() {
     let error = process.apply(1, Payload(bytes.into())).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "cannot apply 1.2: a log entry has format version 200, and this build reads up to 4: \
+        "cannot apply 1.2: a log entry has format version 200, and this build reads up to 5: \
          start the newer build again"
     );
     assert_eq!(

@@ -122,6 +122,8 @@ pub(super) fn parse(
     };
     let mut attributes = Attributes::default();
     for (name, value) in args {
+        // In a script, `late` is the delay of the request itself.
+        let name = name.strip_prefix("call_").unwrap_or(name);
         attributes.push(name, if *value == "yes" { "" } else { value })?;
     }
     Ok(Envelope::new(request, attributes))

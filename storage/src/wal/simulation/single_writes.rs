@@ -154,7 +154,7 @@ fn an_unknown_version_of_a_head_or_a_record_is_refused_in_one_line() {
         file.write_at(offset.into(), &bytes).unwrap();
         let line = open(&disk).expect_err(part).to_string();
         let expected = format!(
-            "/sim/{}: {part} has format version 9, and this build reads up to 4: start the newer \
+            "/sim/{}: {part} has format version 9, and this build reads up to 5: start the newer \
              build again",
             segment::name(1)
         );
