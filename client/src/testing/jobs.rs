@@ -65,9 +65,14 @@ pub(super) fn schedule_refusal(question: &Attributes) -> Option<Attributes> {
 /// Names the run of `* * * * *`, if the attributes ask for that of any schedule. The tick is made
 /// up, so an early call is not told to sleep until it: that would only slow tests down.
 pub(super) fn name_run(question: &Attributes) -> Option<Attributes> {
+    question.get(name::SCHEDULE)?;
     let minute = |name| Some((question.parse::<u64>(name)? + EARLY_SECONDS) / 60);
     let now = minute(name::NOW)?;
-    let answer = Attributes::default().with(name::ID, utc(minute(name::AT).unwrap_or(now)));
+    let tick = minute(name::AT).unwrap_or(now);
+    let answer = Attributes::default().with(name::ID, utc(tick));
+    let answer = answer
+        .with(name::TICK, tick * 60)
+        .with(name::NEXT, (tick + 1) * 60);
     let answer = answer.with(name::REMEMBER, REMEMBER_SECONDS);
     Some(answer.with(name::DUE, (now + 1) * 60))
 }

@@ -8,6 +8,7 @@ mod dev;
 mod examples;
 mod failovers;
 mod grants;
+mod job_order;
 mod lease_end;
 mod lock;
 mod messages;

@@ -179,3 +179,28 @@ fn a_follower_names_runs_by_period_and_schedule_and_refuses_invalid_fields() {
         assert!(problem(answer, 400, "bad_request").contains(says), "{says}");
     }
 }
+
+#[test]
+fn a_response_has_the_warning_and_a_finish_its_reason() {
+    let with = single(&["--history-log-prefixes=*"]);
+    let mut caller = with.caller(0);
+    let run = ok(caller.post(
+        "once",
+        json!({"key": "job", "schedule": "@yearly", "tz": "UTC"}),
+    ));
+    assert!(run.get("warning").is_none(), "{run}");
+    let mut body = json!({"handle": run["handle"], "ok": false, "reason": "disk\u{1b}[2J"});
+    problem(caller.post("finish", &body), 400, "bad_request");
+    body["reason"] = json!("exit 3");
+    assert_eq!(
+        ok(caller.post("finish", &body)),
+        json!({"outcome": "failed"})
+    );
+    with.servers.logs(&["key=\"job\"", "reason=\"exit 3\""]);
+    let other = ok(caller.post("once", json!({"key": "job", "per": 1, "wait": 9})));
+    let warning = other["warning"].as_str().unwrap();
+    assert!(
+        warning.contains("does not fit the job's newest run"),
+        "{warning}"
+    );
+}

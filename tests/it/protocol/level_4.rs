@@ -61,15 +61,22 @@ fn a_node_names_a_run_or_the_attribute_that_is_wrong() {
     let mut session = Session::connect(&server.address);
     let mut name = |schedule: &str, rest: &str| ask(&mut session, naming(schedule, rest)).1;
     let call = "tz Europe/Berlin|now 1806276590";
+    let named =
+        "id 2027-03-28T23:30Z|remember 172800|due 1806363000|tick 1806276600|next 1806363000";
     assert_eq!(
         name("30 1 * * *", call),
-        "id 2027-03-28T23:30Z|remember 172800|due 1806363000|not_before 1806276600"
+        format!("{named}|not_before 1806276600")
     );
-    let named = "id 2027-03-28T23:30Z|remember 172800|due 1806363000";
     assert_eq!(name("30 1 * * *", "tz Europe/Berlin|now 1806276600"), named);
+    assert_eq!(
+        name("30 1 * * *", "tz Europe/Berlin|now 1806276607"),
+        format!("{named}|late 7")
+    );
     assert_eq!(name("30 1 * * *", &format!("{call}|at 1806276600")), named);
-    let late = name("30 1 * * *", &format!("{call}|at 1806193800"));
-    assert_eq!(late, "id 2027-03-28T00:30Z|remember 169200|due 1806363000");
+    assert_eq!(
+        name("30 1 * * *", &format!("{call}|at 1806193800")),
+        "id 2027-03-28T00:30Z|remember 169200|due 1806363000|tick 1806193800|next 1806276600"
+    );
     let long = format!("{} * * * *", "é".repeat(245));
     for (schedule, rest, wrong) in [
         ("daily", call, "schedule"),

@@ -6,6 +6,7 @@
 //! The releases before it are not built. For the switch from their formats, which their stored data
 //! still needs, a current server plays an older one.
 
+mod jobs;
 mod mixed;
 
 use std::path::Path;
