@@ -45,7 +45,7 @@ fn the_port_is_opened_on_request_and_never_without_tls() {
     site.succeed("umask 0; ticketing init --open-admin && ticketing init --open-admin");
     assert_eq!(admin("a"), "ADMIN_BIND=0.0.0.0:7225\nADMIN_TLS=true\n");
     assert_eq!(admin("2001*"), "ADMIN_BIND=[::]:7225\nADMIN_TLS=true\n");
-    assert_eq!(site.succeed("find . -name admin-token -perm /077"), "");
+    assert_eq!(site.succeed("find . -name '*token' -perm /077"), "");
     let steps = site.succeed("ticketing init --add d");
     assert!(
         steps.contains(",https://d:7225") && steps.contains("'d:7225']"),
@@ -55,12 +55,46 @@ fn the_port_is_opened_on_request_and_never_without_tls() {
 }
 
 #[test]
+fn the_scraper_gets_one_identity_also_in_a_directory_of_an_older_version() {
+    let site = Site::new();
+    let config = "ticketing-cluster/prometheus/prometheus.yml";
+    let token = "ticketing-cluster/prometheus/token";
+    let nodes_with_token = format!("cat ticketing-cluster/nodes/*/ident* | grep -cFf {token}");
+    site.succeed("ticketing init a b c --open-admin");
+    assert_eq!(site.succeed(&nodes_with_token), "3\n");
+    let new = site.succeed(&format!("cat {config}"));
+
+    site.succeed(&format!("rm {token}; sed -i /authorization/d {config}"));
+    site.await_output("ticketing init --open-admin", 1, |text| {
+        text.contains("write its token to")
+    });
+    site.succeed("sed -i '/^$/,$d' ticketing-cluster/nodes/*/identities.toml");
+    for is_first in [true, false] {
+        let steps = site.succeed("ticketing init --open-admin");
+        assert_eq!(steps.contains("the new identity"), is_first, "{steps}");
+        assert_eq!(site.succeed(&nodes_with_token), "3\n");
+        assert_eq!(site.succeed(&format!("cat {config}")), new);
+    }
+    site.succeed(&format!(
+        "sed -i 's/authorization.*/honor_labels: true/' {config}"
+    ));
+    let steps = site.succeed("ticketing init --open-admin");
+    assert!(steps.contains("credentials_file: token"), "{steps}");
+    site.succeed(&format!("grep honor_labels {config}"));
+}
+
+#[test]
 #[ignore = "needs Prometheus"]
-fn prometheus_scrapes_all_nodes_and_notices_one_that_dies() {
+fn prometheus_scrapes_all_nodes_and_notices_each_failed_job_and_a_dead_node() {
     let _gate = gate::shared();
     let (site, mut ports) = (Site::new(), Ports::reserve(1));
     site.init("--open-admin");
     let mut nodes = site.start_all();
+    for key in ["backup", "mail"] {
+        let once = format!("ticketing once --per 1d {key} -- sh -c 'exit 3'");
+        let line = format!(". ticketing-cluster/clients/env.sh; {once}");
+        site.await_output(&line, 3, |_| true);
+    }
 
     let page = include_str!("../../../docs/operations/WATCHING.md");
     let blocks = page
@@ -90,6 +124,10 @@ fn prometheus_scrapes_all_nodes_and_notices_one_that_dies() {
     };
     await_value("sum(up)", "3");
     await_value("sum(ticketing_active)", "1");
+    for key in ["backup", "mail"] {
+        let labels = format!("alertname=%22TicketingJobFailed%22,key=%22{key}%22");
+        await_value(&format!("ALERTS%7B{labels}%7D"), "1");
+    }
     nodes[2].kill();
     await_value("sum(up)", "2");
     await_value("ALERTS%7Balertname=%22TicketingMemberMissing%22%7D", "1");

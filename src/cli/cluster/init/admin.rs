@@ -1,17 +1,71 @@
 //! The open admin port: the nodes' settings for it, and the folders for operators and Prometheus.
 //!
 //! On machines it is opened only with TLS, so the admin token never crosses a network in plain
-//! text. Compose publishes it on loopback, without TLS. Metrics need no token, so Prometheus gets
-//! no secret.
+//! text. Compose publishes it on loopback, without TLS. Metrics name jobs only to a reader with a
+//! token, and an alert for each job needs their names. So Prometheus gets an identity that can only
+//! read.
 
 use std::path::Path;
 
 use super::directory::{Directory, NewFile, OPERATOR, PROMETHEUS};
-use super::folders::{SETTINGS, SharedFiles, bind, env_script, folder, open_admin_lines, setting};
+use super::folders::{
+    IDENTITIES, SETTINGS, SharedFiles, bind, env_script, folder, new_secret, open_admin_lines,
+    setting,
+};
 use super::hosts::Node;
 use crate::cli::error::CliError;
 use crate::config::ADMIN_PORT_OFFSET;
+use crate::identities::Identities;
 use crate::input::{text, value};
+
+/// The name of the identity of Prometheus.
+pub(super) const SCRAPER: &str = "prometheus";
+
+/// The line of the scrape job with which it sends that identity's token.
+pub(super) const AUTHORIZATION: &str = "    authorization: {credentials_file: token}\n";
+
+const TOKEN: &str = "prometheus/token";
+const SCRAPE_CONFIG: &str = "prometheus/prometheus.yml";
+
+/// Gives Prometheus its identity in `shared`, unless it has one. Returns the file with its token.
+pub(super) fn admit_scraper(
+    directory: &Directory,
+    shared: &mut SharedFiles,
+) -> Result<NewFile, CliError> {
+    let parse = |shared: &SharedFiles| {
+        let parsed = Identities::parse(shared.identities().as_bytes());
+        parsed.map_err(|why| CliError::failure(format!("the nodes' {IDENTITIES}: {why}")))
+    };
+    let is_known = parse(shared)?.named().iter().any(|it| &*it.name == SCRAPER);
+    let token = match directory.join(TOKEN).exists() {
+        true => text::trim(&directory.read(TOKEN)?).to_owned(),
+        false if is_known => {
+            return Err(CliError::failure(format!(
+                "the nodes' {IDENTITIES} has the identity {SCRAPER:?} already: write its token to \
+                 {}, and run this again",
+                directory.join(TOKEN).display()
+            )));
+        }
+        false => new_secret()?,
+    };
+    if !is_known {
+        shared.add_reader(SCRAPER, &token);
+        parse(shared)?;
+    }
+    Ok(NewFile::private(TOKEN, token + "\n"))
+}
+
+/// Returns the scrape configuration if an older version has written it, and no one has edited it.
+pub(super) fn upgraded_config(directory: &Directory, nodes: &[Node]) -> Option<NewFile> {
+    let new = scrape_config(nodes);
+    let is_outdated = directory.read(SCRAPE_CONFIG).ok()? == new.replace(AUTHORIZATION, "");
+    is_outdated.then(|| NewFile::public(SCRAPE_CONFIG, new))
+}
+
+/// Returns true if the scrape configuration in the directory sends a token.
+pub(super) fn sends_token(directory: &Directory) -> Result<bool, CliError> {
+    Ok(directory.read(SCRAPE_CONFIG)?.contains("authorization:"))
+}
 
 /// Returns true if a node's admin port can be reached from outside it.
 pub(super) fn is_open(directory: &Directory, node: &Node) -> Result<bool, CliError> {
@@ -50,8 +104,18 @@ pub(super) fn files(nodes: &[Node], shared: &SharedFiles, absolute: &Path) -> Ve
         token_file,
         &absolute.join(operator),
     );
+    vec![
+        NewFile::public(operator.join("env.sh"), script),
+        NewFile::public(operator.join("ca.pem"), shared.authorities().into()),
+        NewFile::private(operator.join("admin-token"), shared.admin_token().into()),
+        NewFile::public(SCRAPE_CONFIG, scrape_config(nodes)),
+        NewFile::public(prometheus.join("ca.pem"), shared.authorities().into()),
+    ]
+}
+
+fn scrape_config(nodes: &[Node]) -> String {
     let (scheme, targets) = (scheme(&nodes[0]), target_list(nodes));
-    let scrape = format!(
+    format!(
         "# Run Prometheus with this file, or copy the job into your own. Paths are relative to it.
 global:
   evaluation_interval: 15s
@@ -62,17 +126,10 @@ scrape_configs:
     scheme: {scheme}
     tls_config:
       ca_file: ca.pem
-    static_configs:
+{AUTHORIZATION}    static_configs:
       - targets: {targets}
 "
-    );
-    vec![
-        NewFile::public(operator.join("env.sh"), script),
-        NewFile::public(operator.join("ca.pem"), shared.authorities().into()),
-        NewFile::private(operator.join("admin-token"), shared.admin_token().into()),
-        NewFile::public(prometheus.join("prometheus.yml"), scrape),
-        NewFile::public(prometheus.join("ca.pem"), shared.authorities().into()),
-    ]
+    )
 }
 
 /// Returns the value of `TICKETING_ADMIN_ADDRS`.

@@ -5,7 +5,7 @@
 //! clients/     what a client needs
 //! nodes/       one folder for each node; together they are the list of the cluster's hosts
 //! operator/    what the admin commands need, if the admin port is open
-//! prometheus/  the scrape configuration, likewise
+//! prometheus/  the scrape configuration and its token, likewise
 //! ```
 //!
 //! Only the owner can enter these.

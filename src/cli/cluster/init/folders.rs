@@ -18,9 +18,10 @@ use crate::input::{text, value};
 pub(super) const CERTIFICATE: &str = "node.pem";
 pub(super) const KEY: &str = "node.key";
 pub(super) const SETTINGS: &str = "ticketing.env";
+pub(super) const IDENTITIES: &str = "identities.toml";
 
 /// The files that all nodes have in common.
-const SHARED: [&str; 4] = ["ca.pem", "cluster-secret", "admin-token", "identities.toml"];
+const SHARED: [&str; 4] = ["ca.pem", "cluster-secret", "admin-token", IDENTITIES];
 
 /// The contents of [`SHARED`], in its order.
 pub(super) struct SharedFiles([String; 4]);
@@ -51,6 +52,21 @@ impl SharedFiles {
 
     pub(super) fn admin_token(&self) -> &str {
         &self.0[2]
+    }
+
+    pub(super) fn identities(&self) -> &str {
+        &self.0[3]
+    }
+
+    /// Appends an identity that may only read, but all keys.
+    pub(super) fn add_reader(&mut self, name: &str, token: &str) {
+        self.0[3] += &format!(
+            "\n[[identity]]\n\
+             name = \"{name}\"\n\
+             tokens = [\"{token}\"]\n\
+             prefixes = [\"\"]\n\
+             rights = [\"read\"]\n"
+        );
     }
 
     /// Reads them from the folders of `nodes`, which must agree.
@@ -87,6 +103,19 @@ pub(super) fn folder(node: &Node) -> PathBuf {
     Path::new(NODES).join(&node.name)
 }
 
+/// Returns a file in a node's folder.
+pub(super) fn node_file(node: &Node, name: &str, content: String) -> NewFile {
+    NewFile {
+        path: folder(node).join(name),
+        content,
+        access: match name.ends_with(".pem") {
+            _ if node.is_in_compose() => Access::Container,
+            true => Access::Public,
+            false => Access::Owner,
+        },
+    }
+}
+
 /// The values that all folders of one run share.
 pub(super) struct Cluster<'a> {
     pub(super) nodes: &'a [Node],
@@ -114,15 +143,7 @@ impl Cluster<'_> {
             ),
         ];
         let shared = SHARED.into_iter().zip(self.shared.0.clone());
-        let file = |(name, content): (&str, String)| NewFile {
-            path: folder(node).join(name),
-            content,
-            access: match name.ends_with(".pem") {
-                _ if node.is_in_compose() => Access::Container,
-                true => Access::Public,
-                false => Access::Owner,
-            },
-        };
+        let file = |(name, content)| node_file(node, name, content);
         Ok(own.into_iter().chain(shared).map(file).collect())
     }
 

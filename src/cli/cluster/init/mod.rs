@@ -32,7 +32,7 @@ use crate::config::check_peer_count;
 use crate::input::value;
 use authority::{Authority, CA_CERTIFICATE, CA_KEY, read_key};
 use directory::{CA, CLIENTS, Directory, NODES, NewFile, OPERATOR, PROMETHEUS};
-use folders::{CERTIFICATE, Cluster, KEY, SharedFiles, folder};
+use folders::{CERTIFICATE, Cluster, IDENTITIES, KEY, SharedFiles, folder, node_file};
 use hosts::Node;
 use names::SharedNames;
 
@@ -153,7 +153,7 @@ fn create(args: &InitArgs, nodes: Vec<Node>) -> Result<(), CliError> {
     }
 
     let (authority, token) = (Authority::generate()?, folders::new_secret()?);
-    let cluster = Cluster {
+    let mut cluster = Cluster {
         nodes: &nodes,
         authority: &authority,
         shared: SharedFiles::generate(&authority, &token)?,
@@ -168,6 +168,7 @@ fn create(args: &InitArgs, nodes: Vec<Node>) -> Result<(), CliError> {
         cluster.names.file(),
     ];
     if cluster.opens_admin {
+        files.push(admin::admit_scraper(&directory, &mut cluster.shared)?);
         files.extend(admin::files(&nodes, &cluster.shared, &absolute));
     }
     let clients = absolute.join(CLIENTS);
@@ -305,26 +306,42 @@ fn renew(args: &InitArgs, named: &[Node]) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Opens the admin ports of an existing cluster. Files that an earlier run has written stay.
+/// Opens the admin ports of an existing cluster. It can be repeated, and keeps the user's edits.
 fn open_admin(args: &InitArgs) -> Result<(), CliError> {
     if !args.names.is_empty() {
         return Err(CliError::usage(NAMES_NEED_RENEWAL));
     }
     let (directory, _, nodes) = open_existing(&args.dir)?;
-    let shared = SharedFiles::read(&directory, &nodes)?;
-    let (mut settings, mut changes) = (Vec::new(), Vec::new());
+    let mut shared = SharedFiles::read(&directory, &nodes)?;
+    let old_identities = shared.identities().to_owned();
+    let token = admin::admit_scraper(&directory, &mut shared)?;
+    let mut updated = Vec::from_iter(admin::upgraded_config(&directory, &nodes));
+    let has_new_identity = shared.identities() != old_identities;
+    if has_new_identity {
+        let file = |node| node_file(node, IDENTITIES, shared.identities().to_owned());
+        updated.extend(nodes.iter().map(file));
+    }
+    let mut changes = Vec::new();
     for node in nodes.iter().filter(|node| !node.is_in_compose()) {
         let (file, lines) = admin::opened(&directory, node)?;
         if !admin::is_open(&directory, node)? {
-            settings.push(file);
+            updated.push(file);
         }
         changes.push((node, lines));
     }
-    directory.update(settings)?;
     let mut files = admin::files(&nodes, &shared, &std::path::absolute(&args.dir)?);
+    files.push(token);
     files.retain(|file| !directory.join(&file.path).exists());
+    // The token comes first, so that a repeated run finds it.
     directory.add(&files)?;
+    directory.update(updated)?;
     next_steps::opened(&args.dir, &changes);
+    if has_new_identity {
+        next_steps::install_scraper(&args.dir, &nodes[0]);
+    }
+    if !admin::sends_token(&directory)? {
+        next_steps::send_token();
+    }
     Ok(())
 }
 

@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use super::admin::{address_list, target_list};
+use super::admin::{AUTHORIZATION, SCRAPER, address_list, target_list};
 use super::authority::date;
 use super::directory::{CA, CLIENTS, NODES, OPERATOR, PROMETHEUS};
-use super::folders::{Cluster, admin_bind, client_list, folder, peer_list, quoted, quoted_path};
+use super::folders::{
+    Cluster, IDENTITIES, admin_bind, client_list, folder, peer_list, quoted, quoted_path,
+};
 use super::hosts::{Node, published};
 use super::names::SharedNames;
 
@@ -32,7 +34,10 @@ pub(super) fn written(root: &Path, cluster: &Cluster<'_>) {
             OPERATOR.into(),
             "for operators: it has the admin token".into(),
         ));
-        rows.push((PROMETHEUS.into(), "for Prometheus".into()));
+        rows.push((
+            PROMETHEUS.into(),
+            "for Prometheus: it has a token that can read".into(),
+        ));
     }
     let width = rows.iter().map(|(path, _)| path.len()).max().unwrap_or(0);
     for (path, purpose) in rows {
@@ -125,6 +130,27 @@ pub(super) fn opened(root: &Path, changes: &[(&Node, String)]) {
     );
     say!("    sudo systemctl restart ticketing");
     watch(root, "3. ");
+}
+
+/// Explains how running nodes learn the identity of Prometheus.
+pub(super) fn install_scraper(root: &Path, node: &Node) {
+    // Containers have these very files.
+    if !node.is_in_compose() {
+        say!(
+            "\nFor an alert for each job, Prometheus has the new identity {SCRAPER:?}. Copy it\n\
+             from the end of {}\n\
+             to {INSTALLED}/{IDENTITIES} on every node. That needs no restart.",
+            root.join(folder(node)).join(IDENTITIES).display()
+        );
+    }
+}
+
+/// Explains what an edited scrape configuration lacks.
+pub(super) fn send_token() {
+    say!(
+        "\nYour prometheus.yml was kept. For an alert for each job, add to its scrape job:\n{}",
+        AUTHORIZATION.trim_end()
+    );
 }
 
 /// Returns the argument of scp for the home directory on a node's machine.
