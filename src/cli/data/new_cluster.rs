@@ -72,6 +72,7 @@ impl NewClusterArgs {
             quarantine_seconds: self.quarantine,
         };
         let mut plan = plan(settings, known, floor) + &sticky_risks(table.as_ref());
+        plan += &job_risks(table.as_ref());
         for verdict in node.iter().flat_map(|node| &node.verdicts) {
             plan += &format!("\n- {} The new cluster drops this verdict.", verdict.risk());
         }
@@ -133,4 +134,19 @@ fn sticky_risks(table: Option<&LockTable>) -> String {
              be renewed and released by name."
         ),
     }
+}
+
+/// Returns the risk for the alerts of jobs.
+fn job_risks(table: Option<&LockTable>) -> String {
+    format!(
+        "\n- The state of jobs goes back to this data (jobs: {}). Newer jobs and failures are \
+         forgotten, so their alerts clear although nothing was fixed. A newer job is not watched \
+         until its next call.",
+        table.map_or(0, job_count)
+    )
+}
+
+/// Returns the number of jobs that have an entry.
+pub(super) fn job_count(table: &LockTable) -> usize {
+    table.jobs("", table.summary().now).jobs.len()
 }

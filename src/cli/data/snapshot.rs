@@ -12,7 +12,7 @@ use engine::lock_table::LockTable;
 use raft::backup::Backup;
 
 use super::facts;
-use super::new_cluster::NewClusterArgs;
+use super::new_cluster::{NewClusterArgs, job_count};
 use super::stopped_node::StoppedNode;
 use crate::cli::admin_client::{ANSWER_BYTES_MAX, AdminArgs};
 use crate::cli::answering_nodes::AnsweringNodes;
@@ -30,7 +30,7 @@ const STANDARD_STREAM: &str = "-";
 /// The subcommands of `snapshot`.
 #[derive(Subcommand, Debug)]
 pub enum SnapshotCommand {
-    /// Save the token counter and the locks of a running cluster; needs the admin token
+    /// Save the token counter, locks and jobs of a running cluster; needs the admin token
     Save(SaveArgs),
     /// Verify a backup and summarise its contents
     Inspect(InspectArgs),
@@ -155,6 +155,7 @@ fn show(backup: Backup, json: bool) {
         ("last_index", backup.index.into()),
         ("last_token", table.tokens_granted().into()),
         ("locks_held", table.active_keys().into()),
+        ("jobs", job_count(&table).into()),
     ];
     facts::print(&found, json);
 }

@@ -54,6 +54,8 @@ fn they_survive_a_restart_a_recovery_and_a_restore() {
     let jobs = await_jobs(&cluster, &STATES);
     assert!(jobs[1]["due_unix_ms"].is_u64() && jobs[1]["last_success"].is_object());
     run_until_done(&cluster, &["snapshot", "save", "backup"]);
+    let inspected = run(&cluster, &["snapshot", "inspect", "backup", "--json"]);
+    assert_eq!(inspected.json()["jobs"], 2);
 
     for procedure in [&[][..], &["recover"], &["snapshot", "restore", "backup"]] {
         kill_all(&mut cluster);
@@ -62,7 +64,11 @@ fn they_survive_a_restart_a_recovery_and_a_restore() {
         }
         if !procedure.is_empty() {
             let arguments = [procedure, &["--quarantine=0", "--yes"]].concat();
-            assert_eq!(run_on(&cluster, 0, &arguments).code, 0);
+            let ended = run_on(&cluster, 0, &arguments);
+            let warns = ended
+                .output
+                .contains("(jobs: 2). Newer jobs and failures are forgotten");
+            assert!(ended.code == 0 && warns, "{ended:?}");
         }
         cluster.start_all();
         await_ready(&cluster.nodes[0]);
