@@ -241,7 +241,7 @@ spec:
           annotations:
             summary: A job has failed
             description: >-
-              The last run of {{ or $labels.key "a job" }} failed or was interrupted. See `ticketing jobs --check`.
+              A run of {{ or $labels.key "a job" }} failed or was interrupted. See `ticketing jobs --check`.
         - alert: TicketingJobOverdue
           expr: >-
             max by (namespace, job, key) (ticketing_job_overdue) > 0

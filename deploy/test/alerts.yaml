@@ -381,7 +381,7 @@ tests:
           - exp_labels: {severity: warning, namespace: n, job: j, key: backup}
             exp_annotations:
               summary: A job has failed
-              description: The last run of backup failed or was interrupted. See `ticketing jobs --check`.
+              description: A run of backup failed or was interrupted. See `ticketing jobs --check`.
       - {eval_time: 4m, alertname: TicketingJobFailed, exp_alerts: *failed}
       - {eval_time: 11m, alertname: TicketingJobFailed, exp_alerts: *failed}
       - {eval_time: 12m, alertname: TicketingJobFailed, exp_alerts: *failed}
@@ -416,5 +416,5 @@ tests:
           - exp_labels: {severity: warning, namespace: n, job: j}
             exp_annotations:
               summary: A job has failed
-              description: The last run of a job failed or was interrupted. See `ticketing jobs --check`.
+              description: A run of a job failed or was interrupted. See `ticketing jobs --check`.
       - {eval_time: 61m, alertname: TicketingJobFailed, exp_alerts: []}

@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
@@ -164,6 +164,15 @@ impl AdminClient {
         &self,
         path: &str,
     ) -> Vec<(String, Result<T, String>)> {
+        let answers = self.ask_all_timed(path).await.into_iter();
+        Vec::from_iter(answers.map(|(address, answer, _)| (address, answer)))
+    }
+
+    /// As [`ask_all`](Self::ask_all), with the time at which each answer arrived.
+    pub(super) async fn ask_all_timed<T: DeserializeOwned + Send + 'static>(
+        &self,
+        path: &str,
+    ) -> Vec<(String, Result<T, String>, Instant)> {
         let tasks: Vec<_> = self
             .addresses
             .iter()
@@ -172,7 +181,7 @@ impl AdminClient {
                 let (path, timeout, tls) = (path.to_owned(), self.timeout, self.tls.clone());
                 tokio::spawn(async move {
                     let answer = get(&address, &tls, &path, token.as_deref(), timeout).await;
-                    (address, answer.and_then(decode))
+                    (address, answer.and_then(decode), Instant::now())
                 })
             })
             .collect();

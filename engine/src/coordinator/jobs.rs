@@ -10,7 +10,7 @@ use super::serving::{RequestKind, Serving, TableRequest};
 use crate::lock_table::{Due, DueChange, Lock, Outcome, RunDetails, Verdict, WallTime};
 
 /// The maximum number of retirements without an outcome.
-const RETIREMENTS_MAX: usize = 256;
+pub const RETIREMENTS_MAX: usize = 256;
 
 impl Serving {
     /// Removes the entry of a job. The operator checks the listing, and so notices a request that

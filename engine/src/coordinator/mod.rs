@@ -107,6 +107,7 @@ pub use admission::Limits;
 pub use event::{Effect, Event, Naming, SessionId, uses_release_lane};
 pub use holder_lists::is_long_list;
 pub use inspection::{InspectedWaiter, Inspection};
+pub use jobs::RETIREMENTS_MAX;
 pub use metrics::{BusyByGate, ClosedGates, CoordinatorGauges, CoordinatorMetrics};
 pub use options::{AttributeRefusal, ScheduledCall, check_reason};
 pub use quotas::QuotaUsage;

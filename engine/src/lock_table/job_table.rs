@@ -117,10 +117,11 @@ impl JobTable {
         self.jobs.insert(job.key.clone(), job);
     }
 
-    /// Removes the entry of a job. Returns false if there is none.
+    /// Removes the entry of a job. Returns false if there is none. Retiring the job that found no
+    /// room also ends the notice, so that an operator need not give up a job that is in use.
     pub(super) fn retire(&mut self, key: &Key) -> bool {
         let was_there = self.remove(key);
-        if was_there {
+        if was_there || self.is_ordered && self.without_room.as_ref() == Some(key) {
             self.without_room = None;
         }
         was_there

@@ -50,7 +50,7 @@ pub(super) enum Permission<'a> {
     List(&'a str),
     /// To save a backup, which holds all keys.
     Backup,
-    /// To release the lock, or retire the job, with this key.
+    /// To release the lock with this key, or to retire the jobs whose keys begin with it.
     ForceRelease(&'a str),
     /// To change the cluster.
     Change,
@@ -72,6 +72,19 @@ impl Permission<'_> {
 /// Returns true if `reader` may see `key`. `None` is a request that needed no token.
 pub(super) fn may_read(reader: Option<&Identity>, key: &str) -> bool {
     reader.is_none_or(|identity| identity.check(Right::Read, key).is_ok())
+}
+
+/// Returns the prefixes of the keys under `prefix` that `reader` may see. They are sorted, and no
+/// key has two of them.
+pub(super) fn readable_prefixes<'a>(reader: Option<&'a Identity>, prefix: &'a str) -> Vec<&'a str> {
+    let Some(reader) = reader.filter(|_| !may_read(reader, prefix)) else {
+        return vec![prefix];
+    };
+    let own = reader.prefixes.iter().map(String::as_str);
+    let mut narrower = Vec::from_iter(own.filter(|own| own.starts_with(prefix)));
+    narrower.sort_unstable();
+    narrower.dedup_by(|later, earlier| later.starts_with(*earlier));
+    narrower
 }
 
 /// Decides which requests are allowed.
@@ -177,6 +190,23 @@ mod tests {
         match policy.check(needed, &HeaderMap::from_iter(field)) {
             Ok(_) => 200,
             Err((status, _)) => status.as_u16(),
+        }
+    }
+
+    #[test]
+    fn a_filter_is_narrowed_to_the_readers_prefixes() {
+        let reader = Identity {
+            prefixes: ["web/", "pay/eu/", "pay/"].map(String::from).into(),
+            ..Identity::unrestricted("pay")
+        };
+        for (prefix, expected) in [
+            ("", &["pay/", "web/"][..]),
+            ("p", &["pay/"]),
+            ("pay/e", &["pay/e"]),
+            ("payroll", &[]),
+        ] {
+            assert_eq!(readable_prefixes(Some(&reader), prefix), expected);
+            assert_eq!(readable_prefixes(None, prefix), [prefix]);
         }
     }
 

@@ -81,6 +81,8 @@ pub struct NodeStatus {
     pub purged_index: Option<u64>,
     /// Cluster time, in milliseconds.
     pub cluster_time_ms: u64,
+    /// The node's wall clock, in milliseconds since 1970. Older servers lack the field.
+    pub now_unix_ms: Option<u64>,
     /// Number of grants: a shared key counts once for each holder.
     pub active_keys: u64,
     /// Number of acquires that queue on this node.
@@ -304,6 +306,12 @@ impl ListedTerms {
 /// One node's picture of the service, for people. Programs read `/v1/status` and `/metrics`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Top {
+    /// Two sentences about the jobs and the cluster, a problem first. Older servers have none.
+    #[serde(default)]
+    pub summary: String,
+    /// True if this node serves, hears from all members, and has no notice.
+    #[serde(default)]
+    pub healthy: bool,
     /// One sentence that names the leader.
     pub heading: String,
     /// True if the node decides on requests. Other nodes have no rates, keys and queues.

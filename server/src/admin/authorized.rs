@@ -52,7 +52,7 @@ impl Action for ReadStatus {
     }
 }
 
-/// `GET /v1/top`, whose response may name any key.
+/// `GET /v1/top`, which leaves out the keys beyond the identity's prefixes.
 #[derive(Deserialize)]
 pub(super) struct ReadTop {
     #[serde(default)]
@@ -61,7 +61,7 @@ pub(super) struct ReadTop {
 
 impl Action for ReadTop {
     fn permission(&self, _: &Parts) -> Permission<'_> {
-        Permission::List("")
+        Permission::Read
     }
 }
 
@@ -103,15 +103,17 @@ impl Action for ListJobs {
     }
 }
 
-/// `POST /v1/jobs/retire`.
+/// `POST /v1/jobs/retire`, which takes exactly one of the two.
 #[derive(Deserialize)]
-pub(super) struct RetireJob {
-    pub(super) key: String,
+pub(super) struct RetireJobs {
+    pub(super) key: Option<String>,
+    pub(super) prefix: Option<String>,
 }
 
-impl Action for RetireJob {
+impl Action for RetireJobs {
     fn permission(&self, _: &Parts) -> Permission<'_> {
-        Permission::ForceRelease(&self.key)
+        let named = self.key.as_deref().or(self.prefix.as_deref());
+        Permission::ForceRelease(named.unwrap_or_default())
     }
 }
 

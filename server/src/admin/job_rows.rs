@@ -18,6 +18,8 @@ pub struct Jobs {
     pub more: bool,
     /// True if a scheduled or failed job is missing because the table is full.
     pub full: bool,
+    /// With `full`: the key of the latest such job, if the reader may see it.
+    pub without_room: Option<String>,
     /// The jobs.
     pub jobs: Vec<ListedJob>,
 }
@@ -83,6 +85,20 @@ pub struct JobSuccess {
 }
 
 impl Jobs {
+    /// Drops all keys that `is_kept` rejects.
+    pub fn retain_keys(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.jobs.retain(|job| is_kept(&job.key));
+        self.without_room.take_if(|key| !is_kept(key));
+    }
+
+    /// Puts the jobs that need attention first, then the running ones, then the scheduled ones.
+    pub fn sort_problems_first(&mut self) {
+        self.jobs.sort_by_cached_key(|job| {
+            let is_ok = job.state == JobState::Ok.as_str();
+            (!job.needs_attention(), is_ok, job.due_unix_ms.is_none())
+        });
+    }
+
     /// Returns a sentence about the jobs that need attention, if any do.
     pub fn warning(&self) -> Option<String> {
         let mut counts = BTreeMap::<&str, usize>::new();
@@ -99,9 +115,10 @@ impl Jobs {
 
 impl ListedJob {
     /// The names of the [cells](Self::cells). A narrow terminal drops the last ones.
-    pub const COLUMNS: [&str; 8] = [
+    pub const COLUMNS: [&str; 9] = [
         "key",
         "state",
+        "reason",
         "last success",
         "next due",
         "started",
@@ -121,8 +138,17 @@ impl ListedJob {
         self.failing || self.is_overdue()
     }
 
+    /// Returns why the job is failing, unless its state tells it all.
+    fn reason(&self) -> Option<String> {
+        let JobFailure { id, reason } = self.failure.as_ref()?;
+        match *id == self.run.id {
+            true => (*reason != self.state).then(|| reason.clone()),
+            false => Some(format!("{reason} (run {id})")),
+        }
+    }
+
     /// Returns the job's row, with times relative to `now_unix_ms`.
-    pub fn cells(&self, now_unix_ms: u64) -> [String; 8] {
+    pub fn cells(&self, now_unix_ms: u64) -> [String; 9] {
         let span = |ms| age(Duration::from_millis(ms));
         // These times are stored in whole seconds.
         let time = |unix_ms: Option<u64>| match unix_ms {
@@ -135,6 +161,7 @@ impl ListedJob {
         [
             self.key.clone(),
             self.state.clone(),
+            self.reason().unwrap_or(UNKNOWN.to_owned()),
             time(self.last_success.as_ref().and_then(|run| run.unix_ms)),
             time(self.due_unix_ms),
             time(run.started_unix_ms),

@@ -1,4 +1,4 @@
-//! Reads and retires jobs. The lock table hands over pointers, and this thread does the copying.
+//! Reads the jobs. The lock table hands over pointers, and this thread does the copying.
 //!
 //! Handles: *a stale node that shows a failed job as `ok`.* Only the serving leader replies, or a
 //! ready follower once it has applied all that the leader has reported as committed. Readiness
@@ -8,12 +8,11 @@ use std::time::UNIX_EPOCH;
 
 use engine::lock_table::{self, WallTime};
 use tokio::time::{sleep, timeout};
-use wire::Key;
 
 use super::health;
 use super::job_rows::{JobFailure, JobSuccess, Jobs, ListedJob, ListedRun};
 use super::locks::NANOS_PER_MS;
-use super::report::{ANSWER_TIMEOUT, CHANGE_TIMEOUT, NodeReport, NodeView, POLL_INTERVAL};
+use super::report::{ANSWER_TIMEOUT, NodeReport, NodeView, POLL_INTERVAL};
 
 /// Returns the jobs whose keys begin with `prefix`, or a sentence about why they are unknown.
 pub(super) async fn list(
@@ -51,6 +50,7 @@ pub(super) async fn list(
         now_unix_ms: now.as_millis() as u64,
         more: false,
         full: listing.without_room.is_some(),
+        without_room: listing.without_room.map(|key| key.as_str().to_owned()),
         jobs: rows.collect(),
     })
 }
@@ -84,20 +84,4 @@ fn row(listed: &lock_table::ListedJob, now: WallTime) -> ListedJob {
         due_unix_ms: job.due.map(|due| unix_ms(due.at)),
         grace_seconds: job.due.map(|due| due.grace_seconds),
     }
-}
-
-/// Removes the job `key`. Returns false if that is not seen to be done in time.
-pub(super) async fn retire(view: &NodeView, key: &Key) -> bool {
-    let driver = view.server.driver();
-    let done = async {
-        driver.retire(key.clone()).await?;
-        loop {
-            let jobs = driver.jobs(key.as_str().to_owned()).await?.jobs;
-            if jobs.first().is_none_or(|first| first.job.key != *key) {
-                return Some(());
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    timeout(CHANGE_TIMEOUT, done).await == Ok(Some(()))
 }

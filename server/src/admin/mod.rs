@@ -43,6 +43,7 @@ mod metrics;
 mod relay;
 mod report;
 mod responses;
+mod retirement;
 mod routes;
 mod status;
 mod top;
@@ -64,7 +65,7 @@ pub use api::{
     ListedWaiter, Locks, MemberKind, MemberStatus, Mode, NodeRole, NodeStatus, Panel, SILENT_MS,
     Top, Transferred,
 };
-pub use job_rows::{JobSuccess, Jobs, ListedJob, ListedRun};
+pub use job_rows::{JobFailure, JobSuccess, Jobs, ListedJob, ListedRun};
 
 use crate::conditions::files::FileNotices;
 use crate::config::Secret;

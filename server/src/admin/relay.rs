@@ -6,9 +6,10 @@
 //! Fault answered: *a relayed request that inherits the leader's loopback exemption.* The node that
 //! is asked checks that the client could read the same from it ([`permission`]), and the leader
 //! exempts only clients that were on loopback themselves. Either check protects a cluster whose
-//! other node runs an older version, which lacks it.
+//! other node runs an older version, which lacks it. A client that may read only some keys is never
+//! passed on as one on loopback, so the leader checks its token, and filters the response.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -33,6 +34,9 @@ const ANSWERS_MAX: usize = 16;
 
 /// The longest body that can be passed back. The rest is for the status and the header fields.
 pub(super) const BODY_BYTES_MAX: usize = RELAYED_BYTES_MAX - 1024;
+
+/// Stands for a client that must not get the loopback exemption.
+pub(super) const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// Marks a request that another node has passed on.
 #[derive(Clone, Copy)]
@@ -63,10 +67,9 @@ pub(super) fn permission<'a>(
     match head.uri.path().strip_prefix(LEADER_PREFIX) {
         // The leader checks the token of every change itself, on loopback too.
         _ if !head.method.is_safe() => Permission::Read,
-        Some("/v1/status") => Permission::Read,
+        Some("/v1/status" | "/v1/top") => Permission::Read,
         Some("/v1/locks" | "/v1/jobs") => Permission::List(prefix),
-        // A leader on loopback may not look at the token, so it would not filter a ranking.
-        Some("/v1/history") => Permission::List(key.unwrap_or(prefix)),
+        Some("/v1/history") => key.map_or(Permission::Read, Permission::List),
         // Any other answer may name any key, also that of a route which is added later.
         _ => Permission::List(""),
     }
@@ -93,7 +96,7 @@ pub(super) async fn ask(node: &Node, client: SocketAddr, head: &Parts) -> Result
 /// Sends a request of this node itself to the leader. It has no token and no loopback exemption.
 pub(super) async fn post(node: &Node, path: String) -> Result<Response, String> {
     let request = PassedRequest {
-        client: ([0, 0, 0, 0], 0).into(),
+        client: NO_ADDRESS,
         method: "POST".to_owned(),
         path,
         authorization: None,

@@ -20,12 +20,13 @@ use super::access::{AccessPolicy, ClientAddress, Permission, may_read};
 use super::api::{LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, Transferred};
 use super::authorized::{
     Authorized, ChangeMembers, ForceRelease, ListJobs, ListLocks, ReadHistory, ReadStatus, ReadTop,
-    RelayToLeader, RetireJob, SaveBackup, TransferLeadership,
+    RelayToLeader, RetireJobs, SaveBackup, TransferLeadership,
 };
 use super::health::{self, Check};
 use super::relay::{self, Relayed};
 use super::report::{NodeReport, NodeView};
 use super::responses::{busy, deny, json, no_listing, refuse, sentence};
+use super::retirement::{self, Selection};
 use super::top::{self, Samples, web_page};
 use super::{blocking_age, history, hosts, jobs, locks, metrics, status};
 
@@ -35,6 +36,8 @@ struct Endpoint {
     hosts: Vec<String>,
     /// Held while a backup is made, which takes the memory of a whole lock table.
     backup: Semaphore,
+    /// Held while jobs are retired, so that the coordinator has room for each request's batch.
+    retirement: Semaphore,
     view: Arc<NodeView>,
     samples: Arc<Samples>,
 }
@@ -67,6 +70,7 @@ pub(super) fn router(
         hosts,
         view,
         backup: Semaphore::new(1),
+        retirement: Semaphore::new(1),
         samples,
     });
     Router::new()
@@ -78,7 +82,7 @@ pub(super) fn router(
         .route("/v1/top", get(v1_top))
         .route("/v1/history", get(v1_history))
         .route("/v1/jobs", get(v1_jobs))
-        .route("/v1/jobs/retire", post(v1_job_retire))
+        .route("/v1/jobs/retire", post(v1_jobs_retire))
         .route("/v1/locks", get(v1_locks))
         .route("/v1/locks/release", post(v1_lock_release))
         .route("/v1/leader/transfer", post(v1_leader_transfer))
@@ -173,11 +177,16 @@ async fn v1_status(State(endpoint): EndpointState, reader: Authorized<ReadStatus
 async fn to_leader(
     State(endpoint): EndpointState,
     Extension(ClientAddress(client)): Extension<ClientAddress>,
-    _: Authorized<RelayToLeader>,
+    Authorized { identity, .. }: Authorized<RelayToLeader>,
     head: Parts,
 ) -> Response {
     let Some(node) = &endpoint.view.node else {
         return sentence(StatusCode::CONFLICT, "there is no leader in single mode");
+    };
+    // A change keeps its address for the audit log. The leader always checks its token.
+    let client = match head.method.is_safe() && !may_read(identity.as_deref(), "") {
+        true => relay::NO_ADDRESS,
+        false => client,
     };
     let answer = relay::ask(node, client, &head).await;
     answer.unwrap_or_else(|why| sentence(StatusCode::SERVICE_UNAVAILABLE, why))
@@ -208,7 +217,8 @@ async fn v1_snapshot(State(endpoint): EndpointState, _: Authorized<SaveBackup>) 
 }
 
 async fn v1_top(State(endpoint): EndpointState, reader: Authorized<ReadTop>) -> Response {
-    match top::top(&endpoint.view, &endpoint.samples, &reader.action.prefix).await {
+    let (prefix, reader) = (&reader.action.prefix, reader.identity.as_deref());
+    match top::top(&endpoint.view, &endpoint.samples, prefix, reader).await {
         Some(top) => json(&top),
         None => sentence(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -248,8 +258,8 @@ async fn v1_jobs(
         Ok(listed) => listed,
         Err(line) => return sentence(StatusCode::SERVICE_UNAVAILABLE, line),
     };
+    listed.retain_keys(|key| may_read(identity.as_deref(), key));
     let mut rows = std::mem::take(&mut listed.jobs);
-    rows.retain(|job| may_read(identity.as_deref(), &job.key));
     if relayed.is_some() {
         let mut room = relay::BODY_BYTES_MAX - locks::json_bytes(&listed);
         listed.more = locks::keep_within(&mut rows, &mut room);
@@ -258,27 +268,42 @@ async fn v1_jobs(
     json(&listed)
 }
 
-async fn v1_job_retire(
+async fn v1_jobs_retire(
     State(endpoint): EndpointState,
     Extension(ClientAddress(client)): Extension<ClientAddress>,
-    Authorized { action, identity }: Authorized<RetireJob>,
+    Authorized { action, identity }: Authorized<RetireJobs>,
 ) -> Response {
     let identity = identity.as_deref().map(|identity| &*identity.name);
-    let (view, key) = (&endpoint.view, action.key);
+    let (key, prefix) = (action.key.as_deref(), action.prefix.as_deref());
+    let selection = match (key, prefix) {
+        (Some(key), None) => Selection::Key(key),
+        (None, Some(prefix)) => Selection::Prefix(prefix),
+        _ => return sentence(StatusCode::BAD_REQUEST, "pass either key or prefix"),
+    };
+    let _one_at_a_time = endpoint.retirement.acquire().await;
+    let view = &endpoint.view;
     let report = view.report().await;
     if !report.active() {
         return not_leader(&report);
     }
-    let name = match (jobs::list(view, &report, &key).await, key.parse()) {
-        (Err(line), _) => return sentence(StatusCode::SERVICE_UNAVAILABLE, line),
-        (Ok(listed), Ok(name)) if listed.jobs.iter().any(|job| job.key == key) => name,
-        _ => return sentence(StatusCode::CONFLICT, format!("there is no job {key:?}")),
+    let keys = match jobs::list(view, &report, selection.prefix()).await {
+        Ok(listed) => selection.keys(&listed, &report),
+        Err(line) => return sentence(StatusCode::SERVICE_UNAVAILABLE, line),
     };
-    tracing::info!(identity, %client, key, "an operator retires a job");
-    if jobs::retire(view, &name).await {
+    if keys.is_empty() {
+        return sentence(StatusCode::CONFLICT, format!("there is no job {selection}"));
+    }
+    match selection {
+        Selection::Key(key) => tracing::info!(identity, %client, key, "an operator retires a job"),
+        Selection::Prefix(prefix) => {
+            let jobs = keys.len();
+            tracing::info!(identity, %client, prefix, jobs, "an operator retires jobs by prefix");
+        }
+    }
+    if retirement::retire(view, &keys).await {
         sentence(StatusCode::OK, "retired")
     } else {
-        let line = "the job may or may not be retired, or has run again: list the jobs";
+        let line = "a job may or may not be retired, or has run again: list the jobs";
         sentence(StatusCode::SERVICE_UNAVAILABLE, line)
     }
 }

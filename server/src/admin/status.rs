@@ -1,5 +1,7 @@
 //! Builds the response of `GET /v1/status`.
 
+use std::time::UNIX_EPOCH;
+
 use raft::node::{Overview, Role};
 
 use super::api::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
@@ -43,6 +45,7 @@ pub(super) fn status(report: &NodeReport, may_list: bool) -> NodeStatus {
         snapshot_index: overview.and_then(|overview| overview.snapshot),
         purged_index: overview.and_then(|overview| overview.purged),
         cluster_time_ms: table.now.0 / 1_000_000,
+        now_unix_ms: UNIX_EPOCH.elapsed().ok().map(|now| now.as_millis() as u64),
         active_keys: table.active_keys as u64,
         waiters: driver.map_or(0, |driver| driver.gauges.waiters as u64),
         tokens_granted: table.tokens_granted,

@@ -363,8 +363,10 @@ impl<C: Consensus> Driver<C> {
             Query::Jobs(prefix, answer) => {
                 queries::answer_later(answer, self.consensus.jobs(now, prefix));
             }
-            Query::Retire(key, answer) => {
-                self.handle(now, Event::Retire(key));
+            Query::Retire(keys, answer) => {
+                for key in keys {
+                    self.handle(now, Event::Retire(key));
+                }
                 let _ = answer.send(());
             }
             Query::Release { key, token, answer } => {

@@ -71,7 +71,7 @@ pub(super) enum Query {
     },
     Census(oneshot::Sender<Option<Census>>),
     Jobs(String, oneshot::Sender<Option<JobListing>>),
-    Retire(Key, oneshot::Sender<()>),
+    Retire(Vec<Key>, oneshot::Sender<()>),
     Release {
         key: Key,
         token: Token,
@@ -136,10 +136,10 @@ impl Queries {
             .await
     }
 
-    /// Has the coordinator remove the entry of the job `key`, if this node serves. The answer comes
+    /// Has the coordinator remove the entries of these jobs, if this node serves. The answer comes
     /// when that has begun; the listing of jobs shows when it is done.
-    pub async fn retire(&self, key: Key) -> Option<()> {
-        self.ask(|answer| Query::Retire(key, answer)).await
+    pub async fn retire(&self, keys: Vec<Key>) -> Option<()> {
+        self.ask(|answer| Query::Retire(keys, answer)).await
     }
 
     async fn ask<T>(&self, query: impl FnOnce(oneshot::Sender<T>) -> Query) -> Option<T> {

@@ -213,7 +213,7 @@ fn grant_lines(history: &KeyHistory) -> Vec<String> {
         ("RUN", Align::Left, |it| it.run.clone()),
         ("OUTCOME", Align::Left, |it| it.outcome.clone()),
         ("REASON", Align::Left, |it| it.reason.clone()),
-        ("HOLDER", Align::Left, |it| Some(holder(it))),
+        ("IDENTITY", Align::Left, |it| Some(holder(it))),
         ("LABEL", Align::Left, |it| Some(it.label.clone())),
     ];
     let grants = &history.grants;

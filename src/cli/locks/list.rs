@@ -113,7 +113,7 @@ fn lines(locks: &Locks) -> Vec<String> {
         ("LEASE", Align::Right),
         ("LEFT", Align::Right),
         ("WAITERS", Align::Right),
-        ("HOLDER", Align::Left),
+        ("IDENTITY", Align::Left),
         ("HELD", Align::Right),
         ("MODE", Align::Left),
     ];
@@ -182,11 +182,11 @@ mod tests {
             more: true,
         };
         let expected = [
-            "KEY                  TOKEN  LEASE    LEFT  WAITERS  HOLDER    HELD  MODE    LABEL",
-            "在庫                   12345   30 s  12.3 s        2  ?       17.6 s  1 of 3  在庫",
-            "a\\u{1b}[2Jb\\t\\u{9b}  12345   30 s  12.3 s        2  ?       17.6 s  1 of 3  \
+            "KEY                  TOKEN  LEASE    LEFT  WAITERS  IDENTITY    HELD  MODE    LABEL",
+            "在庫                   12345   30 s  12.3 s        2  ?         17.6 s  1 of 3  在庫",
+            "a\\u{1b}[2Jb\\t\\u{9b}  12345   30 s  12.3 s        2  ?         17.6 s  1 of 3  \
              a\\u{1b}[2Jb\\t\\u{9b}",
-            "b                    12345   30 s  12.3 s        2  web     17.6 s  1 of 3  b",
+            "b                    12345   30 s  12.3 s        2  web       17.6 s  1 of 3  b",
             "and more: --limit shows up to 1,000, --prefix narrows the list",
         ];
         let shown = lines(&locks);

@@ -15,7 +15,7 @@ use super::identities::IdentitiesFile;
 use crate::harness::http::{get, request, send};
 use crate::harness::metrics::Page;
 use crate::harness::ports::Ports;
-use crate::harness::process::{Process, detached, older_format, output};
+use crate::harness::process::{Process, detached, older_format, on_terminal, output};
 use crate::harness::{Cluster, SETTLE, Server, eventually, gate};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -61,6 +61,7 @@ fn the_check_passes_only_if_it_sees_jobs_and_all_are_well() {
     });
     for (words, code, part) in [
         ("jobs", 0, "\nlate  overdue "),
+        ("jobs", 0, "1 failed, 1 interrupted, 1 overdue\nKEY"),
         ("jobs --check", 1, "1 failed, 1 interrupted, 1 overdue\nKEY"),
         ("jobs --check --json bad", 1, r#""last_success": null"#),
         ("jobs --json good", 0, r#""runner": "web-1""#),
@@ -82,6 +83,72 @@ fn the_check_passes_only_if_it_sees_jobs_and_all_are_well() {
     });
     again.unwrap();
     expect(node, "jobs --check", 0, "of 2");
+}
+
+#[test]
+fn a_failure_comes_first_with_its_reason_and_a_prefix_retires_many() {
+    let node = &Server::single(&["--admin-token", ADMIN_TOKEN]);
+    let client = blocking_client(&[node], "");
+    for key in ["mail", "user/*", "user/1", "users"] {
+        run(&client, key, hourly("1"), true);
+    }
+    let mut once = detached();
+    once.args(["once", "--addrs", &node.address, "--id", "7", "--label"]);
+    once.args([
+        "billing@app-2.fra.example.net",
+        "user/2",
+        "sh",
+        "-c",
+        "exit 3",
+    ]);
+    assert_eq!(output(once, SETTLE).status.code(), Some(3));
+
+    let line = format!("stty cols 80 rows 24; \"$0\" jobs --admin {}", node.admin);
+    let dir = tempfile::TempDir::new().unwrap();
+    let mut terminal = Process::spawn("jobs", on_terminal(&line), &dir.path().join("log"));
+    assert!(terminal.wait(SETTLE).success());
+    let shown = terminal.log();
+    let lines = Vec::from_iter(shown.lines());
+    assert!(
+        lines.iter().all(|line| line.chars().count() <= 80),
+        "{shown}"
+    );
+    let reason = "  exit 3: run 7 on billing@app-2.fra.example.net";
+    assert!(
+        lines[2].starts_with("user/2  failed") && lines[3] == reason,
+        "{shown}"
+    );
+
+    let plan = "jobs with the prefix \"user/\": 2\njobs that need attention: 1 failed\n";
+    for (words, code, part) in [
+        ("jobs", 0, "RUNNER\nuser/2  failed  exit 3  "),
+        ("top", 0, "user/2  failed  exit 3  "),
+        ("history user/2", 0, "failed   exit 3  "),
+        ("jobs --retire user/* --yes", 0, "\"user/*\" is retired"),
+        ("jobs --retire user/*", 64, plan),
+        ("jobs --retire user/* --yes", 0, "are retired"),
+        ("jobs --retire user/* --yes", 79, "no job with the prefix"),
+        ("jobs --check", 0, "of 2"),
+    ] {
+        expect(node, words, code, part);
+    }
+    node.logs(&["retires jobs by prefix", r#"prefix="user/" jobs=2"#]);
+}
+
+#[test]
+fn the_time_that_a_job_has_been_running_is_exported_even_if_it_is_overdue() {
+    let node = &Server::single(&[]);
+    let client = blocking_client(&[node], "");
+    let late = hourly("1").due(SystemTime::now() - HOUR);
+    for (key, once, label) in [("late", late, "late"), ("unscheduled", Once::id("1"), "")] {
+        let series = format!("ticketing_job_running_seconds{{key={label:?}}}");
+        let seconds = || Page::of(&node.admin).get(&series);
+        let ran = client.once(key, once, |_| {
+            eventually("it grows", SETTLE, || (seconds() >= 1.0).then_some(()));
+            Ok::<_, Error>(())
+        });
+        assert!(ran.is_ok() && seconds() == 0.0, "{key}");
+    }
 }
 
 #[test]
@@ -122,12 +189,27 @@ fn a_reader_sees_only_its_keys_and_every_scrape_counts_all_failures() {
             listed
         );
     }
+    let mut top = detached();
+    top.args(["top", "--prefix", "pay/", "--admin", &node.admin]);
+    top.env("TICKETING_ADMIN_TOKEN", "the-secret-of-pay");
+    let shown = String::from_utf8(output(top, SETTLE).stdout).unwrap();
+    let is_own = shown.starts_with("jobs that need attention: 2 failed\n");
+    assert!(
+        is_own && shown.contains("pay/1") && !shown.contains("web/"),
+        "{shown}"
+    );
     for (name, method, path, status) in [
         ("pay", "GET", "/leader/v1/jobs", 403),
         ("all", "POST", "/v1/jobs/retire?key=pay/1", 403),
         ("pay", "POST", "/v1/jobs/retire?key=web/1", 403),
         ("pay", "POST", "/v1/jobs/retire?key=pay/", 409),
         ("pay", "POST", "/v1/jobs/retire?key=pay/1", 200),
+        ("pay", "POST", "/v1/jobs/retire", 403),
+        ("pay", "POST", "/v1/jobs/retire?key=pay/1&prefix=", 400),
+        ("pay", "POST", "/v1/jobs/retire?prefix=pay", 403),
+        ("all", "POST", "/v1/jobs/retire?prefix=pay/", 403),
+        ("pay", "POST", "/v1/jobs/retire?prefix=pay/", 200),
+        ("pay", "POST", "/v1/jobs/retire?prefix=pay/", 409),
     ] {
         assert_eq!(ask(name, method, path).status, status, "{name} {path}");
     }
@@ -209,25 +291,45 @@ fn the_check_fails_with_a_server_that_has_no_route_for_jobs() {
 fn a_full_table_is_reported_and_its_records_hide_no_lock() {
     let node = &Server::single(&["--admin-token", ADMIN_TOKEN]);
     let client = blocking_client(&[node], "");
-    for number in 0..=JOBS_MAX {
+    let crowded = (JOBS_MAX * 4).div_ceil(5);
+    run(&client, "backup", hourly("1"), false);
+    for number in 1..JOBS_MAX {
         run(&client, &format!("job-{number}"), hourly("1"), true);
+        if number + 1 == crowded {
+            node.logs(&["3277 jobs are scheduled, running or failing"]);
+            expect(node, "status", 0, r#"3276 jobs have the prefix "job-""#);
+        }
     }
+    run(&client, "lost", Once::id("1"), false);
     for number in 0..25 {
         let key = format!("lock-{number}");
         client.acquire_sticky(&key, "ops", HOUR).acquire().unwrap();
     }
-    node.logs(&["no room for a scheduled job"]);
+    eventually("the notice names the job", SETTLE, || {
+        let (code, shown) = operate(node, &["status"]);
+        (code == 0 && shown.contains(r#"such job is "lost""#)).then_some(())
+    });
     for (words, code, part) in [
-        ("status", 0, "job-4096"),
-        ("jobs --check", 1, "the job table is full"),
+        ("jobs --check job-", 1, r#"no room (the latest is "lost")"#),
         ("top", 0, "\nJobs, 4,076 more not shown\n"),
         ("top", 0, "\nHeld locks, 5 more not shown\n"),
         ("top --prefix l", 0, "\nHeld locks, 5 more not shown\n"),
-        ("jobs --retire job-1 --yes", 0, ""),
-        ("jobs --check", 0, "of 4,095"),
+        ("jobs --retire lost --yes", 0, "makes no room"),
+        ("jobs --check job-", 0, "of 4,095"),
     ] {
         expect(node, words, code, part);
     }
+    run(&client, "scheduled", hourly("1"), true);
+    for (words, code, part) in [
+        ("jobs --check job-", 1, "the job table is full"),
+        ("jobs --retire job-*", 64, "prefix \"job-\": 4,095\n"),
+        ("jobs --retire job-* --yes", 0, "are retired"),
+        ("jobs --check --json", 1, r#""full": false"#),
+        ("jobs --retire *", 64, "prefix \"\": 1\njobs that need"),
+    ] {
+        expect(node, words, code, part);
+    }
+    node.logs(&["the notice is over", "job_table"]);
 }
 
 #[test]

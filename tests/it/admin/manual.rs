@@ -84,14 +84,13 @@ fn the_manual_has_a_row_for_every_metric_and_no_other() {
     let tls = TlsFiles::new(&Authority::new());
     let flags = [&tls.for_peers("require")[..], &["--snapshot-entries", "16"]].concat();
     let mut cluster = Cluster::start_with(3, &flags);
-    let leader = cluster.settle();
-    let mut session = cluster.session(leader);
     for owner in 0..200 {
-        session.ask(crate::harness::acquire(format!("k{owner}"), 0, 250, owner));
+        cluster.ask(&crate::harness::acquire(format!("k{owner}"), 0, 250, owner));
     }
     super::jobs::run_one(&cluster);
     let known = documented();
     let shown = eventually("the whole page", SETTLE, || {
+        let leader = cluster.leader();
         let page = Page::of(&cluster.nodes[leader].admin);
         let shown: BTreeSet<String> = page.families.into_keys().collect();
         let whole = ["ticketing_snapshot_index", "ticketing_log_purged_index"];

@@ -12,6 +12,7 @@ mod logs;
 mod manual;
 mod metrics;
 mod operators;
+mod own_keys;
 mod renewal_rights;
 mod stalled_log;
 mod status;

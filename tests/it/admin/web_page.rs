@@ -2,11 +2,16 @@
 
 use std::time::Duration;
 
+use serde_json::json;
+
 use super::holders::{LONG_LEASE, blocking_client};
+use super::identities::IdentitiesFile;
 use super::jobs::{hourly, run};
+use super::own_keys::{ALL, PAY, identities};
 use crate::harness::browser::Browser;
 use crate::harness::http::get;
-use crate::harness::{Cluster, Raw, Server, acquire};
+use crate::harness::process::{detached, output};
+use crate::harness::{Cluster, Raw, SETTLE, Server, acquire};
 
 const TOKEN: &str = "the-admin-token-of-this-test";
 
@@ -34,6 +39,11 @@ fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
     assert!(!browser.shows("Admin token").contains("Rates"));
     browser.enter("#token", TOKEN);
     let shown = browser.shows("in single mode: locks held 0");
+    assert!(shown.starts_with("Ticketing\n\nNo job is known. The server is healthy."));
+    assert!(!shown.contains("Rates"), "{shown}");
+    assert_eq!(browser.evaluate("document.title"), "Ticketing");
+    browser.evaluate("document.querySelector('summary').click()");
+    let shown = browser.shows("Rates");
     for title in [
         "Members",
         "Last failovers",
@@ -70,7 +80,7 @@ fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
     // No table is wider than its box, and the long texts have not squeezed a short key.
     let overflows = "s => s.scrollWidth > s.clientWidth";
     let overflows = format!("[...document.querySelectorAll('section')].some({overflows})");
-    browser.evaluate("document.body.style.width = '72rem'");
+    browser.evaluate("document.body.style.width = '1400px'");
     assert_eq!(browser.evaluate(&overflows), false);
     let lines = "(text => (text.selectNodeContents([...document.querySelectorAll('a')].findLast(\
                  cell => cell.textContent == 'labelled')), \
@@ -93,10 +103,18 @@ fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
     );
     assert!(!shown.contains("a-good-job@"), "{shown}");
     browser.evaluate("document.querySelector('#jobs a').click()");
+    let shown = browser.shows("\n<b>\tfailed\t");
+    let order = ["<img/src=z>&#\tfailed", "\n<b>\tfailed\t", "a-good-job\tok"];
     assert!(
-        browser
-            .shows("The history of <img/src=z>&# is")
-            .contains("\t<b>\tfailed")
+        order.map(|text| shown.find(text).expect(text)).is_sorted(),
+        "{shown}"
+    );
+    let title = "⚠ 1 job needs attention. The server is healthy. – Ticketing";
+    assert_eq!(browser.evaluate("document.title"), title);
+    browser.evaluate("document.querySelector('#jobs a').click()");
+    assert_eq!(
+        browser.evaluate("document.querySelector('.opened')"),
+        json!(null)
     );
     browser.enter("#prefix", "a-");
     assert!(!browser.shows("runner\na-good-job").contains("forever"));
@@ -117,5 +135,43 @@ fn the_page_of_a_follower_has_the_held_locks_and_flags_a_dead_voter() {
     browser.shows(" leads in term ");
     browser.shows("mode\nheld\t1\t");
     cluster.nodes[dead].kill();
-    browser.shows(&format!("{} has not answered", cluster.nodes[dead].address));
+    let shown = browser.shows(&format!("{} has not answered", cluster.nodes[dead].address));
+    assert!(shown.contains("The cluster needs attention.") && shown.contains("Members"));
+}
+
+#[test]
+#[ignore = "needs chromium and chromedriver"]
+fn an_identity_gets_its_own_jobs_with_their_reasons_in_rows_that_do_not_wrap() {
+    let file = IdentitiesFile::new();
+    file.write(&identities("all"));
+    let server = Server::single_with_open_admin(&file.flags());
+    let runner = "billing@app-2.fra.example.net pid 3141592";
+    for key in ["pay/send-monthly-invoices", "hidden"] {
+        let mut once = detached();
+        once.args([
+            "once",
+            "--addrs",
+            &server.address,
+            "--schedule",
+            "@yearly",
+            "--tz",
+            "UTC",
+        ]);
+        once.args(["--label", runner, key, "sh", "-c", "exit 3"]);
+        once.env("TICKETING_AUTH_TOKEN", ALL);
+        assert_eq!(output(once, SETTLE).status.code(), Some(3));
+    }
+    let link = "#key=pay%2Fsend-monthly-invoices";
+    let browser = Browser::open(&format!("http://{}/{link}", server.admin));
+    browser.shows("Admin token");
+    browser.enter("#token", PAY);
+    let shown = browser.shows("Z\tfailed\texit 3\t");
+    assert!(shown.contains("invoices\tfailed\texit 3\t"), "{shown}");
+    assert!(shown.contains("1 job needs attention.") && !shown.contains("hidden"));
+    // A window of 1,440 pixels, less its scroll bar and the padding.
+    browser.evaluate("document.body.style.width = '1396px'");
+    let fits = "jobs.scrollWidth <= jobs.clientWidth && \
+                [...jobs.querySelectorAll('td > :is(a, span)')]\
+                .every(text => text.getClientRects().length == 1)";
+    assert_eq!(browser.evaluate(fits), true);
 }

@@ -100,8 +100,8 @@ fn one_follower_gives_the_whole_picture() {
         status.args(["status", "--admin", follower]);
         let status = String::from_utf8(output(status, SETTLE).stdout).expect("it is text");
         let top = top(follower, &[]);
-        let is_whole = top.starts_with(&leads)
-            && top.contains(&silent)
+        let is_whole = top.starts_with(&silent)
+            && top.contains(&format!("\n{leads}"))
             && rows(follower, "Held locks")?.first()?[0] == "held"
             && status.contains(&leads)
             && cluster

@@ -40,6 +40,14 @@ pub(in crate::admin) fn page(jobs: &[ListedJob], is_visible: impl Fn(&str) -> bo
         "1 if the next run has not begun in time. The empty key counts unnamed jobs.",
         ListedJob::is_overdue,
     );
+    let running = named().map(|(key, job)| (key, running_seconds(job)));
+    let longest = unnamed.iter().map(|job| running_seconds(job)).max();
+    page.labelled_gauge(
+        "ticketing_job_running_seconds",
+        "The time since the current run began, or 0. The empty key has the longest unnamed job.",
+        "key",
+        running.chain([("", longest.unwrap_or(0))]),
+    );
     let mut time = |name, help, unix_ms: fn(&ListedJob) -> Option<u64>| {
         let values = named().filter_map(|(key, job)| Some((key, unix_ms(job)? / 1000)));
         page.labelled_gauge(name, help, "key", values);
@@ -55,4 +63,10 @@ pub(in crate::admin) fn page(jobs: &[ListedJob], is_visible: impl Fn(&str) -> bo
         |job| job.due_unix_ms,
     );
     page.text()
+}
+
+/// Goes by the state of the run, because a job that hangs for long is `overdue`.
+fn running_seconds(job: &ListedJob) -> u64 {
+    let is_running = job.run.state == Running.as_str();
+    job.run.duration_ms.filter(|_| is_running).unwrap_or(0) / 1000
 }

@@ -45,20 +45,27 @@ fn bounded(mut panel: Panel, total: usize) -> Panel {
     panel
 }
 
-pub(super) fn jobs(all: &Jobs, prefix: &str) -> Panel {
-    let mut jobs = Vec::from_iter(all.jobs.iter().filter(|job| job.key.starts_with(prefix)));
-    jobs.sort_by_cached_key(|job| {
-        (
-            !job.needs_attention(),
-            job.state == "ok",
-            job.due_unix_ms.is_none(),
-        )
-    });
-    let rows = jobs
-        .iter()
-        .take(ROWS_MAX)
-        .map(|job| job.cells(all.now_unix_ms));
-    bounded(panel("Jobs", ListedJob::COLUMNS, rows), jobs.len())
+/// Drops those of the `optional` columns that have no value. A narrow terminal drops columns from
+/// the right, so an empty one must not take their room.
+fn without_empty(mut panel: Panel, optional: &[&str]) -> Panel {
+    for index in (0..panel.columns.len()).rev() {
+        let is_optional = optional.contains(&panel.columns[index].as_str());
+        if is_optional && panel.rows.iter().all(|cells| cells[index] == UNKNOWN) {
+            for cells in panel.rows.iter_mut().chain([&mut panel.columns]) {
+                cells.remove(index);
+            }
+        }
+    }
+    panel
+}
+
+pub(super) fn jobs(mut listed: Jobs, prefix: &str) -> Panel {
+    listed.retain_keys(|key| key.starts_with(prefix));
+    listed.sort_problems_first();
+    let first = listed.jobs.iter().take(ROWS_MAX);
+    let rows = first.map(|job| job.cells(listed.now_unix_ms));
+    let jobs = panel("Jobs", ListedJob::COLUMNS, rows);
+    bounded(without_empty(jobs, &["reason"]), listed.jobs.len())
 }
 
 pub(super) fn members(status: &NodeStatus) -> Panel {
@@ -134,11 +141,17 @@ pub(super) fn latencies(Window { start, end }: &Window) -> Panel {
     panel("Latencies", ["of", "p50", "p90", "p99"], rows)
 }
 
-/// Counts the first `acquires` of `recent`: the others are older than the window.
-pub(super) fn busiest_keys(recent: &[Key], acquires: usize) -> Panel {
-    let sample = &recent[..acquires.min(recent.len())];
+/// Counts the first `acquires` of `recent`: the others are older than the window. The shares are
+/// among the keys that are shown.
+pub(super) fn busiest_keys(
+    recent: &[Key],
+    acquires: usize,
+    is_shown: impl Fn(&str) -> bool,
+) -> Panel {
+    let in_window = recent.iter().take(acquires);
+    let sample = Vec::from_iter(in_window.filter(|key| is_shown(key.as_str())));
     let mut counts = BTreeMap::<&Key, u32>::new();
-    for key in sample {
+    for key in &sample {
         *counts.entry(key).or_default() += 1;
     }
     let mut counts = Vec::from_iter(counts);
@@ -150,9 +163,11 @@ pub(super) fn busiest_keys(recent: &[Key], acquires: usize) -> Panel {
     panel("Busiest keys", ["key", "of acquires"], rows)
 }
 
-pub(super) fn queues(longest: &[(Key, usize)]) -> Panel {
+pub(super) fn queues(longest: &[(Key, usize)], is_shown: impl Fn(&str) -> bool) -> Panel {
     let rows = longest
         .iter()
+        .filter(|(key, _)| is_shown(key.as_str()))
+        .take(KEYS_MAX)
         .map(|(key, waiters)| [key.to_string(), waiters.to_string()]);
     panel("Longest queues", ["key", "waiters"], rows)
 }
@@ -199,17 +214,8 @@ pub(super) fn held_locks(locks: &[ListedLock], total: usize) -> Panel {
         "slot",
         "next waiter",
     ];
-    let mut held = panel("Held locks", columns, rows);
-    // A narrow terminal drops columns from the right, so an empty one must not take their room.
-    for (index, column) in columns.into_iter().enumerate().rev() {
-        let is_optional = matches!(column, "name" | "slot" | "next waiter");
-        if is_optional && held.rows.iter().all(|cells| cells[index] == UNKNOWN) {
-            for cells in held.rows.iter_mut().chain([&mut held.columns]) {
-                cells.remove(index);
-            }
-        }
-    }
-    bounded(held, total)
+    let held = panel("Held locks", columns, rows);
+    bounded(without_empty(held, &["name", "slot", "next waiter"]), total)
 }
 
 /// Returns the bucket's bound for a percentile of the nanoseconds that `end` has and `start` not.
@@ -248,11 +254,11 @@ mod tests {
     #[test]
     fn the_busiest_keys_are_of_the_window_alone() {
         let recent = ["b", "a", "b", "b", "old"].map(|key| key.parse().unwrap());
-        assert_eq!(
-            busiest_keys(&recent, 4).rows,
-            [["b", "75.0%"], ["a", "25.0%"]]
-        );
-        assert_eq!(busiest_keys(&recent, 9999).rows[0], ["b", "60.0%"]);
-        assert!(busiest_keys(&recent, 0).rows.is_empty());
+        let rows = |acquires| busiest_keys(&recent, acquires, |_| true).rows;
+        assert_eq!(rows(4), [["b", "75.0%"], ["a", "25.0%"]]);
+        assert_eq!(rows(9999)[0], ["b", "60.0%"]);
+        assert!(rows(0).is_empty());
+        let own = busiest_keys(&recent, 4, |key| key != "b");
+        assert_eq!(own.rows, [["a", "100.0%"]]);
     }
 }

@@ -6,13 +6,16 @@ const ANSWER_TIMEOUT_MS = 5000;
 const CHART_SECONDS = 120;
 
 // These columns and the first hold text of any length. A long one wraps; a short one never does.
-const TEXT_COLUMNS = ["label", "name", "identity", "holder", "from", "state", "run", "last run", "runner", "next waiter"];
-const UNWRAPPED_LENGTH_MAX = 18;
+const TEXT_COLUMNS = ["label", "name", "identity", "from", "state", "reason", "outcome", "run", "last run", "runner", "next waiter"];
+const UNWRAPPED_LENGTH_MAX = 44;
 
 const STATES = ["ok", "failed", "running", "interrupted", "overdue", "skipped"];
 
 // The token is kept only here, so it is gone with the page.
 let headers = {};
+
+// The answer that is shown.
+let shown = null;
 
 const byId = (id) => document.getElementById(id);
 
@@ -69,18 +72,40 @@ function panel({ title, columns, rows, left_out: leftOut, more }) {
   return [element("h2", title), table(columns, rows), ...note];
 }
 
-function show({ heading, active, grants_per_second: grants, warnings = [], jobs, panels }) {
-  byId("heading").textContent = printable(heading);
-  byId("heading").classList.toggle("inactive", !active);
+// Problems come first in the summary, so a narrow tab shows them too.
+function setTitle(problem) {
+  document.title = problem ? `⚠ ${problem} – Ticketing` : "Ticketing";
+}
+
+// An older leader sends neither `summary` nor `healthy`.
+function show(top) {
+  const { heading, summary, healthy, grants_per_second: grants, warnings = [], panels } = top;
+  // Only a change folds or unfolds the panels, so that a click on them lasts.
+  if (!shown || healthy !== shown.healthy) {
+    byId("cluster").open = !healthy;
+  }
+  shown = top;
+  const sentence = printable(summary || heading);
+  setTitle((warnings.length > 0 || !top.active) && sentence);
+  update(byId("summary"), [document.createTextNode(sentence)]);
+  update(byId("heading"), [document.createTextNode(printable(heading))]);
   update(byId("warnings"), warnings.map((text) => element("p", printable(text))));
   const peak = Math.max(0, ...grants);
   const bar = (rate, index) => `M${CHART_SECONDS - grants.length + index} 1v${-rate / (peak || 1)}h0.85V1z`;
   byId("peak").textContent = `Grants per second, peak ${peak}`;
   byId("grants").setAttribute("d", grants.map(bar).join(""));
-  update(byId("jobs"), jobs ? panel(jobs) : [element("h2", "Jobs"), element("p", "unknown")]);
-  update(byId("locks"), panel(panels.at(-1)));
+  showKeys();
   update(byId("panels"), panels.slice(0, -1).map((one) => element("section", ...panel(one))));
   byId("picture").hidden = false;
+}
+
+// The tables whose rows can be opened, by the id of their section.
+const keyPanels = () => ({ jobs: shown.jobs, locks: shown.panels.at(-1) });
+
+function showKeys() {
+  for (const [id, one] of Object.entries(keyPanels())) {
+    update(byId(id), one ? withOpenedRow(id, one, panel(one)) : [element("h2", "Jobs"), element("p", "unknown")]);
+  }
 }
 
 const ask = (path) => fetch(path, { headers, signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) });
@@ -100,15 +125,18 @@ async function refresh() {
     const path = `v1/top?${new URLSearchParams({ prefix: byId("prefix").value.trim() })}`;
     const answer = await ask(path);
     byId("login").hidden = ![401, 403].includes(answer.status);
-    // An identity that may read only some keys gets no dashboard, but it gets their history.
-    byId("history").hidden = answer.status === 401;
     if (answer.ok) {
+      const isFirst = !shown;
       show(await orLeaders(await answer.json(), path));
+      await (isFirst ? followLink(location.hash) : refreshOpenedRow());
     } else {
       problem = await answer.text();
     }
   } catch (error) {
     problem = `The node does not answer: ${error.message}`;
+  }
+  if (problem) {
+    setTitle(byId("login").hidden ? "No answer" : "Token needed");
   }
   byId("problem").textContent = problem;
   byId("problem").hidden = !problem;
@@ -121,4 +149,5 @@ byId("login").addEventListener("submit", (event) => {
   headers = { Authorization: `Bearer ${byId("token").value}` };
   event.target.reset();
 });
-const firstRefresh = refresh();
+// By then history.js has run too.
+addEventListener("DOMContentLoaded", refresh);

@@ -4,6 +4,7 @@
 //! last contact from the leader, which is asked through a follower if need be. Contradictions stand
 //! below the table: two leaders, nodes of different clusters, equal indices with different states.
 
+mod clocks;
 mod inconsistencies;
 mod level;
 mod notices;
@@ -13,7 +14,7 @@ mod tests;
 mod verdict;
 
 use std::io::{self, IsTerminal as _, Write as _};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use ratatui::termion::{clear, cursor};
@@ -26,7 +27,8 @@ use crate::cli::exit::EXIT_FAILURE;
 use crate::cli::output::{has_colours, say_unescaped};
 use crate::cli::runtime::block_on;
 use crate::escape;
-use report::NodeAnswer;
+use clocks::ClockSkew;
+use report::{NodeAnswer, clock_skew};
 
 /// The time between two rounds of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,6 +47,7 @@ pub struct StatusArgs {
 #[derive(Serialize)]
 struct Nodes<'a> {
     nodes: &'a [NodeAnswer],
+    clock_skew: Option<ClockSkew<'a>>,
 }
 
 /// Asks and shows. The exit code is 0 if the nodes are healthy by `verdict`; else 1.
@@ -61,7 +64,8 @@ pub fn run(args: &StatusArgs) -> Result<(), CliError> {
         };
         match args.admin.output() {
             OutputFormat::Json => {
-                let text = serde_json::to_string_pretty(&Nodes { nodes: &nodes });
+                let (nodes, clock_skew) = (&nodes, clock_skew(&all));
+                let text = serde_json::to_string_pretty(&Nodes { nodes, clock_skew });
                 say!("{}", text.expect("plain data always encodes"));
             }
             OutputFormat::Table => say_unescaped(&table(&all)),
@@ -81,8 +85,9 @@ pub fn run(args: &StatusArgs) -> Result<(), CliError> {
 }
 
 async fn ask(client: &AdminClient, is_default: bool) -> Vec<NodeAnswer> {
-    let answers = client.ask_all::<NodeStatus>("/v1/status").await;
-    let nodes = answers.into_iter().map(|(admin, answer)| {
+    let sent = Instant::now();
+    let answers = client.ask_all_timed::<NodeStatus>("/v1/status").await;
+    let nodes = answers.into_iter().map(|(admin, answer, received)| {
         let (status, error) = match answer {
             Ok(status) => (Some(status), None),
             Err(error) => (None, Some(error)),
@@ -91,6 +96,7 @@ async fn ask(client: &AdminClient, is_default: bool) -> Vec<NodeAnswer> {
             admin,
             status,
             error,
+            during: sent..received,
         }
     });
     let mut nodes = nodes.collect();
@@ -110,12 +116,14 @@ async fn with_leader(client: &AdminClient, nodes: &[NodeAnswer]) -> Vec<NodeAnsw
     let lacks_leader = |status: &NodeStatus| status.leader.as_ref().is_some_and(|l| !is_known(l));
     if let Some((follower, _)) = known.clone().find(|(_, status)| lacks_leader(status)) {
         let admin = format!("{}{LEADER_PREFIX}", follower.admin);
+        let sent = Instant::now();
         // Without its answer the heading still names the leader.
         if let Ok(status) = client.ask::<NodeStatus>(&admin, "/v1/status").await {
             nodes.push(NodeAnswer {
                 admin,
                 status: Some(status),
                 error: None,
+                during: sent..Instant::now(),
             });
         }
     }
@@ -139,7 +147,10 @@ async fn watch(
     loop {
         let nodes = ask(client, is_default).await;
         let text = match output {
-            OutputFormat::Json => escape::lines(&serde_json::to_string(&Nodes { nodes: &nodes })?),
+            OutputFormat::Json => {
+                let (nodes, clock_skew) = (&nodes, clock_skew(&nodes));
+                escape::lines(&serde_json::to_string(&Nodes { nodes, clock_skew })?)
+            }
             OutputFormat::Table => {
                 let table = table(&with_leader(client, &nodes).await);
                 match io::stdout().is_terminal() {

@@ -1,7 +1,11 @@
 //! The text of `ticketing status`: a heading, a row for each node, and totals of the cluster.
 
+use std::ops::Range;
+use std::time::Instant;
+
 use serde::Serialize;
 
+use super::clocks::ClockSkew;
 use super::inconsistencies::{self, short};
 use super::{level, notices};
 use crate::admin::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
@@ -16,6 +20,17 @@ pub(super) struct NodeAnswer {
     pub(super) status: Option<NodeStatus>,
     /// The reason for which there is no status.
     pub(super) error: Option<String>,
+    /// The time from the request to the response.
+    #[serde(skip)]
+    pub(super) during: Range<Instant>,
+}
+
+/// Returns the two nodes whose clocks differ most, if they differ too much.
+pub(super) fn clock_skew(nodes: &[NodeAnswer]) -> Option<ClockSkew<'_>> {
+    let answers = nodes
+        .iter()
+        .filter_map(|node| Some((node.status.as_ref()?, &node.during)));
+    ClockSkew::find(&Vec::from_iter(answers))
 }
 
 /// The style of a line on a terminal.
@@ -66,6 +81,7 @@ pub(super) fn lines(nodes: &[NodeAnswer]) -> Vec<Line> {
     lines.extend(
         inconsistencies::find(&known)
             .into_iter()
+            .chain(clock_skew(nodes).iter().flat_map(ClockSkew::lines))
             .chain(notices::lines(&known))
             .map(|text| Line(Tone::Alarm, text)),
     );

@@ -42,6 +42,7 @@ fn node(number: u64, role: NodeRole) -> NodeAnswer {
         snapshot_index: None,
         purged_index: None,
         cluster_time_ms: 5,
+        now_unix_ms: None,
         active_keys: 12,
         waiters: if leads { 3 } else { 0 },
         tokens_granted: 98_765,
@@ -53,6 +54,7 @@ fn node(number: u64, role: NodeRole) -> NodeAnswer {
         admin: format!("127.0.0.1:722{number}"),
         status: Some(status),
         error: None,
+        during: Instant::now()..Instant::now(),
     }
 }
 
@@ -61,6 +63,7 @@ fn gone(number: u64) -> NodeAnswer {
         admin: format!("127.0.0.1:722{number}"),
         status: None,
         error: Some("Connection refused (os error 111)".to_owned()),
+        during: Instant::now()..Instant::now(),
     }
 }
 
@@ -218,4 +221,37 @@ fn diverged_replicas_and_strangers_are_named() {
         text.contains("different clusters") && !text.contains("DIVERGED"),
         "{text}"
     );
+}
+
+#[test]
+fn clocks_that_differ_are_named_and_slow_or_older_nodes_are_not() {
+    let start = Instant::now();
+    let timed = |number, clock_ms, [sent, received]: [u64; 2]| {
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut node = node(number, NodeRole::Follower);
+        node.status.as_mut().expect("there").now_unix_ms = clock_ms;
+        node.during = at(sent)..at(received);
+        node
+    };
+    let ahead = "the clock of 127.0.0.1:5226 is 4.0 s ahead of 127.0.0.1:5225:";
+    let behind = "the clock of 127.0.0.1:5225 is 4.0 s ahead of 127.0.0.1:5226:";
+    for (clock_ms, during, expected) in [
+        (Some(63_000), [0, 10], None),
+        (Some(64_010), [0, 10], Some(ahead)),
+        (Some(55_990), [0, 10], Some(behind)),
+        // A slow node, which read its clock late or early.
+        (Some(80_000), [0, 20_000], None),
+        (Some(60_000), [0, 20_000], None),
+        (Some(84_000), [0, 20_000], Some(ahead)),
+        // The leader is asked afterwards, through a follower.
+        (Some(69_000), [9_000, 9_010], None),
+        (Some(64_990), [9_000, 9_010], Some(behind)),
+        (None, [0, 10], None),
+    ] {
+        let nodes = [timed(5, Some(60_000), [0, 10]), timed(6, clock_ms, during)];
+        let text = shown(&nodes);
+        let line = text.lines().find(|line| line.contains("the clock of"));
+        assert_eq!(line, expected, "{clock_ms:?} {during:?}");
+        assert!(verdict::are_healthy(&nodes));
+    }
 }

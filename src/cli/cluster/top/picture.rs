@@ -57,10 +57,10 @@ pub(super) fn title(panel: &Panel, rows_max: usize) -> String {
     }
 }
 
-/// Returns the heading and the tables.
+/// Returns the warnings, the heading and the tables.
 pub(super) fn lines(top: &Top) -> Vec<String> {
-    let mut lines = vec![top.heading.clone()];
-    lines.extend(top.warnings.iter().cloned());
+    let mut lines = top.warnings.clone();
+    lines.push(top.heading.clone());
     let (first, cluster) = sections(top);
     for panel in first.into_iter().chain(cluster) {
         let sides = [Align::Left]

@@ -1,4 +1,4 @@
-//! Draws a picture: the heading, the tables in rows, and a chart of the grants if there is room.
+//! Draws a picture: the problems, the heading, the tables in rows, and a chart if there is room.
 
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};
@@ -15,6 +15,9 @@ use crate::escape;
 const CHART_LINES: u16 = 6;
 const CHART_FROM_LINES: u16 = 40;
 
+/// Problems take at most one line in so many.
+const PROBLEMS_SHARE: u16 = 3;
+
 /// The lines of a table beside its rows: two borders and its head.
 const FRAME_LINES: usize = 3;
 
@@ -29,17 +32,16 @@ const CUT_COLUMN_MIN: u16 = 8;
 
 pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture, colours: bool) {
     let colour = |colour| Style::new().fg(if colours { colour } else { Color::Reset });
-    let mut head = Text::from(match &picture.top {
+    let warnings = picture.top.iter().flat_map(|top| &top.warnings);
+    let problems = warnings.chain(&picture.problems);
+    let problems = problems.flat_map(|problem| wrapped(problem, frame.area().width.into()));
+    let problems = problems.take(usize::from(frame.area().height / PROBLEMS_SHARE).max(1));
+    let mut head = Text::from_iter(problems.map(|line| line.style(colour(Color::Red))));
+    head.push_line(match &picture.top {
         Some(top) if top.active => line(&top.heading).bold(),
         Some(top) => line(&top.heading).style(colour(Color::Yellow)),
         None => line("no node answers").bold(),
     });
-    let warnings = picture.top.iter().flat_map(|top| &top.warnings);
-    head.extend(
-        warnings
-            .chain(&picture.problems)
-            .map(|problem| line(problem).style(colour(Color::Red))),
-    );
     let chart_lines = CHART_LINES * u16::from(frame.area().height >= CHART_FROM_LINES);
     let head_lines = cells(head.height());
     let layout = Layout::vertical([Length(head_lines), Fill(1), Length(chart_lines), Length(1)]);
@@ -61,6 +63,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture, colours: bool) {
 /// Draws the jobs, the locks, and the cluster's tables in pairs, as far as they fit.
 fn draw_tables(frame: &mut Frame<'_>, top: &Top, mut rest: Rect, colours: bool) {
     let (first, cluster) = sections(top);
+    let first_count = first.len();
     let groups = first.into_iter().map(std::slice::from_ref);
     let groups = Vec::from_iter(groups.chain(cluster.chunks(2)));
     let height = |group: &[Panel]| {
@@ -71,8 +74,9 @@ fn draw_tables(frame: &mut Frame<'_>, top: &Top, mut rest: Rect, colours: bool) 
         if usize::from(rest.height) <= FRAME_LINES {
             break;
         }
-        // A long table leaves room for those below it.
-        let share = rest.height / cells(groups.len() - index).min(3);
+        // A long table leaves room for those below it. The jobs and the locks each get up to half.
+        let sharers = cells(groups.len() - index).min(if index < first_count { 2 } else { 3 });
+        let share = rest.height / sharers;
         let later = groups[index + 1..].iter().map(|group| height(group));
         let spare = rest.height.saturating_sub(cells(later.sum()));
         let lines = cells(height(group)).min(share.max(spare).max(TABLE_LINES_MIN));
@@ -162,6 +166,21 @@ fn shortened(text: &str, width: usize) -> Line<'static> {
     Line::from(format!("{head}…{tail}"))
 }
 
+/// Breaks `text` at spaces into lines of `width` columns.
+fn wrapped(text: &str, width: usize) -> Vec<Line<'static>> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(last) if line(last).width() + line(word).width() < width => {
+                *last += &format!(" {word}");
+            }
+            Some(_) => lines.push(format!("  {word}")),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines.iter().map(|text| line(text)).collect()
+}
+
 fn block(title: &str) -> Block<'static> {
     Block::bordered().title(line(&format!(" {title} ")).bold())
 }
@@ -197,11 +216,16 @@ mod tests {
             row.extend(["9s", "3h", "host-7", "payments", "exclusive"].map(String::from));
         }
         let top = Top {
+            summary: String::new(),
+            healthy: false,
             heading: "a:1 leads".into(),
             active: true,
             term: Some(1),
             grants_per_second: vec![0, 5, 9],
-            warnings: vec!["c:1 has not answered".into()],
+            warnings: vec![format!(
+                "c:1 has not answered, {}the end",
+                "and so on, ".repeat(9)
+            )],
             jobs: Some(Panel {
                 left_out: 3980,
                 ..panel((0, 20))
@@ -219,16 +243,24 @@ mod tests {
 
     #[test]
     fn jobs_and_locks_come_first_escaped_and_with_the_number_left_out() {
-        for (lines, tables) in [(24, "0712"), (50, "07123456")] {
+        for (lines, tables) in [(24, "0712"), (70, "07123456")] {
             let screen = drawn(80, lines);
             let place = |number| screen.find(&format!("{number}\\u{{1b}}")).expect(&screen);
             assert!(tables.chars().map(place).is_sorted(), "{screen}");
         }
         let screen = drawn(80, 24);
-        assert!(screen.contains("table 0, 3,997 more not shown"), "{screen}");
+        assert!(screen.contains("table 0, 3,994 more not shown"), "{screen}");
         assert!(screen.contains("7\\u{1b}\\u{202e}"), "{screen}");
-        assert!(screen.contains("a:1 leads") && screen.contains("b:1: refused"));
-        assert!(screen.contains("c:1 has not answered"));
+        let head = [
+            "c:1 has not answered",
+            "the end",
+            "b:1: refused",
+            "a:1 leads",
+        ];
+        assert!(
+            head.map(|text| screen.find(text).expect(&screen))
+                .is_sorted()
+        );
     }
 
     #[test]
