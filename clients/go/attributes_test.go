@@ -39,7 +39,7 @@ func aPermitHasTheLowestFreeSlot(t *testing.T, client *Client) {
 }
 
 func aRunKnowsItsPast(t *testing.T, client *Client) {
-	const first, second = "2027-03-28T23:30Z", "2027-03-28T23:31Z"
+	const first, second = "2025-03-28T23:30Z", "2025-03-28T23:31Z"
 	for _, c := range []struct {
 		minute  int
 		err     error
@@ -52,7 +52,7 @@ func aRunKnowsItsPast(t *testing.T, client *Client) {
 		{31, nil, Run{ID: second, Attempt: 2, LastSuccess: first}, RunOK},
 	} {
 		options, before, run := minutely, time.Now(), Run{}
-		options.At, options.RetryFailed = time.Date(2027, 3, 28, 23, c.minute, 10, 0, time.UTC), true
+		options.At, options.RetryFailed = time.Date(2025, 3, 28, 23, c.minute, 10, 0, time.UTC), true
 		result, err := client.Once(background, "k", options, func(_ context.Context, ticket *Ticket) error {
 			run, c.run.Due = *ticket.Run(), ticket.Run().Due
 			expect(t, run.Due.After(before) && time.Until(run.Due) <= time.Minute+earlyMinuteMax, true)
@@ -117,7 +117,7 @@ func TestEachConnectionDecidesWhichAttributesAreSent(t *testing.T) {
 	const period = 1_000_000_000
 	call := startOnce(client, OnceOptions{Per: period * time.Second, At: time.Unix(1, 0), Grace: -1, RetryFailed: true}, errWork)
 	upgrade(node.next('a')).grant(8)
-	node.nextWith('u', fmt.Sprint("due ", (time.Now().Unix()/period+2)*period), "grace 0").conn.Close()
+	node.nextWith('u', "due 2000000000", "tick 0", "next 1000000000", "now ", "grace 0").conn.Close()
 	upgrade(node.next('u')).noRecord()
 	// At level 3 the same finish would record the run.
 	node.nextWith('u', "outcome failed", "retry").conn.Close()
@@ -140,10 +140,53 @@ func TestNamingIsRetriedAndCountsTowardsTheWait(t *testing.T) {
 	acquire := node.next('a')
 	expect(t, acquire.header[0] > 0 && acquire.header[0] < 60, true)
 	acquire.grant(7)
-	// It has outwaited the record, so it gives no due time.
+	// It has outwaited the record, so it gives no due time, not even to a server that knows no peek.
+	node.nextWith('u', "peek").with("cause unknown_attribute").refuse(causeForbidden)
 	node.nextWith('u', "details").noRecord()
 	node.next('w').released()
 	expectError(t, await(t, call).err, ErrTimeout)
+}
+
+func TestTheTicksArePassedOnUnlessTheServerDoesNotKnowThem(t *testing.T) {
+	node, client, _ := logged(t, 4)
+	for _, causes := range [][]string{{"unknown_attribute", "unknown_attribute"}, {"new"}} {
+		options := minutely
+		options.Wait = time.Minute
+		call := startOnce(client, options, nil)
+		node.nextWith('u', "schedule", "tz", "now").with("id x", "remember 300", "due 900", "tick 5", "next 8", "late 3").noRecord()
+		node.next('a').grant(7)
+		sent := [][]string{{"due 8", "tick 5", "next 8", "late 3", "now "}, {"due 900"}}
+		for try, cause := range causes {
+			node.nextWith('u', sent[try]...).with("cause " + cause).refuse(causeForbidden)
+		}
+		node.next('w').released()
+		expectError(t, await(t, call).err, ErrUnsupported)
+	}
+}
+
+func TestAnOlderRunKeepsTheLastSuccessAndAWarningIsLoggedOnce(t *testing.T) {
+	client, log := ofRealServer(t), &warnings{}
+	client.log = log
+	lastSuccess := func(options OnceOptions, at int64) (id string) {
+		options.At = time.Unix(at, 0)
+		_, err := client.Once(background, "k", options, func(_ context.Context, ticket *Ticket) error {
+			id = ticket.Run().LastSuccess
+			return nil
+		})
+		expectError(t, err, nil)
+		return id
+	}
+	perMinute := OnceOptions{Per: time.Minute}
+	lastSuccess(perMinute, 120)
+	lastSuccess(perMinute, 60)
+	expect(t, lastSuccess(minutely, 240), "2")
+	lastSuccess(minutely, 180)
+	expect(t, lastSuccess(perMinute, 300), "1970-01-01T00:04Z")
+	expect(t, log.count("what was meant"), 0)
+	// Milliseconds in place of seconds.
+	lastSuccess(perMinute, 1_800_000_000_000)
+	lastSuccess(perMinute, 1_800_000_000_000)
+	expect(t, log.count("what was meant [record k@30000000000 warning this run's tick"), 1)
 }
 
 func TestAnUnknownCauseIsDefinitiveAndAttributesAreBounded(t *testing.T) {

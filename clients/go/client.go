@@ -72,6 +72,7 @@ type Client struct {
 	// log receives the warnings about locks and watches.
 	log             Logger
 	volatileWarning sync.Once
+	warnedRuns      warnedRuns
 	// stickyReleases has the releases by name in progress: a channel that is closed at the end, and its stickyName.
 	stickyReleases sync.Map
 	// closed is closed by Close, which ends the sleep of calls that are early for their run.

@@ -15,6 +15,7 @@ const recordName = "once"
 // A MemoryClient is a Client with a lock table of its own, for testing programs that use locks. It is a real client
 // in everything but the network. Leases expire in real time, or when the test calls Expire. It checks only that a
 // schedule has five fields or is a known macro, treats it as "* * * * *", and does not sleep until a tick.
+// It orders runs by arrival, not by their ticks.
 type MemoryClient struct {
 	*Client
 	table *memoryTable
@@ -253,6 +254,8 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 		return stepAnswer{isRecorded: true, label: record.label}, nil
 	case record == nil && len(t.key(run.key).holders) > 0:
 		return stepAnswer{}, refusal(causeLimit)
+	case s.attributes == peek:
+		return stepAnswer{}, nil
 	case s.kind == stepBegin:
 		return stepAnswer{attributes: key.job.begin(s)}, nil
 	case record == nil:

@@ -2,6 +2,7 @@ package ticketing
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -38,7 +39,8 @@ type Run struct {
 	Attempt int
 	// LastSuccess is the id of the job's last successful run, or empty if the cluster knows none.
 	LastSuccess string
-	// Due is when the next run is due: the next tick, or the end of the next period. It is zero with an ID.
+	// Due is when the next run is due: the next tick, or the end of the next period. It counts from the time of the
+	// call, even with At. It is zero with an ID.
 	Due time.Time
 }
 
@@ -65,7 +67,7 @@ func (c *Client) Once(
 		return OnceResult{}, err
 	}
 	ticket.startRenewing(options.MaxHold)
-	begin := options.begin(name, lock.Label)
+	begin, newer := options.begin(name, lock.Label)
 	hasBegun, isFinished, isReleased := false, false, false
 	// The work may panic.
 	defer func() {
@@ -81,12 +83,13 @@ func (c *Client) Once(
 	isTooLate := func() bool { return readClocks().since(calledAt) >= name.early+begin.lasts }
 	if begin.grant = ticket.grant; isTooLate() {
 		// This call will not work, so it must not record a start, or set the due time back.
-		begin.kind, begin.label, begin.attributes = stepBegin, "", details
+		begin.kind, begin.label, begin.attributes, newer = stepBegin, "", details, peek
 	}
-	begun, err := c.step(ctx, time.Now().Add(ticket.Remaining()), begin)
+	begun, err := c.sendBegin(ctx, time.Now().Add(ticket.Remaining()), begin, newer)
 	if err != nil {
 		return OnceResult{}, err
 	}
+	c.logWarning(begin, begun.attributes)
 	if begun.isRecorded {
 		c.logSkip(begin, begun.label)
 		return OnceResult{Label: begun.label}, nil
@@ -133,6 +136,18 @@ func (c *Client) Once(
 	}
 	isFinished, isReleased = true, true
 	return OnceResult{Ran: true, Label: finish.label}, err
+}
+
+// sendBegin sends the step with the newer attributes, and again with its own if the cluster is before format version 5.
+func (c *Client) sendBegin(ctx context.Context, deadline time.Time, begin step, newer attributes) (stepAnswer, error) {
+	if newer != "" {
+		first := begin
+		first.attributes = newer
+		if begun, err := c.step(ctx, deadline, first); !errors.Is(err, errUnknownAttribute) {
+			return begun, err
+		}
+	}
+	return c.step(ctx, deadline, begin)
 }
 
 // acquireJob names the run and acquires the job's key, both within one wait. A call that is early for its tick or period

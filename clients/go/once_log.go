@@ -5,11 +5,35 @@ package ticketing
 import (
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 )
 
 // leaderlessChecksMax is the number of checks in a row without a leader after which a waiting call logs a warning.
 const leaderlessChecksMax = 30
+
+// warnedRunsMax is the number of runs whose warnings a client does not repeat.
+const warnedRunsMax = 64
+
+// warnedRuns has the record keys of the last runs that got a warning from the server.
+type warnedRuns struct {
+	mu      sync.Mutex
+	records [warnedRunsMax]string
+	oldest  int
+}
+
+// add reports whether the record is new.
+func (w *warnedRuns) add(record string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, warned := range w.records {
+		if warned == record {
+			return false
+		}
+	}
+	w.records[w.oldest], w.oldest = record, (w.oldest+1)%warnedRunsMax
+	return true
+}
 
 var plainShellWord = regexp.MustCompile(`^[\w./:@+-]+$`)
 
@@ -23,6 +47,12 @@ func (c *Client) warnWithoutLeader(key string, interval time.Duration, done <-ch
 				"waited", leaderlessChecksMax*interval, "error", err)
 			return
 		}
+	}
+}
+
+func (c *Client) logWarning(run step, reply attributes) {
+	if warning, found := reply.get("warning"); found && c.warnedRuns.add(recordKey(run)) {
+		c.log.Warn("ticketing: a run is probably not what was meant", "record", recordKey(run), "warning", warning)
 	}
 }
 

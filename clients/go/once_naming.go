@@ -21,13 +21,16 @@ const (
 	namingWait = 5 * time.Minute
 )
 
-// A runName is a run's id, the due time of the next run if there is one, and the defaults for Remember and Wait.
+// A runName is a run's id, the next run's due time by the caller's clock if there is one, and the defaults for Remember
+// and Wait.
 type runName struct {
 	id             string
 	due            time.Time
 	remember, wait time.Duration
 	// early is the time by which the call came before its tick or period.
 	early time.Duration
+	// ticks are the attributes by which the cluster orders the run, with the due time that follows from its tick.
+	ticks attributes
 }
 
 // localName names the run of a call at now that has no schedule.
@@ -37,7 +40,6 @@ func (o OnceOptions) localName(now time.Time) runName {
 	}
 	seconds := int64(o.Per / time.Second)
 	period := now.Add(shorter(earlyCallMax, o.Per/10)).Unix() / seconds
-	// A late task must not set the due time back, so that follows the current period.
 	name := runName{due: time.Unix((period+2)*seconds, 0), remember: 2 * shorter(o.Per, stickyLeaseMax/2), wait: o.Per}
 	if name.remember < rememberMin {
 		name.remember = rememberMin
@@ -48,7 +50,21 @@ func (o OnceOptions) localName(now time.Time) runName {
 		name.early = start.Sub(now)
 	}
 	name.id = strconv.FormatInt(period, 10)
+	// An At in the wrong unit is sent as the largest time, so that the cluster reports it.
+	tick := capTime(period * seconds)
+	name.ticks = tickAttributes(tick, capTime(tick+seconds), capTime(tick+2*seconds))
 	return name
+}
+
+func capTime(seconds int64) int64 {
+	if seconds > timeMax {
+		return timeMax
+	}
+	return seconds
+}
+
+func tickAttributes(tick, next, due int64) attributes {
+	return attribute("due", due) + attribute("tick", tick) + attribute("next", next)
 }
 
 // askName has the leader name the run of a call at now. It is retried like an acquire with the caller's wait.
@@ -89,6 +105,14 @@ func readName(named attributes, now time.Time) (runName, error) {
 		name.early = time.Unix(tick, 0).Sub(now)
 	}
 	name.wait = name.due.Sub(now) - name.early
+	// Version 0.3.0 sends no ticks.
+	tick, hasTick := named.number("tick")
+	if next, hasNext := named.number("next"); hasTick && hasNext {
+		name.ticks = tickAttributes(tick, next, next)
+		if late, isLate := named.number("late"); isLate {
+			name.ticks += attribute("late", late)
+		}
+	}
 	return name, nil
 }
 

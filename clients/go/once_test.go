@@ -126,6 +126,11 @@ func aCallThatOutwaitsTheRecordDoesNotWork(t *testing.T, client *Client) {
 	expect(t, await(t, recorded).value, OnceResult{false, "me ok"})
 	expect(t, holdersOf(client, "k@v1"), "[] <nil>")
 	expect(t, holdersOf(client, "k"), "[] <nil>")
+	_, err := client.Once(background, "k", OnceOptions{ID: "v1"}, func(_ context.Context, ticket *Ticket) error {
+		expect(t, ticket.Run().Attempt, 1)
+		return nil
+	})
+	expectError(t, err, nil)
 }
 
 func aHungRunLosesItsKeyAtTheMaximumHold(t *testing.T, client *Client) {
@@ -164,6 +169,14 @@ func aSkipIsLogged(t *testing.T, client *Client) {
 	} {
 		expect(t, log.count(words), count)
 	}
+}
+
+func TestAWarningIsNotRepeatedForTheLast64Runs(t *testing.T) {
+	var warned warnedRuns
+	for run := 0; run < 64; run++ {
+		expect(t, warned.add(fmt.Sprint(run)), true)
+	}
+	expect(t, fmt.Sprint(warned.add("0"), warned.add("64"), warned.add("1"), warned.add("0")), "false true false true")
 }
 
 func TestAWaitForALeaderIsLoggedButAWaitForAHolderIsNot(t *testing.T) {

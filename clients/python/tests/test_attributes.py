@@ -6,11 +6,14 @@ from unittest import mock
 import ticketing
 
 from .server import Server
-from .test_once import fail
+from .test_once import fail, succeed
 
 #: Replies: the attributes and the op, and the header after the owner.
 DONE = b"+new 1\nU", b"\0\1"
 NAMED = b"+id x\n+remember 300\n+due 60\nU", b"\0\1"
+TICKED = b"+id x\n+remember 300\n+due 60\n+tick 0\n+next 5\n+late 7\nU", b"\0\1"
+WARNED = b"+warning why\nU", b"\0\1"
+OLDER = b"+cause unknown_attribute\nb", b"\4"
 BUSY, ENDED = (b"b", b"\1"), (b"b", b"\7")
 UNKNOWN = b"+cause new\n+message why\nb", b"\4"
 
@@ -30,13 +33,23 @@ class Runs(unittest.IsolatedAsyncioTestCase):
     async def test_the_steps_of_a_run_that_fails(self):
         daily, naming = {"schedule": "@daily", "tz": "UTC"}, ["schedule @daily", "tz UTC", "now 7"]
         retried, failed = {"per": 60, "grace": 1.5, "retry_failed": True}, "outcome failed"
+        begin = ["due 120", "grace 2", "tick 0", "next 60", "now 7"]
+        ticked = [*naming, "due 5", "tick 0", "next 5", "late 7", "now 7"]
+        backlog, later = {"per": 2, "at": 3}, ["due 6", "tick 2", "next 4", "now 7"]
+        capped = [f"{name} 253402300799" for name in ("due", "tick", "next")]
         for level, options, replies, error, ops, attributes in (
             (3, retried, [(b"U", b"\0\1")], KeyError, "auw", []),
             (3, daily, [], ticketing.Unsupported, "", []),
-            (4, retried, [DONE, ENDED], KeyError, "auu", ["due 120", "grace 2", failed, "retry"]),
-            (4, retried, [DONE, UNKNOWN], KeyError, "auuw", ["due 120", "grace 2", failed, "retry"]),
+            (4, retried, [DONE, ENDED], KeyError, "auu", [*begin, failed, "retry"]),
+            (4, retried, [DONE, UNKNOWN], KeyError, "auuw", [*begin, failed, "retry"]),
             (4, {"per": 10**12}, [DONE, DONE], KeyError, "auu", ["details", failed]),
             (4, daily, [BUSY, NAMED, DONE, DONE], KeyError, "uuauu", [*naming, *naming, "due 60", failed]),
+            (4, daily, [TICKED, DONE, DONE], KeyError, "uauu", [*ticked, failed]),
+            (4, daily, [TICKED, OLDER, DONE, DONE], KeyError, "uauuu", [*ticked, "due 60", failed]),
+            (4, backlog, [OLDER, OLDER], ticketing.Unsupported, "auuw", [*later, "due 10"]),
+            (4, backlog, [UNKNOWN], ticketing.Unsupported, "auw", later),
+            (4, {"id": "1"}, [OLDER], ticketing.Unsupported, "auw", ["details"]),
+            (4, {"per": 60, "at": 1.8e12}, [DONE, DONE], KeyError, "auu", [*capped, "now 7", failed]),
             (4, {**daily, "wait": 0}, [BUSY], ticketing.Busy, "u", naming),
             (4, {**daily, "wait": 1}, [None], ticketing.NoLeader, "u", naming),
             (4, daily, [UNKNOWN], ticketing.Unsupported, "u", naming),
@@ -49,6 +62,23 @@ class Runs(unittest.IsolatedAsyncioTestCase):
                     await client.once("job", **options)(fail)()
                 sent = "".join(op for op in server.ops if op in "auw")
                 self.assertEqual((sent, server.attributes), (ops, attributes))
+
+    @mock.patch("ticketing._call.once.OnceCall._is_too_late", lambda _: True)
+    async def test_a_call_that_outwaits_the_record_peeks(self):
+        async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
+            server.replies = [OLDER, DONE]
+            with self.assertRaises(ticketing.LockTimeout):
+                await client.once("job", per=60, at=0, grace=1, at_most_once=True)(fail)()
+            self.assertEqual(server.attributes, ["details", "peek", "details"])
+
+    async def test_a_warning_is_not_repeated_for_the_last_64_runs(self):
+        async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
+            with self.assertLogs("ticketing", "WARNING") as log:
+                for run in (*range(64), 0, 64, 0):
+                    server.replies = [WARNED, DONE]
+                    await client.once("job", id=str(run))(succeed)()
+        warned = [each.args for each in log.records if "what was meant" in each.msg]
+        self.assertEqual(warned, [(f"job@{run}", "why") for run in (*range(65), 0)])
 
     async def test_an_older_server_gives_no_slot(self):
         async with Server(level=3) as server, ticketing.Client([server.address]) as client:

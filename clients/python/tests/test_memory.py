@@ -315,8 +315,8 @@ class Cases:
                 (3600, minutely, False, []),
                 (3659.9, {**minutely, "grace": 0, "wait": 0}, True, run(two, 1, one, 3720)),
                 (7200, {**minutely, "at": 3660}, False, run(two, 2, one, 7260)),
-                (7200, {"per": 100, "at": 0}, False, run("0", 1, two, 7400)),
-                (7200, {"id": "x"}, True, run("x", 1, "0", None)),
+                (7200, {"per": 100, "at": 7100}, False, run("71", 1, two, 7400)),
+                (7200, {"id": "x"}, True, run("x", 1, "71", None)),
             ):
                 runs = []
                 with unittest.mock.patch("time.time", return_value=now), contextlib.suppress(KeyError):
@@ -470,6 +470,20 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
             with unittest.mock.patch("time.time", return_value=86_399.5):
                 self.assertEqual(await client.once("job", schedule="@daily", tz="UTC", wait=0)(succeed)(), "done")
             self.assertGreater(time.monotonic() - started, 0.49)
+
+    async def test_an_older_run_keeps_the_last_success_and_a_warning_is_logged_once(self):
+        async def last_success():
+            return ticketing.current_ticket().run.last_success
+
+        period, minutely = {"per": 60}, {"schedule": "* * * * *", "tz": "UTC"}
+        # The last two are in the wrong unit.
+        calls = (period, 120), (period, 60), (minutely, 240), (minutely, 180), (period, 1.8e12), (period, 1.8e12)
+        async with await self.client() as client:
+            with self.assertLogs("ticketing", "WARNING") as log:
+                seen = [await client.once("job", at=at, **options)(last_success)() for options, at in calls]
+        self.assertEqual(seen, [None, "2", "2", "1970-01-01T00:04Z", "1970-01-01T00:04Z", None])
+        [warning] = [line for line in log.output if "what was meant" in line]
+        self.assertRegex(warning, "'job@30000000000'.*this run's tick")
 
     async def test_a_server_that_forgets_is_warned_of_once(self):
         async with await self.client() as client:

@@ -27,6 +27,10 @@ async def fail():
     raise KeyError
 
 
+async def attempt():
+    return ticketing.current_ticket().run.attempt
+
+
 async def hang():
     await asyncio.Event().wait()
 
@@ -87,7 +91,7 @@ class Runs(InMemory):
                 with self.assertRaisesRegex(ticketing.LockTimeout, "remember=60"):
                     await wait_too_long(at_most_once=at_most_once)
                 await self.assert_no_trace()
-            await self.once()(succeed)()
+            self.assertEqual(await self.once()(attempt)(), 1)
             self.assertEqual(await wait_too_long(), "me ok")
 
     async def test_the_work_learns_of_a_loss_one_budget_early_and_is_not_recorded(self):

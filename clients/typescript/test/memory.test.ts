@@ -24,9 +24,10 @@ interface Subject {
   acquireWithoutAnswer(key: string): Promise<unknown>;
 }
 
+const logging = (warnings: string[]) => ({ logger: { debug() {}, warn: (line: string) => warnings.push(line) } });
+
 /** Runs a case against the table in memory and against a real server, which must behave alike. */
 function both(name: string, run: (subject: Subject) => Promise<void>, settings: object = {}): void {
-  const logging = (warnings: string[]) => ({ logger: { debug() {}, warn: (line: string) => warnings.push(line) } });
   test(`in memory: ${name}`, async () => {
     const warnings: string[] = [];
     const client = new MemoryClient(logging(warnings));
@@ -47,7 +48,10 @@ function both(name: string, run: (subject: Subject) => Promise<void>, settings: 
       },
     }).finally(() => timer.unref());
   });
+  atAServer(name, run, settings);
+}
 
+function atAServer(name: string, run: (subject: Subject) => Promise<void>, settings: object = {}): void {
   const binary = process.env.SERVER_BINARY ?? "";
   test(`at a server: ${name}`, { skip: !binary }, async () => {
     const unused = new Service(false);
@@ -548,6 +552,35 @@ both("a schedule is five fields or a macro", async ({ client }) => {
   }
 });
 
+atAServer("an older run keeps the last success, and a warning is logged once", async ({ client, warnings }) => {
+  const [perMinute, minutely] = [{ perMs: 60_000 }, { schedule: "* * * * *", tz: "UTC" }];
+  const seen: unknown[] = [];
+  for (const [options, seconds] of [
+    [perMinute, 120],
+    [perMinute, 60],
+    [minutely, 240],
+    [minutely, 180],
+    // The wrong unit.
+    [perMinute, 1.8e12],
+    [perMinute, 1.8e12],
+  ] as const) {
+    await client.once("job", { ...options, at: seconds * 1000 }, ({ run }) => seen.push(run?.lastSuccess));
+  }
+  assert.deepEqual(seen, [undefined, "2", "2", "1970-01-01T00:04Z", "1970-01-01T00:04Z"]);
+  const warned = warnings.filter((line) => line.includes("what was meant"));
+  assert.deepEqual(warned.map((line) => /"job@30000000000".*this run's tick/.test(line)), [true]);
+});
+
+both("a call that outwaits the record begins no run", async ({ client }) => {
+  const holder = await client.acquire("job", { leaseMs: 240_000 });
+  const late = client.once("job", { id: "1", rememberMs: 1000 }, () => assert.fail());
+  const calledAt = systemTime.read();
+  await until(() => elapsed(calledAt, systemTime.read()) > 1000);
+  await holder.release();
+  await assert.rejects(late, { code: "timeout" });
+  assert.deepEqual(await client.once("job", { id: "1" }, ({ run }) => run?.attempt), { ran: true, value: 1 });
+});
+
 both("a run knows its id, attempt, last success and due time, and a skip its outcome", async ({ client }) => {
   const minutely = { schedule: "* * * * *", tz: "Asia/Tokyo", retryFailed: true };
   const [one, two, { now }] = ["1970-01-01T01:00Z", "1970-01-01T01:01Z", Date];
@@ -557,8 +590,8 @@ both("a run knows its id, attempt, last success and due time, and a skip its out
     [3600, minutely, "ok", undefined],
     [3659.9, { ...minutely, graceMs: 0, waitMs: 0 }, "thrown", [two, 1, one, 3720]],
     [7200, { ...minutely, at: 3_660_000 }, "ok", [two, 2, one, 7260]],
-    [7200, { perMs: 100_000, at: 0 }, "ok", ["0", 1, two, 7400]],
-    [7200, { id: "x" }, "thrown", ["x", 1, "0", undefined]],
+    [7200, { perMs: 100_000, at: 7_100_000 }, "ok", ["71", 1, two, 7400]],
+    [7200, { id: "x" }, "thrown", ["x", 1, "71", undefined]],
     [7200, { id: "x" }, "failed", undefined],
   ] as const) {
     let seen: unknown;

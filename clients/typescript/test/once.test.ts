@@ -132,14 +132,25 @@ test("the steps of a run that fails, at levels 3 and 4", async () => {
   const naming = "schedule @daily,tz UTC,now 7,u";
   const [done, named] = [["+new 1\nU", "0001"], ["+id x\n+remember 300\n+due 60\nU", "0001"]] as const;
   const [busy, ended, unknown] = [["b", "01"], ["b", "07"], ["+cause new\n+message why\nb", "04"]] as const;
+  const ticked = ["+id x\n+remember 300\n+due 60\n+tick 0\n+next 5\n+late 7\nU", "0001"] as const;
+  const older = ["+cause unknown_attribute\nb", "04"] as const;
+  const [begin, ticks] = ["a,due 120,grace 2,tick 0,next 60,now 7,u", "a,due 5,tick 0,next 5,late 7,now 7,u"];
+  const [backlog, later] = [{ perMs: 2000, at: 3000 }, "a,due 6,tick 2,next 4,now 7,u"];
+  const capped = ["due", "tick", "next"].map((name) => `${name} 253402300799`);
   const { now } = Date;
   for (const [level, options, replies, error, expected] of [
     [3, retried, [["U", "0001"]], /the work/, "a,u,w"],
     [3, daily, [], /^unsupported.*level 4/, ""],
-    [4, retried, [done, ended], /the work/, "a,due 120,grace 2,u,outcome failed,retry,u"],
-    [4, retried, [done, unknown], /the work/, "a,due 120,grace 2,u,outcome failed,retry,u,w"],
+    [4, retried, [done, ended], /the work/, `${begin},outcome failed,retry,u`],
+    [4, retried, [done, unknown], /the work/, `${begin},outcome failed,retry,u,w`],
     [4, { perMs: 1e15 }, [done, done], /the work/, "a,details,u,outcome failed,u"],
     [4, daily, [busy, named, done, done], /the work/, `${naming},${naming},a,due 60,u,outcome failed,u`],
+    [4, daily, [ticked, done, done], /the work/, `${naming},${ticks},outcome failed,u`],
+    [4, daily, [ticked, older, done, done], /the work/, `${naming},${ticks},due 60,u,outcome failed,u`],
+    [4, backlog, [older, older], /^unsupported/, `${later},due 10,u,w`],
+    [4, backlog, [unknown], /^unsupported/, `${later},w`],
+    [4, { id: "1" }, [older], /^unsupported/, "a,details,u,w"],
+    [4, { perMs: 60_000, at: 1.8e15 }, [done, done], /the work/, `a,${capped},now 7,u,outcome failed,u`],
     [4, { ...daily, waitMs: 0 }, [busy], /^busy/, naming],
     [4, { ...daily, waitMs: 1000 }, [], /^no_leader/, naming],
     [4, daily, [unknown], /^unsupported.*why/, naming],
@@ -150,7 +161,6 @@ test("the steps of a run that fails, at levels 3 and 4", async () => {
     const [peer, script, sent, errors] = [cluster.connect(0), [...replies], [] as string[], [] as string[]];
     Date.now = () => 7000;
     cluster.client.once("k", options, () => assert.fail("the work")).catch((it) => errors.push(`${it.code} ${it}`));
-    Date.now = now;
     while (errors.length === 0) {
       cluster.time.pass(200);
       for (const request of peer.take()) {
@@ -163,9 +173,48 @@ test("the steps of a run that fails, at levels 3 and 4", async () => {
       }
       await turn();
     }
+    Date.now = now;
     assert(error.test(errors.join()), errors.join());
     assert.equal(sent.join(), expected);
   }
+});
+
+test("a call that outwaits the record peeks, unless the server does not know that", async () => {
+  const cluster = new Cluster(1, 4);
+  const peer = cluster.connect(0);
+  const call = cluster.client.once("k", { perMs: 60_000, at: 0, rememberMs: 1000 }, () => assert.fail());
+  const acquire = peer.next("a");
+  cluster.time.pass(1000);
+  peer.grant(1n, acquire, 1000);
+  for (const [expected, op, header] of [
+    ["details,peek", "+cause unknown_attribute\nb", "04"],
+    ["details", "U", "0001"],
+  ] as const) {
+    await turn();
+    const sent = peer.take();
+    assert.equal(sent.flatMap((each) => (each.op === "+" ? each.key : [])).join(), expected);
+    peer.say(op, [sent.find((each) => each.op === "u")?.owner ?? "", header], "k");
+  }
+  await turn();
+  peer.withdraw(peer.next("w"), true);
+  await assert.rejects(call, { code: "timeout" });
+});
+
+test("a warning is not repeated for the last 64 runs", async () => {
+  const cluster = new Cluster(1, 4);
+  const peer = cluster.connect(0);
+  const first = [...Array(64).keys()];
+  for (const id of [...first, 0, 64, 0]) {
+    const call = cluster.client.once("k", { id: String(id) }, nothing);
+    peer.grant(1n, peer.next("a"));
+    for (const reply of ["+warning why\nU", "U"]) {
+      await turn();
+      peer.say(reply, [peer.take().find((each) => each.op === "u")?.owner ?? "", "0001"], "k");
+    }
+    await call;
+  }
+  const line = (id: number) => `ticketing: the run "k@${id}" is probably not what was meant: why`;
+  assert.deepEqual(cluster.warnings, [...first, 64, 0].map(line));
 });
 
 test("the work learns of a loss one budget early", async () => {

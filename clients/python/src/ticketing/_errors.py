@@ -37,6 +37,10 @@ class Unsupported(Error):
     """The leader is too old for this call, or refused it for a cause that this version does not know."""
 
 
+class UnknownAttribute(Unsupported):
+    """The leader does not know an attribute of the request."""
+
+
 class BadAttribute(Error, ValueError):
     """The server refused an argument that only it can check, such as a schedule."""
 

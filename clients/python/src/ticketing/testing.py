@@ -4,7 +4,7 @@ They are real clients in everything but the network: the same checks, blocks, er
 watches and growing tokens. Leases expire in real time, or when the test calls ``expire`` or ``force_release``.
 Like a server, the table keeps its own leases, and does not tell a ticket what it could not know.
 Only servers parse schedules. Here one must have five fields or be a known macro, and then counts as ``* * * * *``.
-That tick is made up, so no call sleeps until it.
+That tick is made up, so no call sleeps until it. Runs are ordered by arrival, not by their ticks.
 """
 
 from __future__ import annotations
@@ -239,6 +239,8 @@ class _Table:
             raise refusal(Cause.LIMIT)
         if record and command.step != Step.FINISH:
             return record.request.label.decode(), {}
+        if "peek" in command.attributes:
+            return None, {}
         attempt = 1
         if command.step == Step.BEGIN:
             latest, made = self._attempts.get(command.key, (b"", 0))

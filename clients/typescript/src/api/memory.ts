@@ -31,7 +31,7 @@ import { type Timer, systemTime } from "../lease/time.js";
  * expire in real time, or when the test calls {@link expire} or {@link forceRelease}. Like a server, the
  * table keeps its own leases, and does not tell a ticket what it could not know. Only servers parse
  * schedules, so here one must have five fields or be a known macro, and then counts as `* * * * *`.
- * That tick is made up, so no call sleeps until it.
+ * That tick is made up, so no call sleeps until it. Runs are ordered by arrival, not by their ticks.
  */
 export class MemoryClient extends BaseClient {
   private readonly table: MemoryTable;
@@ -230,6 +230,7 @@ class MemoryTable implements Backend {
     if (!job) return answer(endedError());
     if (!record && this.lock(key).holders.size > 0) return answer(refusalError("limit"));
     if (record && command.step !== Step.Finish) return answer({ label: record.request.label });
+    if (attributes.peek !== undefined) return answer({});
     if (command.step === Step.Begin) {
       lock.unrecorded = { id, attempt: lock.unrecorded?.id === id ? lock.unrecorded.attempt + 1 : 1 };
     } else if (attributes.retry === undefined) {

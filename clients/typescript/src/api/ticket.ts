@@ -215,7 +215,10 @@ export interface Run {
   readonly attempt?: number | undefined;
   /** The id of the job's last successful run, from which an incremental job can resume. */
   readonly lastSuccess?: string | undefined;
-  /** The time by which the next run should begin: the next tick, or the end of the next period. */
+  /**
+   * The time by which the next run should begin: the next tick, or the end of the next period. It counts from the
+   * time of the call, even with `at`.
+   */
   readonly due?: Date | undefined;
 }
 

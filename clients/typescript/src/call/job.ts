@@ -81,9 +81,11 @@ const OPTIONS =
 /** The part of a `u` that all steps of a run share. */
 export interface RunRecord extends Command {
   readonly seconds: number;
-  /** When the next run is due, in Unix seconds, and the seconds by which it may be late. */
+  /** When the next run is due by the caller's clock, in Unix seconds, and the seconds by which it may be late. */
   readonly due?: number | undefined;
   readonly grace: number | undefined;
+  /** The attributes by which the cluster orders the run, with the `due` that follows from its tick. */
+  readonly ticks?: Attributes | undefined;
   /** With a schedule, the request that names the run. The rest is provisional until then. */
   readonly naming?: Command | undefined;
   /** The Unix time in ms at which the call began. */
@@ -120,7 +122,19 @@ export function named(record: RunRecord, options: OnceOptions, reply: Attributes
   const [name, seconds] = [checkId(record.key, reply.id), options.rememberMs ? record.seconds : remember];
   const startMs = Math.max(record.calledAtMs, (numberOf(reply.not_before) ?? 0) * 1000);
   const earlyMs = startMs - record.calledAtMs;
-  return [{ ...record, name, seconds, due, earlyMs, naming: undefined }, (due - Math.floor(startMs / 1000)) * 1000];
+  const complete = { ...record, name, seconds, due, ticks: scheduleTicks(reply), earlyMs, naming: undefined };
+  return [complete, (due - Math.floor(startMs / 1000)) * 1000];
+}
+
+/** Returns undefined for the reply of version 0.3.0, which has no ticks. */
+function scheduleTicks({ tick, next, late }: Attributes): Attributes | undefined {
+  return tick && next ? { due: next, tick, next, ...(late && { late }) } : undefined;
+}
+
+function periodTicks(period: number, seconds: number): Attributes {
+  // An `at` in the wrong unit is sent as the largest time, so that the cluster reports it.
+  const start = (later: number) => String(Math.min((period + later) * seconds, TIME_SECONDS_MAX));
+  return { due: start(2), tick: start(0), next: start(1) };
 }
 
 /** Returns the run that a call belongs to now. */
@@ -147,11 +161,13 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
   }
   if (!perMs) return { ...record, name: checkId(key, id) };
   const nowMs = calledAtMs + Math.min(EARLY_MS_MAX, perMs / 10);
-  const name = checkId(key, String(Math.floor((checkTime(at) ?? nowMs) / perMs)));
+  const period = Math.floor((checkTime(at) ?? nowMs) / perMs);
+  const name = checkId(key, String(period));
   // A run may begin at any time in its period.
   const due = (Math.floor(nowMs / perMs) + 2) * (perMs / 1000);
   const earlyMs = checkTime(at) === undefined ? Math.max(0, Math.floor(nowMs / perMs) * perMs - calledAtMs) : 0;
-  return { ...record, name, earlyMs, due: due <= TIME_SECONDS_MAX ? due : undefined };
+  if (due > TIME_SECONDS_MAX) return { ...record, name, earlyMs };
+  return { ...record, name, earlyMs, due, ticks: periodTicks(period, perMs / 1000) };
 }
 
 function namingOf(key: string, schedule: string, tz: unknown, nowMs: number, at: OnceOptions["at"]): Command {

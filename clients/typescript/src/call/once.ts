@@ -13,7 +13,7 @@ import { type Run, Ticket, abortWork, grantsOf, releaseBy } from "../api/ticket.
 import type { Attributes, Backend, Cancel, Command, ReleaseOutcome, StepReply } from "../backend.js";
 import { DETAILS, LEADER_CHECK_KEY, Step, promised, withProperty } from "../backend.js";
 import { numberOf } from "../connection/frames.js";
-import { LockLostError, TicketingError } from "../errors.js";
+import { LockLostError, TicketingError, UnknownAttributeError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { type Time, type Timer, elapsed } from "../lease/time.js";
 import { acquire, holding } from "./acquiring.js";
@@ -32,6 +32,12 @@ const LATE_GRANTS_MAX = 2;
 
 /** Node.js counts whole milliseconds, so a timer can fire this much too soon. */
 const TIMER_SLACK_MS = 1;
+
+/** The number of runs whose warnings a client does not repeat. */
+const WARNED_RUNS_MAX = 64;
+
+/** For each client, its last runs that got a warning from the server. */
+const warnedRuns = new WeakMap<Backend, readonly string[]>();
 
 const OUTCOMES = ["ok", "failed", "started"] as const;
 
@@ -68,7 +74,7 @@ export async function once<T>(
   let isOpen = false;
 
   /** Returns whether a record that was written since the wait began may have expired. */
-  const isOverdue = () => elapsed(calledAt, time.read()) >= record.earlyMs + record.seconds * 1000;
+  const isTooLate = () => elapsed(calledAt, time.read()) >= record.earlyMs + record.seconds * 1000;
   const step = (step: Step, outcome: RunOutcome | undefined, attributes: Attributes) => {
     const label = outcome && cut(planned.request.label, ` ${outcome}`);
     return { ...record, step, label, attributes, token: grant.token, claim: grant.claim.secret };
@@ -105,21 +111,23 @@ export async function once<T>(
   };
 
   try {
-    // An overdue call will not work, so it must not write that it has started.
-    const writes = Boolean(atMostOnce) && !isOverdue();
+    // A call that is too late will not work, so it must not write that it has started.
+    const isPeek = isTooLate();
+    const writes = Boolean(atMostOnce) && !isPeek;
     // Its due time is outdated too, and would replace that of a later run.
-    const added = isOverdue() ? DETAILS : dueAttributes(record);
+    const [added, newer] = isPeek ? [DETAILS, { peek: "" }] : [dueAttributes(record), tickAttributes(record)];
     const begin = writes ? step(Step.BeginAtMostOnce, "started", added) : step(Step.Begin, undefined, added);
-    const { label, attributes = {} } = await send(backend, begin, grant.remainingMs(), signal);
+    const { label, attributes = {} } = await sendBegin(backend, begin, newer, grant, signal);
+    if (attributes.warning) warnOnce(backend, nameOf(record), attributes.warning);
     if (label !== undefined) {
       const outcome = OUTCOMES.find((each) => each === attributes.outcome) ?? outcomeOf(label);
       const skipped = `ticketing: skipped ${nameOf(record)}, recorded as ${JSON.stringify(label)}`;
       logger?.[outcome === "ok" ? "debug" : "warn"](`${skipped}; ${howToRepeat(record)}`);
       return withProperty<OnceOutcome<T>>({ ran: false, label }, "outcome", outcome);
     }
-    if (isOverdue()) {
+    if (isTooLate()) {
       isOpen = writes;
-      throw overdueError(record);
+      throw tooLateError(record);
     }
     isOpen = true;
     if (ticket.loss) throw new LockLostError("lock_lost", grant.explanation, "the lock was lost before the work began");
@@ -151,6 +159,30 @@ export async function once<T>(
 
 function send(backend: Backend, command: Command, timeoutMs: number, signal?: AbortSignal): Promise<StepReply> {
   return promised((answer) => backend.step(command, timeoutMs, answer), signal);
+}
+
+/** Sends a begin with the `newer` attributes, and again without them if the cluster is before format version 5. */
+async function sendBegin(
+  backend: Backend,
+  begin: Command,
+  newer: Attributes | undefined,
+  grant: Grant,
+  signal: AbortSignal | undefined,
+): Promise<StepReply> {
+  try {
+    const attributes = { ...begin.attributes, ...newer };
+    return await send(backend, { ...begin, attributes }, grant.remainingMs(), signal);
+  } catch (error) {
+    if (!newer || !(error instanceof UnknownAttributeError)) throw error;
+    return send(backend, begin, grant.remainingMs(), signal);
+  }
+}
+
+function warnOnce(backend: Backend, run: string, warning: string): void {
+  const warned = warnedRuns.get(backend) ?? [];
+  if (warned.includes(run)) return;
+  warnedRuns.set(backend, [...warned, run].slice(-WARNED_RUNS_MAX));
+  backend.logger?.warn(`ticketing: the run ${run} is probably not what was meant: ${warning}`);
 }
 
 /** Has the server name the run of a schedule. That counts towards the wait, unless the call is early. */
@@ -200,6 +232,10 @@ function dueAttributes({ due, grace }: RunRecord): Attributes {
   return due === undefined ? DETAILS : { due: String(due), ...(grace !== undefined && { grace: String(grace) }) };
 }
 
+function tickAttributes({ ticks }: RunRecord): Attributes | undefined {
+  return ticks && { ...ticks, now: String(Math.floor(Date.now() / 1000)) };
+}
+
 function runOf({ name, due }: RunRecord, { attempt, last_success: lastSuccess }: Attributes): Run {
   return { id: name, attempt: numberOf(attempt), lastSuccess, due: due === undefined ? due : new Date(due * 1000) };
 }
@@ -245,7 +281,7 @@ function warnWithoutLeader(record: RunRecord, deadline: number, backend: Backend
   };
 }
 
-function overdueError(record: RunRecord): TicketingError {
+function tooLateError(record: RunRecord): TicketingError {
   const waited = `the call waited longer than a record lasts (rememberMs: ${record.seconds * 1000})`;
   const message = `${waited}, so another caller may have run ${nameOf(record)}`;
   return new TicketingError("timeout", "make rememberMs longer than the wait", message);

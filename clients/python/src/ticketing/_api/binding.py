@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import weakref
+from collections import deque
 from collections.abc import Callable
 
 from .._backend import Backend
@@ -12,6 +13,9 @@ from .._call.nesting import Nesting
 from .._errors import Closed
 from .._lease.standby import Standby
 from .._runner import INHERITED
+
+#: The number of runs whose warnings a client does not repeat.
+WARNED_RUNS_MAX = 64
 
 _BINDINGS: weakref.WeakSet[Binding] = weakref.WeakSet()
 
@@ -25,6 +29,8 @@ class Binding:
         #: None if the event loop is the client's own, which the application cannot block.
         self.standby: Standby | None = Standby(create_backend)
         self.nesting = Nesting()
+        #: The record keys of the last runs that got a warning from the server.
+        self.warned_runs: deque[str] = deque(maxlen=WARNED_RUNS_MAX)
         self.is_closed = False
         _BINDINGS.add(self)
 

@@ -42,7 +42,8 @@ class Run:
     attempt: int | None = None
     #: The id of the job's last successful run, from which an incremental job can resume.
     last_success: str | None = None
-    #: The time by which the next run should begin: the next tick, or the end of the next period.
+    #: The time by which the next run should begin: the next tick, or the end of the next period. It counts from the
+    #: time of the call, even with ``at``.
     due: datetime | None = None
 
 
@@ -95,8 +96,10 @@ class Plan(NamedTuple):
     command: wire.Command
     #: Seconds from the start of the call, or the end of its sleep, until the end of its wait.
     wait: float
-    #: When the next run is due, in Unix seconds.
+    #: When the next run is due by the caller's clock, in Unix seconds.
     due: int | None = None
+    #: The attributes by which the cluster orders the run, with the ``due`` that follows from its tick.
+    ticks: wire.Attributes | None = None
     #: With a schedule, the request that names the run. The rest is provisional until then.
     naming: wire.Command | None = None
     #: The Unix time at which a call with a schedule began.
@@ -158,9 +161,10 @@ class Job:
             current = int((now + min(EARLY_MAX, per / 10)) // per)
             # A run may begin at any time in its period.
             due = (current + 2) * int(per)
-            command = _with_id(command, str(current if at is None else int(at // per)))
+            own = current if at is None else int(at // per)
             early = max(0, current * per - now) if at is None else 0
-            return Plan(command, wait, due if due <= wire.TIME_MAX else None, early=early)
+            plan = Plan(_with_id(command, str(own)), wait, early=early)
+            return plan._replace(due=due, ticks=_period_ticks(own, int(per))) if due <= wire.TIME_MAX else plan
         attributes = {**self._schedule, "now": str(int(now))}
         if at is not None:
             if at > wire.TIME_MAX:
@@ -177,7 +181,19 @@ class Job:
         command = _with_id(plan.command, run)._replace(seconds=math.ceil(self._options.get("remember", remember)))
         start = max(plan.called_at, wire.number(reply, "not_before") or 0)
         wait = plan.wait if "wait" in self._options else due - int(start)
-        return Plan(command, wait, due, early=start - plan.called_at)
+        return Plan(command, wait, due, _schedule_ticks(reply), early=start - plan.called_at)
+
+
+def _period_ticks(number: int, per: int) -> wire.Attributes:
+    # An `at` in the wrong unit is sent as the largest time, so that the cluster reports it.
+    tick, following, due = (str(min((number + later) * per, wire.TIME_MAX)) for later in range(3))
+    return {"due": due, "tick": tick, "next": following}
+
+
+def _schedule_ticks(named: wire.Attributes) -> wire.Attributes | None:
+    """Returns None for the reply of version 0.3.0, which has no ticks."""
+    ticks = {name: named[name] for name in ("tick", "next", "late") if name in named}
+    return {"due": ticks["next"], **ticks} if "tick" in ticks and "next" in ticks else None
 
 
 def _check_schedule(schedule: object, tz: object) -> wire.Attributes:

@@ -23,7 +23,7 @@ from .._api.binding import Binding
 from .._api.ticket import Ticket
 from .._backend import Backend, ReleaseOutcome
 from .._connection import wire
-from .._errors import Closed, Error, InsufficientLease, LockLost, LockTimeout, NotRecorded
+from .._errors import Closed, Error, InsufficientLease, LockLost, LockTimeout, NotRecorded, UnknownAttribute
 from .._lease import clock
 from . import acquiring
 from .job import Job, Plan, Run, cut_label
@@ -82,17 +82,22 @@ class OnceCall:
         """Returns the ticket under which the work is to run, or raises :class:`Recorded`."""
         ticket = await self._acquire(binding)
         try:
-            # An overdue call will not work, so it must not write that it has started.
-            writes = self._job.at_most_once and not self._is_overdue()
+            # A call that is too late will not work, so it must not write that it has started.
+            is_peek = self._is_too_late()
+            writes = self._job.at_most_once and not is_peek
             step, outcome = (wire.Step.BEGIN_AT_MOST_ONCE, "started") if writes else (wire.Step.BEGIN, None)
-            command = self._command(ticket, step, outcome, self._begin_attributes())
-            label, reply = await _step(ticket, command, ticket._lease_left())
+            # Its due time is outdated too, and would replace that of a later run.
+            command = self._command(ticket, step, outcome, wire.DETAILS if is_peek else self._due_attributes())
+            label, reply = await _begin(ticket, command, {"peek": ""} if is_peek else self._tick_attributes())
+            if "warning" in reply and self._record_key not in binding.warned_runs:
+                binding.warned_runs.append(self._record_key)
+                _log.warning("the run %r is probably not what was meant: %s", self._record_key, reply["warning"])
             if label is not None:
                 is_ok = reply["outcome"] == "ok" if "outcome" in reply else label.endswith((" ok", " exit 0"))
                 level = logging.INFO if is_ok else logging.WARNING
                 _log.log(level, "skipped %r, recorded as %r; %s", self._record_key, label, self._how_to_repeat())
                 raise Recorded(label)
-            if self._is_overdue():
+            if self._is_too_late():
                 self._is_open = writes
                 raise LockTimeout(
                     f"the call waited longer than a record lasts (remember={command.seconds}), so another caller "
@@ -180,19 +185,21 @@ class OnceCall:
             if not isinstance(error, Closed):
                 _log.warning("the run %r is still waiting for a leader: %s", self._record_key, error)
 
-    def _begin_attributes(self) -> wire.Attributes:
-        # The due time of an overdue call is outdated, and would replace that of a later run.
-        if self._plan.due is None or self._is_overdue():
+    def _due_attributes(self) -> wire.Attributes:
+        if self._plan.due is None:
             return wire.DETAILS
         grace = {} if self._job.grace is None else {"grace": str(math.ceil(self._job.grace))}
         return {"due": str(self._plan.due), **grace}
+
+    def _tick_attributes(self) -> wire.Attributes:
+        return {**self._plan.ticks, "now": str(int(time.time()))} if self._plan.ticks else {}
 
     def _command(self, ticket: Ticket, step: wire.Step, outcome: str | None, added: wire.Attributes) -> wire.Command:
         shared, claim = self._plan.command, ticket._grants[0].claim.secret
         label = cut_label(shared.label or b"", f" {outcome}".encode()) if outcome else None
         return shared._replace(step=step, label=label, token=ticket.token, claim=claim, attributes=added)
 
-    def _is_overdue(self) -> bool:
+    def _is_too_late(self) -> bool:
         """Returns whether a record that was written since the wait began may have expired."""
         return clock.passed(self._called_at) >= self._plan.early + self._plan.command.seconds
 
@@ -203,6 +210,14 @@ class OnceCall:
 
 async def _step(ticket: Ticket, command: wire.Command, timeout: float) -> tuple[str | None, wire.Attributes]:
     return await ticket._binding.backend().step(command, asyncio.get_running_loop().time() + timeout)
+
+
+async def _begin(ticket: Ticket, begin: wire.Command, newer: wire.Attributes) -> tuple[str | None, wire.Attributes]:
+    """Sends a begin with the ``newer`` attributes, and again without them if the cluster is before format version 5."""
+    if newer:
+        with contextlib.suppress(UnknownAttribute):
+            return await _step(ticket, begin._replace(attributes={**begin.attributes, **newer}), ticket._lease_left())
+    return await _step(ticket, begin, ticket._lease_left())
 
 
 async def _report_for_retry(ticket: Ticket, finish: wire.Command) -> ReleaseOutcome:

@@ -15,6 +15,9 @@ record Attributes(String frames) {
     /** Asks for the attributes of the reply, as every other attribute does too. */
     static final Attributes DETAILS = NONE.with("details");
 
+    /** Makes a begin only ask whether its run has a record. */
+    static final Attributes PEEK = NONE.with("peek");
+
     /** Returns those that ask for a slot. An exclusive lock has slot 0 without asking. A renewal by name has limit 0. */
     static Attributes forSlot(int limit) {
         return limit == 1 ? NONE : DETAILS;

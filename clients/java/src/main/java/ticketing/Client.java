@@ -29,6 +29,7 @@ import javax.net.ssl.SSLContext;
 public sealed class Client implements Locker, AutoCloseable permits MemoryClient {
     private final Backend backend;
     private final Nesting nesting = new Nesting();
+    private final WarnedRuns warnedRuns = new WarnedRuns();
 
     /** Ends the sleep of calls that are early for their run. */
     private final CountDownLatch closed = new CountDownLatch(1);
@@ -293,7 +294,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      */
     public <T, E extends Exception> OnceResult<T> once(String key, OnceOptions options, Work<T, E> work)
             throws E, InterruptedException {
-        return new RunCall(backend, closed, key, options).perform(nesting, work);
+        return new RunCall(backend, closed, warnedRuns, key, options).perform(nesting, work);
     }
 
     /**

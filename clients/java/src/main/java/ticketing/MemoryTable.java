@@ -170,6 +170,7 @@ final class MemoryTable implements Backend {
         }
         if (step.kind() == Step.Kind.BEGIN || step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) {
             if (record != null) return answer(record.label, Attributes.NONE);
+            if (step.attributes().equals(Attributes.PEEK)) return answer(null, Attributes.NONE);
             if (step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) stick(hold(run), RECORD_NAME, step);
             return answer(null, jobs.begin(step));
         }

@@ -29,7 +29,10 @@ public final class Run {
         return Optional.ofNullable(begun.get("last_success"));
     }
 
-    /** Returns when the next run is due: the next tick, or the end of the next period. It is empty with an id. */
+    /**
+     * Returns when the next run is due: the next tick, or the end of the next period. It counts from the time of the call,
+     * even with {@link OnceOptions#withAt}. It is empty with an id.
+     */
     public Optional<Instant> due() {
         return Optional.ofNullable(name.due()).map(Instant::ofEpochSecond);
     }

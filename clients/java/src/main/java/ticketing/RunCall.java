@@ -44,7 +44,7 @@ final class RunCall {
     /** True from the start of the work, or the record of that start, until the outcome is recorded. */
     private boolean isUnfinished;
 
-    RunCall(Backend backend, CountDownLatch closed, String key, OnceOptions options) {
+    RunCall(Backend backend, CountDownLatch closed, WarnedRuns warnedRuns, String key, OnceOptions options) {
         this.backend = backend;
         this.closed = closed;
         this.key = key;
@@ -52,7 +52,7 @@ final class RunCall {
         calledAt = backend.time().read();
         lock = options.lock();
         who = lock.label().isEmpty() ? PROCESS : lock.label();
-        log = new RunLog(backend, key);
+        log = new RunLog(backend, warnedRuns, key);
     }
 
     <T, E extends Exception> OnceResult<T> perform(Nesting nesting, Locker.Work<T, E> work)
@@ -114,17 +114,14 @@ final class RunCall {
         boolean recordsStart = options.policy == OnceOptions.Policy.AT_MOST_ONCE && isInTime;
         Attributes due = Attributes.DETAILS;
         if (isInTime && name.due() != null) due = Attributes.NONE.with("due", name.due()).with("grace", options.graceSeconds);
-        Step step =
-                recordsStart
-                        ? step(Step.Kind.BEGIN_AT_MOST_ONCE, label("started"), ticket, due)
-                        : step(Step.Kind.BEGIN, "", ticket, due);
         Step.Result begun;
         try {
-            begun = Sticky.await(backend, step, ticket.remaining().toNanos());
+            begun = sendBegin(ticket, recordsStart, isInTime ? tickAttributes() : Attributes.PEEK, due);
         } catch (UnsupportedException refused) {
             throw refused.forCaller();
         }
         if (begun == null) throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
+        log.warned(begun.attributes().get("warning"));
         if (begun.record() != null) return begun.record();
         isUnfinished = recordsStart;
         if (isTooLate()) {
@@ -135,6 +132,28 @@ final class RunCall {
         if (ticket.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
         ticket.run = new Run(name, begun.attributes());
         return null;
+    }
+
+    /** Returns null if the run has no tick. */
+    private Attributes tickAttributes() {
+        if (name.ticks() == null) return null;
+        return name.ticks().with("now", Instant.now().getEpochSecond()).with("grace", options.graceSeconds);
+    }
+
+    /** Sends {@code older} if {@code newer} is null, or if a cluster before format version 5 refuses that. */
+    private Step.Result sendBegin(Ticket ticket, boolean recordsStart, Attributes newer, Attributes older)
+            throws InterruptedException {
+        Attributes attributes = Objects.requireNonNullElse(newer, older);
+        Step step =
+                recordsStart
+                        ? step(Step.Kind.BEGIN_AT_MOST_ONCE, label("started"), ticket, attributes)
+                        : step(Step.Kind.BEGIN, "", ticket, attributes);
+        try {
+            return Sticky.await(backend, step, ticket.remaining().toNanos());
+        } catch (UnsupportedException refused) {
+            if (newer == null || !refused.isUnknownAttribute) throw refused;
+            return sendBegin(ticket, recordsStart, null, older);
+        }
     }
 
     /** Returns whether another runner's record may have been written and have expired while this call waited. */

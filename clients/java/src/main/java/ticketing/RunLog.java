@@ -8,6 +8,7 @@ final class RunLog {
     private static final int LEADERLESS_SECONDS_MAX = 30;
 
     private final Backend backend;
+    private final WarnedRuns warnedRuns;
     private final String key;
     private String id;
     private volatile String run;
@@ -15,8 +16,9 @@ final class RunLog {
     /** The backend's lock guards it. */
     private Time.Timer leaderCheck;
 
-    RunLog(Backend backend, String key) {
+    RunLog(Backend backend, WarnedRuns warnedRuns, String key) {
         this.backend = backend;
+        this.warnedRuns = warnedRuns;
         this.key = key;
         run = "a run of " + key;
     }
@@ -49,6 +51,12 @@ final class RunLog {
 
     void periodOutlastsRecord() {
         log(Level.WARNING, "the record of " + run + " lasts at most 366 days, so it ends before its period does");
+    }
+
+    /** {@code warning} is the server's, or null. */
+    void warned(String warning) {
+        if (warning == null || !warnedRuns.add(key + "@" + id)) return;
+        log(Level.WARNING, run + " is probably not what was meant: " + warning);
     }
 
     void skipped(String label) {

@@ -20,22 +20,32 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
     private static final Duration NAMING_WAIT = Duration.ofMinutes(5);
 
     /**
-     * A run, with its defaults. {@code due} is that of the next run in seconds from 1970, or null. {@code early} is the time
-     * by which the call came before its tick or period.
+     * A run, with its defaults. {@code due} is that of the next run by the caller's clock, in seconds from 1970, or null.
+     * {@code early} is the time by which the call came before its tick or period. {@code ticks} are the attributes by which
+     * the cluster orders the run, with the due time that follows from its tick, or null.
      */
-    record Name(String id, long rememberSeconds, Duration maxWait, Long due, Duration early) {}
+    record Name(String id, long rememberSeconds, Duration maxWait, Long due, Duration early, Attributes ticks) {}
 
     /** Names the run of a call at {@code now} that has no schedule. */
     Name local(Instant now) {
-        if (id != null) return new Name(id, Duration.ofDays(1).getSeconds(), AcquireOptions.FOREVER, null, Duration.ZERO);
+        if (id != null) return new Name(id, Duration.ofDays(1).getSeconds(), AcquireOptions.FOREVER, null, Duration.ZERO, null);
         Duration period = Duration.ofSeconds(periodSeconds);
         long current = now.plus(OnceOptions.shorter(EARLY_CALL_MAX, period.dividedBy(10))).getEpochSecond() / periodSeconds;
         long named = at == null ? current : at.getEpochSecond() / periodSeconds;
         long twice = 2 * Math.min(periodSeconds, Step.LEASE_MAX.getSeconds() / 2);
-        // A late task must not set the due time back, so that follows the current period.
         Long due = periodSeconds <= Attributes.TIME_MAX / (current + 2) ? (current + 2) * periodSeconds : null;
         Duration early = at == null ? until(current * periodSeconds, now) : Duration.ZERO;
-        return new Name(Long.toString(named), Math.max(twice, REMEMBER_SECONDS_MIN), period, due, early);
+        Attributes ticks = due == null ? null : ticks(startOf(named), startOf(named + 1), startOf(named + 2));
+        return new Name(Long.toString(named), Math.max(twice, REMEMBER_SECONDS_MIN), period, due, early, ticks);
+    }
+
+    /** An {@code at} in the wrong unit is sent as the largest time, so that the cluster reports it. */
+    private long startOf(long period) {
+        return Math.min(period * periodSeconds, Attributes.TIME_MAX);
+    }
+
+    private static Attributes ticks(long tick, long next, long due) {
+        return Attributes.NONE.with("due", due).with("tick", tick).with("next", next);
     }
 
     /** Has the leader name the run of a call at {@code now}. {@code maxWait} is the caller's, or null. */
@@ -67,7 +77,11 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
             throw new TicketingException(TicketingException.Reason.PROTOCOL, "the reply does not name the run");
         }
         Duration early = until(Objects.requireNonNullElse(named.number("not_before", due), 0L), now);
-        return new Name(id, remember, Duration.between(now, Instant.ofEpochSecond(due)).minus(early), due, early);
+        // Version 0.3.0 sends no ticks.
+        Long tick = named.number("tick", Attributes.TIME_MAX);
+        Long next = named.number("next", Attributes.TIME_MAX);
+        Attributes ticks = tick == null || next == null ? null : ticks(tick, next, next).with("late", named.get("late"));
+        return new Name(id, remember, Duration.between(now, Instant.ofEpochSecond(due)).minus(early), due, early, ticks);
     }
 
     /** Returns zero if that second has begun. */

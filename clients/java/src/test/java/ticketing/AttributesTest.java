@@ -41,15 +41,15 @@ public class AttributesTest {
     public void testAScheduledRunKnowsItsAttemptAndTheLastSuccess() throws Exception {
         onBoth(client -> {
             Instant before = Instant.now();
-            OnceOptions first = MINUTELY.withAt(Instant.parse("2027-03-28T23:30:10Z"));
-            OnceOptions second = MINUTELY.withAt(Instant.parse("2027-03-28T23:31:00Z")).withRetryFailed();
+            OnceOptions first = MINUTELY.withAt(Instant.parse("2025-03-28T23:30:10Z"));
+            OnceOptions second = MINUTELY.withAt(Instant.parse("2025-03-28T23:31:00Z")).withRetryFailed();
             Run run = client.once("k", first, Ticket::run).value().orElseThrow();
-            Check.equal(facts(run), "2027-03-28T23:30Z 1 -");
+            Check.equal(facts(run), "2025-03-28T23:30Z 1 -");
             Instant due = run.due().orElseThrow();
             Check.that(due.isAfter(before) && due.isBefore(Instant.now().plusSeconds(76)), "the next tick is due: " + due);
             Check.equal(client.once("k", first, StickyTest::fail).outcome(), RunOutcome.OK);
             Check.thrown(IOException.class, () -> client.once("k", second, StickyTest::fail));
-            Check.equal(facts(client.once("k", second, Ticket::run).value().orElseThrow()), "2027-03-28T23:31Z 2 " + run.id());
+            Check.equal(facts(client.once("k", second, Ticket::run).value().orElseThrow()), "2025-03-28T23:31Z 2 " + run.id());
             for (String schedule : List.of(" @DAILY ", " 0  0\t* *\u00a0* ")) {
                 client.once("k", OnceOptions.schedule(schedule, "UTC").withAt(Instant.EPOCH), Ticket::key);
             }
@@ -93,6 +93,68 @@ public class AttributesTest {
         };
     }
 
+    private static Consumer<Request> refuse(Node node, String cause) {
+        return request -> {
+            node.peer.say('+', "cause " + cause);
+            node.peer.deny(request, Cause.FORBIDDEN);
+        };
+    }
+
+    private static String withoutClock(Request begin) {
+        return begin.attributes().replaceAll("now \\d{10}\n", "now\n");
+    }
+
+    public void testTheTicksArePassedOnUnlessTheServerDoesNotKnowThem() throws Exception {
+        for (String cause : List.of("unknown_attribute", "new")) {
+            Node node = new Node(4);
+            var call = Started.of(() -> node.client.once("k", MINUTELY.withMaxWait(HOUR), Ticket::key));
+            node.answer('u', proceed(node, "id x", "remember 300", "due 900", "tick 5", "next 8", "late 3"));
+            node.answer('a', request -> node.peer.grant(7, request));
+            Check.equal(withoutClock(node.answer('u', refuse(node, cause))), "+due 8\n+tick 5\n+next 8\n+late 3\n+now\n");
+            if (!cause.equals("new")) Check.equal(node.answer('u', refuse(node, cause)).attributes(), "+due 900\n");
+            node.answer('w', node.peer::released);
+            Check.thrown(UnsupportedException.class, call::get);
+        }
+    }
+
+    public void testAnOlderRunKeepsTheLastSuccessAndAWarningIsLoggedOnce() throws Exception {
+        OnceOptions perMinute = OnceOptions.per(Duration.ofMinutes(1));
+        MemoryTest.onAServer(client -> {
+            try (Log log = new Log()) {
+                runAt(client, perMinute, 120);
+                runAt(client, perMinute, 60);
+                Check.equal(runAt(client, MINUTELY, 240), "1970-01-01T00:04Z 1 2");
+                runAt(client, MINUTELY, 180);
+                Check.equal(runAt(client, perMinute, 300), "5 1 1970-01-01T00:04Z");
+                Check.equal(log.count("what was meant"), 0L);
+                // Milliseconds in place of seconds.
+                runAt(client, perMinute, 1_800_000_000_000L);
+                runAt(client, perMinute, 1_800_000_000_000L);
+                Check.equal(log.count("WARNING the run k@30000000000 is probably not what was meant: this run's tick"), 1L);
+            }
+        });
+    }
+
+    private static String runAt(Client client, OnceOptions options, long at) throws InterruptedException {
+        return client.once("k", options.withAt(Instant.ofEpochSecond(at)), ticket -> facts(ticket.run().orElseThrow())).value();
+    }
+
+    public void testAWarningIsNotRepeatedForTheLast64Runs() {
+        WarnedRuns warned = new WarnedRuns();
+        for (int run = 0; run < 64; run++) Check.that(warned.add("" + run), "it is new");
+        Check.equal(List.of("0", "64", "1", "0").stream().map(warned::add).toList(), List.of(false, true, false, true));
+    }
+
+    public void testAPeekBeginsNoRunInMemory() throws Exception {
+        MemoryTable table = new MemoryTable();
+        try (Client client = new Client(table)) {
+            Ticket ticket = client.acquire("k", POOL);
+            table.step(new Step(Step.Kind.BEGIN, "k", "v1", "", 1, ticket.lease.grant, 0, Attributes.PEEK), 0).join();
+            ticket.release();
+            Check.equal(runAt(client, OnceOptions.id("v1"), 0), "v1 1 -");
+        }
+    }
+
     public void testEachConnectionDecidesWhichAttributesAreSent() throws Exception {
         Node node = new Node(3);
         var call = Started.of(() -> node.client.once("k", RARELY.withGrace(HOUR).withRetryFailed(), ticket -> {
@@ -102,8 +164,8 @@ public class AttributesTest {
             node.peer.grant(7, request);
             node.peer.offer(4);
         });
-        long due = (Instant.now().getEpochSecond() / 1_000_000_000 + 2) * 1_000_000_000;
-        Check.equal(node.answer('u', node::reconnect).attributes(), "+due " + due + "\n+grace 3600\n");
+        String begin = withoutClock(node.answer('u', node::reconnect));
+        Check.equal(begin, "+due 2000000000\n+tick 0\n+next 1000000000\n+now\n+grace 3600\n");
         Check.equal(node.answer('u', proceed(node).andThen(request -> node.peer.offer(4))).attributes(), "");
         // At level 3 the same finish would record the run.
         Check.equal(node.answer('u', node::reconnect).attributes(), "+outcome failed\n+retry\n");
@@ -124,7 +186,8 @@ public class AttributesTest {
         Check.equal(last.attributes(), first.attributes());
         Request acquire = node.answer('a', request -> node.peer.grant(7, request));
         Check.equal(acquire.waitSeconds() + acquire.attributes(), "55");
-        Check.equal(node.answer('u', proceed(node)).attributes(), "+details\n", "it has outwaited the record");
+        Check.equal(node.answer('u', refuse(node, "unknown_attribute")).attributes(), "+peek\n", "it has outwaited the record");
+        Check.equal(node.answer('u', proceed(node)).attributes(), "+details\n");
         Check.fails(TicketingException.Reason.TIMEOUT, call::get);
     }
 

@@ -25,6 +25,10 @@ public class MemoryTest {
         try (Client client = new MemoryClient()) {
             check.run(client);
         }
+        onAServer(check);
+    }
+
+    static void onAServer(Case check) throws Exception {
         String binary = System.getenv("SERVER_BINARY");
         if (binary == null) return;
         DatagramSocket reservation = reservePort();
