@@ -175,7 +175,8 @@ impl Order {
     /// Returns the order of `old` for another attempt, which replaces its latest run.
     pub(super) fn after(old: &ListedJob, step: &OrderedStep) -> Option<Self> {
         let mut order = old.job.order.clone()?;
-        if old.is_interrupted() {
+        // A tick in the future was noted when it came. Noted again now, it would outlast this run.
+        if old.is_interrupted() && order.latest != Position::Ahead {
             order.note_failure(Failure::interruption(&old.job, order.latest), step);
         }
         Some(order)
