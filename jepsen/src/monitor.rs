@@ -222,6 +222,7 @@ pub(crate) async fn status(node: usize) -> Option<NodeStatus> {
         applied_index: Option<u64>,
         snapshot_index: Option<u64>,
         state_hash: String,
+        format_version_written: Option<u8>,
     }
     let body: Body = admin::get(node, "/v1/status").await?;
     Some(NodeStatus {
@@ -233,6 +234,7 @@ pub(crate) async fn status(node: usize) -> Option<NodeStatus> {
         applied: body.applied_index?,
         snapshot: body.snapshot_index,
         state_hash: body.state_hash,
+        format_version: body.format_version_written.unwrap_or(0),
     })
 }
 

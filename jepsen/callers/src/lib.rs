@@ -75,7 +75,7 @@ pub enum Workload {
     Once,
     /// Urgent waiters among ordinary ones, for a lock and for a pool of permits
     Pools,
-    /// Runners whose jobs fail, are cancelled, miss periods and use up their attempts
+    /// Runners whose runs fail, are cancelled or missed, and come late, twice or from wrong clocks
     Jobs,
 }
 

@@ -233,5 +233,6 @@ fn status(host: &NodeHost, seen: &Overview) -> Option<NodeStatus> {
         applied: seen.progress.last_applied?.index(),
         snapshot: seen.snapshot,
         state_hash: format!("{:016x}", seen.progress.table.state_hash),
+        format_version: seen.version_written,
     })
 }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use checker::history::wall_ms;
 use support::clock::Clock;
 
 /// Nanoseconds of a millisecond.
@@ -21,6 +22,11 @@ pub(crate) struct HostId(pub(crate) usize);
 /// Returns the time in milliseconds. All hosts share it.
 pub(crate) fn now_ms() -> u64 {
     NOW_MS.get()
+}
+
+/// Returns the wall clock of all hosts, in milliseconds from 1970. It runs fast.
+pub(crate) fn unix_ms() -> u64 {
+    wall_ms(now_ms() * MS)
 }
 
 /// Sets the time.
@@ -60,6 +66,6 @@ impl Clock for ServerClock {
     }
 
     fn unix_ms(&self) -> u64 {
-        now_ms()
+        unix_ms()
     }
 }

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `context` | the time, and the host that runs |
 //! | `entropy` | the randomness of the operating system, from the seed |
+//! | `wall_clock` | its wall clock, in virtual time |
 //! | `network` | connections in memory, with what goes wrong with them |
 //! | `process` | a runtime that can be paused and killed |
 //! | `server`, `clients` | the real server and the real client in such a process |
@@ -43,6 +44,7 @@ mod server;
 mod settings;
 mod tokens;
 mod trace;
+mod wall_clock;
 
 use std::env;
 use std::fs;
@@ -189,6 +191,7 @@ fn in_new_thread<T: Send + 'static>(
     // The randomness of a thread must be set before anything in it has drawn some.
     let thread = thread::spawn(move || {
         entropy::seed(seed);
+        wall_clock::simulate();
         simulate()
     });
     let result = thread.join().ok();

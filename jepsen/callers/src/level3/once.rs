@@ -73,8 +73,6 @@ async fn call(
     };
     let once = Once::per(Duration::from_millis(PERIOD_MS))
         .at(UNIX_EPOCH + Duration::from_millis(period * PERIOD_MS))
-        // The default would come from the real clock, which a simulation must not read.
-        .due(UNIX_EPOCH + Duration::from_millis((period + 2) * PERIOD_MS))
         .remember(Duration::from_secs(REMEMBER_SECONDS))
         .wait(Duration::from_secs(5))
         .lease(Duration::from_secs(2))

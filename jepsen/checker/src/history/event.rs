@@ -446,4 +446,7 @@ pub struct NodeStatus {
     pub snapshot: Option<u64>,
     /// The hash of its state after `applied`.
     pub state_hash: String,
+    /// The format version that it writes; 0 if unknown.
+    #[serde(default)]
+    pub format_version: u8,
 }

@@ -12,7 +12,7 @@ pub struct SlotEvent {
     pub slot: u16,
 }
 
-/// Something that a caller did or learned about one call of `once`.
+/// Something that a caller did or learned about one call of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobEvent {
     pub job: Name,
@@ -21,21 +21,18 @@ pub struct JobEvent {
     pub step: JobStep,
 }
 
-/// The kinds of [`JobEvent`]. The id of a run is the number of its period.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The kinds of [`JobEvent`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobStep {
-    /// The call begins. `late_s` is its due time plus its grace, the same for all calls of a run.
-    Called {
-        id: u64,
-        late_s: u64,
-        attempts_max: Option<u16>,
-    },
+    /// The call begins.
+    Called(JobCall),
+    /// It got the job's key, and has sent no step of the run yet.
+    Granted { token: u64 },
     /// The work began, at level 4.
     Started {
-        token: u64,
         attempt: u32,
-        last_success: Option<u64>,
+        last_success: Option<Name>,
     },
     /// The work came to its end. Its ticket was valid until `held_until`; 0 if it had expired.
     Worked { is_ok: bool, held_until: u64 },
@@ -43,6 +40,33 @@ pub enum JobStep {
     Confirmed,
     /// The call got the key, and found a record.
     Skipped,
+}
+
+/// The run that a call is for. Times are seconds from 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobCall {
+    pub id: Name,
+    pub caller: JobCaller,
+    /// The time that the id stands for, if it is a schedule's.
+    pub tick_s: Option<u64>,
+    /// The due time that the call sends, plus its grace.
+    pub late_s: Option<u64>,
+    pub attempts_max: Option<u16>,
+}
+
+/// The attributes that a call sends besides the id of its run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobCaller {
+    /// The run's tick, and the due time that follows from it.
+    #[default]
+    Current,
+    /// A due time that follows from its own clock, as clients of 0.3.0 do.
+    Released,
+    /// Nothing: a person has chosen the id.
+    ByHand,
+    /// That it will not work, and only asks for the record.
+    Peek,
 }
 
 /// The jobs that one node reported.
@@ -59,12 +83,22 @@ pub struct JobReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedJob {
     pub job: Name,
-    /// The word that users see, and the one that they would see without a due time.
+    /// The word that users see, and the one for its latest run alone.
     pub state: Name,
     pub run_state: Name,
-    pub id: u64,
+    pub id: Name,
     pub runner: Name,
     pub token: u64,
     pub attempt: u32,
-    pub last_success: Option<u64>,
+    /// Its due time plus the grace.
+    pub late_s: Option<u64>,
+    pub last_success: Option<Name>,
+    pub failure: Option<ReportedFailure>,
+}
+
+/// The run for which a job needs attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedFailure {
+    pub id: Name,
+    pub is_interrupted: bool,
 }

@@ -20,6 +20,7 @@ mod operation;
 mod reader;
 mod recorder;
 mod sink;
+mod wall_clock;
 
 #[cfg(test)]
 pub mod builder;
@@ -29,9 +30,12 @@ pub use event::{
     NodeStatus, OpId, Probe, Refusal, RegisterAccess, RunInfo, S, Sighting, Terms, UnknownReason,
 };
 pub use level3::{OnceEvent, OnceStep, REMEMBER_SECONDS, StickyEvent, StickyStep};
-pub use level4::{JobEvent, JobReport, JobStep, ReportedJob, SlotEvent};
+pub use level4::{
+    JobCall, JobCaller, JobEvent, JobReport, JobStep, ReportedFailure, ReportedJob, SlotEvent,
+};
 pub use name::Name;
 pub use operation::{Grant, Operation, Outcome};
 pub use reader::{DamagedNode, Death, History};
 pub use recorder::Recorder;
 pub use sink::{HistoryFile, HistoryRecords, Record, Sink};
+pub use wall_clock::wall_ms;

@@ -85,6 +85,12 @@ clean_runs! {
     urgent_waiters: "--seeds=21..26 --workload=pools" => ["waiters to pass"],
     job_states: "--seeds=2..6 --faults=kill,power --workload=jobs"
         => ["as ok", "as failed", "as running", "as interrupted", "as overdue", "last attempts"],
+    // `duplicate-moves-due`, `older-run-moves-back`, `late-success-hides-failure` and
+    // `backfill-is-newest`
+    runs_out_of_order: "--seed=2 --faults=kill --workload=jobs"
+        => ["without a tick", "older runs", "behind a success", "backfills", "peeks"],
+    // `future-tick-believed`
+    clock_days_ahead: "--seed=4 --faults=kill --workload=jobs" => ["ticks in the future"],
 }
 
 // Time limits.
