@@ -25,6 +25,8 @@ use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use wire::level3::STICKY_SECONDS_MAX;
 use wire::level4::TIME_MAX;
 
+use crate::input::cron;
+
 /// The shortest default lifetime of a record. It covers the skew between hosts' clocks.
 pub const REMEMBER_MIN: Duration = Duration::from_secs(5 * 60);
 
@@ -63,8 +65,11 @@ pub enum ScheduleError {
          or one of {}", MACROS.join(", ")
     )]
     Shape,
+    /// It is written for another scheduler.
+    #[error("{0}")]
+    OtherSyntax(String),
     /// A field is invalid.
-    #[error("{0} (the fields are minute 0-59, hour 0-23, day 1-31, month 1-12 and weekday 0-7)")]
+    #[error("{0}")]
     Field(String),
     /// It has no ticks, like one for 30 February.
     #[error("the schedule never fires: no date and time matches all of its fields")]
@@ -96,24 +101,34 @@ impl FromStr for Schedule {
     type Err = ScheduleError;
 
     fn from_str(text: &str) -> Result<Self, ScheduleError> {
-        // Kubernetes also accepts a step without a range, such as `5/15`.
-        let mut parser = CronParser::builder().sloppy_ranges(true);
-        parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard);
-        match Vec::from_iter(text.split_whitespace())[..] {
-            [name] if MACROS.iter().any(|it| it.eq_ignore_ascii_case(name)) => {}
-            // croner's own rules differ from Debian's for steps, such as `0-23/2` and `*/2`.
-            [minute, hour, day, _, weekday] => {
-                if !(minute.starts_with('*') || hour.starts_with('*')) {
-                    parser = parser.fixed_time_rule(FixedTimeRule::All);
-                }
-                parser = parser.dom_and_dow(day.starts_with('*') || weekday.starts_with('*'));
+        let words = Vec::from_iter(text.split_whitespace());
+        let is_valid = |text: &str| parse(text).is_ok();
+        parse(text).map_err(|error| match cron::other_syntax(&words, is_valid) {
+            Some(explanation) => ScheduleError::OtherSyntax(explanation),
+            None if error == ScheduleError::Shape => error,
+            None => cron::invalid_field(&words, is_valid).map_or(error, ScheduleError::Field),
+        })
+    }
+}
+
+fn parse(text: &str) -> Result<Schedule, ScheduleError> {
+    // Kubernetes also accepts a step without a range, such as `5/15`.
+    let mut parser = CronParser::builder().sloppy_ranges(true);
+    parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard);
+    match Vec::from_iter(text.split_whitespace())[..] {
+        [name] if MACROS.iter().any(|it| it.eq_ignore_ascii_case(name)) => {}
+        // croner's own rules differ from Debian's for steps, such as `0-23/2` and `*/2`.
+        [minute, hour, day, _, weekday] => {
+            if !(minute.starts_with('*') || hour.starts_with('*')) {
+                parser = parser.fixed_time_rule(FixedTimeRule::All);
             }
-            _ => return Err(ScheduleError::Shape),
+            parser = parser.dom_and_dow(day.starts_with('*') || weekday.starts_with('*'));
         }
-        match parser.build().parse(text) {
-            Ok(cron) => Ok(Self(Box::new(cron))),
-            Err(error) => Err(ScheduleError::Field(error.to_string())),
-        }
+        _ => return Err(ScheduleError::Shape),
+    }
+    match parser.build().parse(text) {
+        Ok(cron) => Ok(Schedule(Box::new(cron))),
+        Err(error) => Err(ScheduleError::Field(error.to_string())),
     }
 }
 

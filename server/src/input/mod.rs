@@ -8,6 +8,7 @@
 //! Errors and warnings are half a sentence, which the caller puts behind the setting's name and
 //! value. They name a line but never quote it: the file may hold secrets.
 
+pub mod cron;
 pub mod duration;
 #[cfg(test)]
 mod examples;
