@@ -1,7 +1,7 @@
 //! The subcommands, and the error about a command line that can't be parsed.
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use super::cluster::{config, dev, health, init, leader, members, serve, status, top};
 use super::data::{directory, recover, snapshot};
@@ -11,6 +11,7 @@ use super::exit::EXIT_USAGE;
 use super::locks::lock::{launch, supervisor};
 use super::locks::{acquire, history, inspect, jobs, list, lock, once, release, renew, watch};
 use super::tools::{bench, conformance, reference};
+use super::{doubtful_values, help};
 use crate::VERSION;
 
 /// A clustered lock service: named locks with leases and fencing tokens.
@@ -23,7 +24,7 @@ struct CommandLine {
 
 #[derive(Subcommand)]
 enum Subcommands {
-    /// Write certificates, secrets and settings for the nodes and clients of a cluster
+    /// Write the certificates, secrets and settings of a cluster
     Init(init::InitArgs),
     /// Run one node: a single server, or a member of a cluster
     Serve(Box<serve::ServeArgs>),
@@ -34,7 +35,7 @@ enum Subcommands {
     Dev(dev::DevArgs),
     /// Run a command while holding a lock
     Lock(lock::LockArgs),
-    /// Run a command on one of the hosts that call it, once for a cron tick, a period or an id
+    /// Run a job on only one of the hosts that call it
     Once(once::OnceArgs),
     /// Acquire a lock, print its token, and exit without releasing it
     Acquire(acquire::AcquireArgs),
@@ -50,15 +51,15 @@ enum Subcommands {
     Conformance(conformance::ConformanceArgs),
     /// Show the status of each node
     Status(status::StatusArgs),
-    /// Watch jobs, locks, members, rates, latencies, queues and failovers
+    /// Watch jobs, locks, members, rates and latencies
     Top(top::TopArgs),
-    /// Show whether each job of `once` has run, has failed or is overdue
+    /// Show which jobs have run, are overdue or have failed, and why
     Jobs(jobs::JobsArgs),
     /// List the held locks
     Locks(list::LocksArgs),
     /// Show one lock's token, remaining lease and waiters
     Inspect(inspect::InspectArgs),
-    /// Show who held a lock and when, or rank keys by time waited
+    /// Show a job's runs or a lock's holders, or rank keys by wait
     History(history::HistoryArgs),
     /// List, admit, add or remove cluster members
     Members(members::MembersArgs),
@@ -68,10 +69,10 @@ enum Subcommands {
     /// Save, inspect or restore a backup of the cluster
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Inspect the data directory of a stopped node, or lift a verdict against it
+    /// Inspect a stopped node's data, or lift a verdict against it
     #[command(subcommand)]
     Data(directory::DataCommand),
-    /// Create a new cluster from one stopped node after a permanent loss of quorum
+    /// Create a new cluster from one stopped node after a lost quorum
     Recover(recover::RecoverArgs),
     /// Probe a node's readiness or liveness: exit code 0 or 1
     Health(health::HealthArgs),
@@ -109,8 +110,13 @@ fn parse_and_dispatch() -> Result<(), CliError> {
             Err(error) => refuse(&error),
         };
     }
-    match CommandLine::try_parse() {
-        Ok(line) => dispatch(line.command),
+    let mut program = help::arranged(definition());
+    let parsed = program.try_get_matches_from_mut(std::env::args_os());
+    match parsed.and_then(|matches| Ok((CommandLine::from_arg_matches(&matches)?, matches))) {
+        Ok((line, matches)) => {
+            doubtful_values::warn(&program, &matches);
+            dispatch(line.command)
+        }
         Err(error) => refuse(&error),
     }
 }
@@ -146,8 +152,8 @@ fn dispatch(command: Subcommands) -> Result<(), CliError> {
     }
 }
 
-/// Returns the definition that completions and man pages are made from.
-fn definition() -> clap::Command {
+/// Returns the definition that the help, completions and man pages are made from.
+pub(super) fn definition() -> clap::Command {
     CommandLine::command()
 }
 
@@ -296,7 +302,13 @@ mod tests {
                 "reference/examples.txt lacks `{command}`"
             );
             for (_, line) in examples {
-                if let Err(error) = CommandLine::try_parse_from(line.split(' ')) {
+                // Every second part is in quotes.
+                let parts = line.split('\'').enumerate();
+                let words = parts.flat_map(|(index, part)| match index % 2 {
+                    0 => Vec::from_iter(part.split_whitespace()),
+                    _ => vec![part],
+                });
+                if let Err(error) = CommandLine::try_parse_from(words) {
                     panic!("{line}: {error}");
                 }
             }

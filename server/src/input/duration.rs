@@ -77,6 +77,12 @@ pub fn has_calendar_unit(value: &str) -> bool {
     units.any(|unit| unit.starts_with(['M', 'y']) || unit.starts_with("mon"))
 }
 
+/// Returns true if `value` has the unit `M`, which looks like minutes and means months.
+pub fn has_capital_m(value: &str) -> bool {
+    let mut units = value.split(|letter: char| !letter.is_ascii_alphabetic());
+    units.any(|unit| unit == "M")
+}
+
 /// Returns [`count`] as the parser of a flag.
 pub fn counter(
     unit: Unit,

@@ -21,6 +21,7 @@ mod reference;
 mod renewal;
 mod schedules;
 mod sharing;
+mod shell_lines;
 mod signals;
 mod skewed_hosts;
 mod start_errors;

@@ -8,7 +8,7 @@ use jiff::tz::TimeZoneDatabase;
 use ticketing::schedule::Schedule;
 
 use super::skewed_hosts::with_clock;
-use super::{client, code, result_of};
+use super::{client, code, ran, result_of};
 use crate::harness::Server;
 
 fn scheduled(address: &str, schedule: &str, words: &str) -> Command {
@@ -92,6 +92,32 @@ fn a_wrong_schedule_or_zone_is_refused_before_a_server_is_asked() {
         let (exit, _, error) = result_of(command);
         assert_eq!(exit, code::USAGE, "{schedule} {flags}: {error}");
         assert!(error.contains(named), "{schedule} {flags}: {error}");
+    }
+}
+
+#[test]
+fn months_for_minutes_and_a_zone_without_summer_time_get_a_warning() {
+    let server = Server::single(&[]);
+    for (job, (flags, warned)) in [
+        (
+            "--per 1d --grace 5M",
+            Some("--grace 5M, M means months. For minutes, write 5m"),
+        ),
+        ("--id 1 --max-hold 1h30M", Some("write 1h30m")),
+        ("--schedule @yearly --tz est", Some("mean America/New_York")),
+        ("--per 1d --grace 5months --remember 5m --label 5M", None),
+        ("--schedule @yearly --tz Etc/GMT+5", None),
+        ("--schedule @yearly --tz EST --grace 5M --quiet", None),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let words = format!("{flags} job-{job} echo 5M");
+        let (exit, out, error) = ran("once", &server.address, &words);
+        assert_eq!((exit, &*out), (0, "5M\n"), "{flags}: {error}");
+        let lines = Vec::from_iter(error.lines().filter(|line| !line.contains("single mode")));
+        assert_eq!(lines.len(), warned.iter().len(), "{flags}: {error}");
+        assert!(error.contains(warned.unwrap_or_default()), "{error}");
     }
 }
 

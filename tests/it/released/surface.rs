@@ -99,6 +99,8 @@ const COMMANDS: &[&str] = &[
     "lock --shared i true",
     "lock --permits 2 j true",
     "lock a true",
+    "lock a --command false",
+    "once --id 3 job -c env",
     "lock b false",
     "lock c env",
     "lock d ./wrong-token",
@@ -127,6 +129,9 @@ const COMMANDS: &[&str] = &[
     "man",
     "serve --port 0",
 ];
+
+/// Flags that still work but are in no help: the subcommand, the flag and a value.
+const HIDDEN_FLAGS: &[[&str; 3]] = &[["once", "--skip-code", "0"]];
 
 /// Commands that need the first node stopped.
 const STOPPED_COMMANDS: &[&str] = &["data inspect node-1 --json"];
@@ -163,6 +168,18 @@ pub(super) fn record(binary: &Path) {
 fn probe(binary: &Path) -> Facts {
     let mut facts = Facts::new();
     probe_help(binary, &[], &mut facts);
+    for &[command, flag, value] in HIDDEN_FLAGS {
+        // An unknown flag is refused before `--help` is read.
+        let ended = run(
+            binary,
+            Path::new("/"),
+            &[command, flag, value, "--help"],
+            &[],
+        );
+        if ended.status.success() {
+            facts.insert(format!("ticketing {command}: flag {flag}"));
+        }
+    }
 
     // With a long election timeout the leader stays the same on a busy machine.
     let flags = ["--cluster-election-timeout-ms", "4000"];
@@ -231,7 +248,7 @@ fn probe_help(binary: &Path, command: &[&str], facts: &mut Facts) {
         let first = line.split_whitespace().next().expect("it is not blank");
         if indent == 0 {
             section = line;
-        } else if section == "Commands:" && indent == 2 && first != "help" {
+        } else if section.to_lowercase().ends_with("commands:") && indent == 2 && first != "help" {
             probe_help(binary, &[command, &[first]].concat(), facts);
         } else if section == "Exit codes:" && first.parse::<u8>().is_ok() {
             facts.insert(format!("{name}: documents exit code {first}"));

@@ -16,6 +16,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
 
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 
 use super::channel::Channel;
@@ -27,13 +28,44 @@ use crate::cli::exit::{EXIT_CANNOT_EXECUTE, EXIT_FAILURE, EXIT_LEASE_OVER, EXIT_
 /// The subcommand's name.
 pub(in crate::cli) const NAME: &str = "lock-launch";
 
-/// A command with its arguments.
+/// The shell of `-c`. It is not `$SHELL`, so that a line means the same on every host.
+const SHELL: &str = "/bin/sh";
+
+/// A command with its arguments, or a line for the shell.
 #[derive(clap::Args, Clone, Debug)]
 pub(in crate::cli::locks) struct CommandArgs {
+    /// Run this line with /bin/sh, in place of COMMAND. Use it for a line with |, > or &&: outside
+    /// the quotes, those also act if the command is not run. A pipeline has the exit code of its
+    /// last command. In a crontab, write \% for %
+    #[arg(short = 'c', long = "command", value_name = "LINE", conflicts_with = "command",
+          value_parser = OsStringValueParser::new().try_map(check_line))]
+    line: Option<OsString>,
     /// Command to run; TICKETING_KEY, TICKETING_TOKEN, TICKETING_SLOT, TICKETING_KEYS,
     /// TICKETING_TOKENS, TICKETING_SLOTS and TICKETING_LEASE_SECONDS are set for it
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
-    pub(super) command: Vec<OsString>,
+    #[arg(
+        required_unless_present = "line",
+        trailing_var_arg = true,
+        allow_hyphen_values = true
+    )]
+    command: Vec<OsString>,
+}
+
+impl CommandArgs {
+    /// Returns the program and its arguments.
+    pub(super) fn words(&self) -> Vec<OsString> {
+        match &self.line {
+            Some(line) => vec![SHELL.into(), "-c".into(), line.clone()],
+            None => self.command.clone(),
+        }
+    }
+}
+
+/// Refuses a blank line, as from an unset variable. It would count as a successful run.
+fn check_line(line: OsString) -> Result<OsString, &'static str> {
+    match line.as_encoded_bytes().trim_ascii() {
+        [] => Err("the line is empty"),
+        _ => Ok(line),
+    }
 }
 
 /// The arguments of the launching process.
@@ -75,7 +107,7 @@ impl LaunchArgs {
                 &self.end_duration.as_secs_f64().to_string(),
             ])
             .arg("--")
-            .args(self.command.command);
+            .args(self.command.words());
         process
     }
 }
@@ -113,5 +145,11 @@ fn refused(program: &OsString, error: &io::Error) -> CliError {
         io::ErrorKind::NotFound => EXIT_NOT_FOUND,
         _ => EXIT_CANNOT_EXECUTE,
     };
-    CliError::new(code, format!("{}: {error}", program.display()))
+    let is_line = code == EXIT_NOT_FOUND && program.as_encoded_bytes().contains(&b' ');
+    let hint = if is_line {
+        ". To run a shell line, pass it with -c"
+    } else {
+        ""
+    };
+    CliError::new(code, format!("{}: {error}{hint}", program.display()))
 }

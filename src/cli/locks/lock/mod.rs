@@ -59,6 +59,7 @@ const KEEP_TICK: Duration = Duration::from_millis(200);
 /// The arguments of `lock`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = crate::cli::exit::help())]
+#[command(override_usage = "ticketing lock [OPTIONS] <KEY> (-c <LINE> | -- <COMMAND>...)")]
 pub struct LockArgs {
     #[command(flatten)]
     connect: ConnectArgs,

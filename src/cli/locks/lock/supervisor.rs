@@ -101,7 +101,7 @@ impl SupervisorArgs {
         if self.own_group {
             process.arg("--own-group");
         }
-        process.arg("--").args(&self.command.command);
+        process.arg("--").args(self.command.words());
         process
     }
 

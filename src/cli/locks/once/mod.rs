@@ -48,12 +48,16 @@ const STOP_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
 /// The arguments of `once`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = crate::cli::exit::help())]
+#[command(override_usage = "ticketing once [OPTIONS] <KEY> [-c <LINE> | -- <COMMAND>...]")]
 #[command(group(ArgGroup::new("operator").args(["show", "forget"])))]
 #[command(mut_arg("command", |command| {
-    command.required(false).required_unless_present("operator").conflicts_with("operator")
+    command.required_unless_present("operator").conflicts_with("operator")
         .help("Command to run; it gets the run's id in TICKETING_RUN, TICKETING_ATTEMPT, \
                TICKETING_LAST_SUCCESS, and the variables of `lock`")
 }))]
+#[command(mut_arg("line", |line| line.conflicts_with("operator")))]
+// A skip exits 0 whatever this flag is, so its alias would mislead. It still works.
+#[command(mut_arg("conflict_exit_code", |code| code.visible_alias(None).alias("skip-code")))]
 #[command(mut_arg("output", |output| output.requires("show").help("Output format of --show")))]
 #[command(mut_arg("json", |json| json.requires("show")))]
 pub struct OnceArgs {

@@ -53,7 +53,12 @@ pub(super) fn write(program: &Command, command: &Command, out: &mut dyn Write) -
 
 /// Returns the examples of a built command and its subcommands: purpose and command line.
 pub(in crate::cli) fn examples(command: &Command) -> Vec<(&'static str, &'static str)> {
-    let start = format!("{} ", command.get_bin_name().unwrap_or(command.get_name()));
+    examples_of(command.get_bin_name().unwrap_or(command.get_name()))
+}
+
+/// Returns the examples whose command lines begin with these words.
+pub(in crate::cli) fn examples_of(words: &str) -> Vec<(&'static str, &'static str)> {
+    let start = format!("{words} ");
     EXAMPLES
         .split("\n\n")
         .filter_map(|paragraph| paragraph.trim().split_once('\n'))
