@@ -95,13 +95,15 @@ class Network(contextlib.ExitStack):
         self.name = f"ticketing-machines-{secrets.token_hex(4)}"
         docker("network", "create", "--internal", self.name)
         self.callback(docker, "network", "rm", self.name)
+        docker("volume", "create", self.name)
+        self.callback(docker, "volume", "rm", self.name)
         return self
 
     def machine(self, host: str) -> Machine:
-        """Boots a new machine with a machine id of its own, and installs the package."""
+        """Boots a new machine with a machine id of its own, and installs the package. All machines share /mnt."""
         machine = Machine(host, f"{self.name}-{host}")
         names = ["--name", machine.container, "--hostname", host, "--network", self.name, "--network-alias", host]
-        docker("create", *names, *OPTIONS.split(), IMAGE, "sh", "-c", BOOT, secrets.token_hex(16))
+        docker("create", *names, f"--volume={self.name}:/mnt", *OPTIONS.split(), IMAGE, "sh", "-c", BOOT, secrets.token_hex(16))
 
         @self.push
         def remove(error: object, *_: object) -> None:
@@ -115,6 +117,12 @@ class Network(contextlib.ExitStack):
         machine.write("ticketing.deb", package())
         machine.run("dpkg --install ticketing.deb")
         return machine
+
+    def rename(self, machine: Machine, host: str) -> None:
+        """Lets the others find a machine under a new name."""
+        docker("network", "disconnect", self.name, machine.container)
+        docker("network", "connect", "--alias", host, self.name, machine.container)
+        machine.host = host
 
     def cluster(self, operator: Machine) -> list[Machine]:
         """Runs `init` on `operator`, which keeps ticketing-cluster/, and returns the three nodes once they are ready."""

@@ -38,6 +38,7 @@ NEW_CA, INSTALL_CA, INSTALL_PAIR = _unread.pop("A new CA")
 ADMIN_ON_NODE, ADMIN_FROM_AFAR = _unread.pop("Connecting")
 [INSPECT_CLUSTER] = _unread.pop("Inspecting a cluster")
 [CHANGE_CLUSTER] = _unread.pop("Changing a running cluster")
+INIT_NEW_ADDRESSES, INSTALL_NEW_ADDRESS = _unread.pop("Changed addresses")
 assert not _unread, f"no test runs these commands: {_unread}"
 
 [INSTALL] = [block for block in sections("deploy/README.md")["Machines"] if block.startswith("sudo install")]

@@ -1,6 +1,7 @@
 """The runbooks, followed step by step on three nodes from `init`. A subclass supplies the machines."""
 
 import contextlib
+import re
 from collections.abc import Callable, Iterator
 
 import pages
@@ -26,6 +27,11 @@ def repeat(machine: Machine, script: str) -> None:
 
 def administer(node: Machine, block: str) -> None:
     node.run(pages.ADMIN_ON_NODE + pages.retrying(block))
+
+
+def last_token(node: Machine) -> int:
+    (token,) = re.findall(r"last token +(\d+)", node.run(pages.INSPECT_DATA))
+    return int(token)
 
 
 class Runbooks:
@@ -104,6 +110,33 @@ class Runbooks:
             nodes.append(self.install("lock4.example.net"))
             self.grant()
             administer(nodes[0], pages.SWAP_HOSTS)
+
+    def test_a_node_is_moved_to_another_address(self) -> None:
+        with self.cluster() as (first, _, moved):
+            moved.run(pages.STOP)
+            self.network.rename(moved, "lock4.example.net")
+            self.operator.run(pages.ADD_HOST + BE_PATIENT)
+            self.operator.copy(f"ticketing-cluster/nodes/{moved.host}", moved)
+            moved.run(pages.INSTALL_NEW_ADDRESS + pages.START)
+            repeat(moved, """journalctl --unit ticketing | grep 'wrong address.*"Changed addresses" in docs/operations/ADMIN'""")
+            moved.run(pages.EMPTY + pages.START)
+            administer(first, pages.SWAP_HOSTS)
+
+    def test_all_addresses_change(self) -> None:
+        with self.cluster() as nodes:
+            self.operator.run(CLIENT + "ticketing acquire --holder me --lease 1h kept; ticketing once --id 1 job true")
+            self.on_all(pages.STOP)
+            self.operator.run(pages.INIT_NEW_ADDRESSES + BE_PATIENT)
+            for number, node in enumerate(nodes, 4):
+                self.network.rename(node, f"lock{number}.example.net")
+                self.operator.copy(f"ticketing-cluster/nodes/{node.host}", node)
+                node.run(pages.INSTALL_NEW_ADDRESS.replace("lock4.example.net", node.host))
+            newest, *others = sorted(nodes, key=last_token, reverse=True)
+            newest.run(self.quarantine(pages.RECOVER))
+            self.replace(*others, at=newest)
+            self.grant(ahead=999_000)
+            # The name still holds its lock, and the run is still recorded.
+            repeat(self.operator, CLIENT + "ticketing renew --holder me kept; ticketing once --id 1 job false")
 
     def test_two_of_three_disks_are_lost(self) -> None:
         with self.cluster() as (first, survivor, third):

@@ -72,6 +72,9 @@ class Loopback(contextlib.ExitStack):
 
         return machine
 
+    def rename(self, machine: Folder, host: str) -> None:
+        machine.host, machine.admin = host, f"127.0.0.1:{self.port(host) + 2000}"
+
 
 class Local(Runbooks, unittest.TestCase):
     new_network = Loopback
