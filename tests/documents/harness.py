@@ -27,8 +27,8 @@ def block(page, heading, index: int = 0):
 
 
 def daily_schedule(recipe: str) -> tuple[int, int, ZoneInfo]:
-    """Returns the hour, the minute and the zone that a recipe gives to `once`."""
-    ((minute, hour, zone),) = re.findall(r"schedule\W+(\d+) (\d+) \* \* \*\W+tz\W+([\w/]+)", recipe)
+    """Returns the hour, the minute and the zone that a recipe gives to each call of `once`."""
+    ((minute, hour, zone),) = set(re.findall(r"schedule\W+(\d+) (\d+) \* \* \*\W+tz\W+([\w/]+)", recipe))
     return int(hour), int(minute), ZoneInfo(zone)
 
 

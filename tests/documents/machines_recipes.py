@@ -1,5 +1,7 @@
 """Installs the files of docs/guide/RECIPES.md on machines with real cron and systemd, beside three nodes from `init`."""
 
+import itertools
+import re
 import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -9,17 +11,17 @@ from zoneinfo import ZoneInfo
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
 from containers import Machine, Network
-from harness import PATIENCE, avoid_tick, await_that, block, daily_schedule
+from harness import PATIENCE, ROOT, avoid_tick, await_that, block, daily_schedule
 
 DAY, MINUTE = timedelta(days=1), timedelta(minutes=1)
 
 # Notes each run in a file that is named after the job's key.
 JOB = '#!/bin/sh\necho "$TICKETING_RUN" >>"/home/report/$(echo "$TICKETING_KEY" | tr / -)"\n'
 
-# The wall clock stands at the time of a file, so the machine's speed does not matter. Leases run in real time.
+# The wall clock of all machines stands at the time of a file, so the machine's speed does not matter. Leases run in real time.
 FAKED_TIME = """LD_PRELOAD={library}
 FAKETIME=%
-FAKETIME_FOLLOW_FILE=/clock
+FAKETIME_FOLLOW_FILE=/mnt/clock
 FAKETIME_NO_CACHE=1
 FAKETIME_DONT_FAKE_MONOTONIC=1
 """
@@ -27,18 +29,22 @@ FAKETIME_DONT_FAKE_MONOTONIC=1
 # Shows that cron has started the jobs of a minute.
 WITNESS = "* * * * * root expr $(date +\\%s) / 60 >/seen\n"
 
-# Sets the clock, and waits until that minute's jobs have ended. A signal cuts cron's sleep short.
-# libfaketime reports a second less than the file has, and cron normally wakes in a minute's first second.
-STEP = """cron=$(systemctl show --property MainPID --value cron)
-    for second in {seconds}; do
-        touch --date @$((second + 2)) /clock
-        SECONDS=0
-        until grep -qsx $((second / 60)) /seen && ! pgrep --parent $cron >/dev/null; do
-            [ $SECONDS -lt {patience} ]
-            kill -CHLD $cron
-            sleep 0.1
-        done
+# Waits until cron has started the jobs of the clock's minute, and for a further condition. A signal cuts cron's sleep short.
+AWAIT_CRON = """cron=$(systemctl show --property MainPID --value cron)
+    until grep -qsx $(($(stat --format %Y /mnt/clock) / 60)) /seen && {condition}; do
+        [ $SECONDS -lt {patience} ]
+        kill -CHLD $cron
+        sleep 0.1
     done"""
+JOBS_HAVE_ENDED = "! pgrep --parent $cron >/dev/null"
+
+# Prints half of a backup, and the rest when the test lets it.
+DUMP = """#!/bin/sh
+echo "$TICKETING_RUN" >>"/home/report/$TICKETING_KEY"
+seq 500
+until [ -e /mnt/finish ]; do sleep 0.1; done
+seq 501 1000
+"""
 
 
 def changes_of_the_clocks(zone: ZoneInfo) -> list[date]:
@@ -76,41 +82,94 @@ class Machines(unittest.TestCase):
     def runs(self, job: str) -> list[str]:
         return sorted(run for host in self.hosts for run in host.run(f"cat /home/report/{job} || true").split())
 
-    def test_cron_runs_a_job_once_a_night_while_the_clocks_change(self) -> None:
-        recipe, hosts = block("guide/RECIPES.md", "cron"), self.hosts[:2]
+    def set_clock(self, moment: datetime, condition: str = JOBS_HAVE_ENDED) -> None:
+        # libfaketime reports a second less than the file has, and cron normally wakes in a minute's first second.
+        self.hosts[0].run(f"touch --date @{moment.timestamp() + 2:.0f} /mnt/clock")
+        script = AWAIT_CRON.format(condition=condition, patience=PATIENCE)
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(Machine.run, self.hosts, [script] * len(self.hosts)))
+
+    def start_cron(self, zone: ZoneInfo, start: datetime, files: dict[str, str]) -> None:
+        """Starts cron with these files in /etc/cron.d. Until the test ends, the hosts and the nodes follow `set_clock`."""
+        faked_time = FAKED_TIME.format(library=self.hosts[0].run("ls /usr/lib/*/faketime/libfaketime.so.1"))
+        self.hosts[0].run(f"touch --date @{start.timestamp():.0f} /mnt/clock")
+        # A leader with the real time would warn of the hosts' clocks.
+        for node in self.nodes:
+            node.write("/etc/faked-time", faked_time)
+            node.write("/etc/systemd/system/ticketing.service.d/time.conf", "[Service]\nEnvironmentFile=-/etc/faked-time\n")
+            node.run("systemctl daemon-reload; systemctl restart ticketing")
+            self.addCleanup(node.run, "rm /etc/faked-time; systemctl restart ticketing")
+        await_that("the nodes are ready", lambda: all(node.succeeds("ticketing health") for node in self.nodes), pause=0.5)
+        for host in self.hosts:
+            host.run("systemctl stop cron")
+            self.addCleanup(host.run, "systemctl disable --now cron; : >/etc/environment; rm -f /etc/cron.d/* /home/report/mail")
+            for name, text in files.items():
+                host.write(f"/etc/cron.d/{name}", text)
+            host.write("/etc/crontab", WITNESS)
+            host.write("/usr/sbin/sendmail", "#!/bin/sh\ncat >>/home/report/mail\n", "755")
+            # The daemon reads the first file, and its jobs the second.
+            for path in ("/etc/default/cron", "/etc/environment"):
+                host.write(path, faked_time)
+            host.run(f"ln -sf /usr/share/zoneinfo/{zone} /etc/localtime; systemctl start cron")
+            await_that("cron has read the clock", lambda host=host: host.succeeds("grep sleep /proc/$(pgrep -ox cron)/wchan"))
+
+    def mail(self) -> str:
+        return " ".join(host.run("cat /home/report/mail || true") for host in self.hosts).strip()
+
+    def test_cron_leaves_one_complete_backup_and_no_warning_although_it_outlasts_the_grace(self) -> None:
+        (line,) = re.findall(r"(?m)^\d.* ticketing once .*", (ROOT / "README.md").read_text())
+        hour, minute, zone = daily_schedule(line)
+        settings = "".join(re.findall(r"(?m)^\w+=.*\n", block("guide/RECIPES.md", "cron")))
+        line = line.replace(" ticketing ", " report ticketing ") + "\n"
+        # The planted bugs: the pipe outside the quotes, and a second call that cron makes at another time.
+        unquoted = re.sub(r"backup -c '(.*)'", r"unquoted -- \1", line).replace("shop.gz", "unquoted.gz")
+        late = line.replace(f"{minute} {hour}", f"{minute + 20} {hour}", 1)
+        tick = datetime.combine(datetime.now(zone) + 2 * DAY, time(hour, minute), zone)
+        for host in self.hosts:
+            host.write("/usr/local/bin/pg_dump", DUMP, "755")
+        self.hosts[0].run("install -d -o report /mnt/backups")
+        self.start_cron(zone, tick - 2 * MINUTE, {"backup": settings + line + unquoted + late})
+
+        self.set_clock(tick - MINUTE)
+        self.set_clock(tick, condition="true")
+        waiters = "curl -s localhost:7225/metrics | grep -x 'ticketing_waiters 4'"
+        await_that("two hosts wait for each job", lambda: any(node.succeeds(waiters) for node in self.nodes), pause=0.5)
+        await_that("both jobs run", lambda: self.runs("backup") and self.runs("unquoted"), pause=0.5)
+        self.set_clock(tick + 15 * MINUTE, condition="true")
+        self.hosts[0].run("touch /mnt/finish")
+        self.set_clock(tick + 16 * MINUTE)
+
+        backup = [str(number) for number in range(1, 1001)]
+        self.assertEqual(self.hosts[0].run("zcat /mnt/backups/shop.gz").split(), backup)
+        self.assertEqual((self.runs("backup"), self.mail()), ([run_id(tick.date(), tick.time(), zone)], ""))
+        self.nodes[0].run("ticketing jobs --check backup")
+        self.assertEqual(self.hosts[0].run("zcat /mnt/backups/unquoted.gz || true"), "")
+        self.set_clock(tick + 20 * MINUTE)
+        self.assertEqual(self.mail().count("this call came 20 minutes after"), len(self.hosts))
+
+    def test_cron_runs_a_job_once_a_night_and_without_a_warning_while_the_clocks_change(self) -> None:
+        recipe = block("guide/RECIPES.md", "cron")
         hour, minute, zone = daily_schedule(recipe)
         fields = f"{minute} {hour} * * *"
         variants = {
+            "report": recipe,
             # A time that one change skips, and the other repeats.
             "odd": recipe.replace(fields, "30 2 * * *"),
             # The planted bug.
             "period": recipe.replace(f"--schedule '{fields}' --tz {zone}", "--per 1d"),
         }
-        for host in hosts:
-            host.run("systemctl stop cron")
-            self.addCleanup(host.run, "systemctl disable --now cron; : >/etc/environment")
-            install(host, "cron")
-            for name, text in variants.items():
-                host.write(f"/etc/cron.d/{name}", text.replace("cron/report", f"cron/{name}"))
-            host.write("/etc/crontab", WITNESS)
-            host.write("/usr/sbin/sendmail", "#!/bin/sh\ncat >>/home/report/mail\n", "755")
-            # The daemon reads the first file, and its jobs the second.
-            for path in ("/etc/default/cron", "/etc/environment"):
-                host.write(path, FAKED_TIME.format(library=host.run("ls /usr/lib/*/faketime/libfaketime.so.1")))
-            host.run(f"ln -sf /usr/share/zoneinfo/{zone} /etc/localtime; touch --date 12:00 /clock; systemctl start cron")
-            await_that("cron has read the clock", lambda host=host: host.succeeds("grep sleep /proc/$(pgrep -ox cron)/wchan"))
+        files = {name: text.replace("cron/report", f"cron/{name}") for name, text in variants.items()}
+        self.start_cron(zone, datetime.combine(datetime.now(zone) + DAY, time(12), zone), files)
 
         changes = changes_of_the_clocks(zone)
         nights = [change + DAY * offset for change in changes for offset in (-1, 0, 1)]
         for night in nights:
             # Each minute in which a job may be due on one of these nights, and the one before it.
             first = datetime.combine(night, time(1), zone).astimezone(UTC)
-            moments = [first + MINUTE * (due + early) for due in (30, 60, 90, 150) for early in (-1, 0)]
-            script = STEP.format(seconds=" ".join(f"{moment.timestamp():.0f}" for moment in moments), patience=PATIENCE)
-            with ThreadPoolExecutor() as pool:
-                list(pool.map(Machine.run, hosts, [script] * len(hosts)))
+            for due, early in itertools.product((30, 60, 90, 150), (-1, 0)):
+                self.set_clock(first + MINUTE * (due + early))
 
-        self.assertEqual(" ".join(self.runs("mail")), "")
+        self.assertEqual(self.mail(), "")
         self.assertEqual(self.runs("cron-report"), [run_id(night, time(hour, minute), zone) for night in nights])
         spring = min(changes, key=lambda day: day.month)
         self.assertEqual(self.runs("cron-odd"), [run_id(day, time(3) if day == spring else time(2, 30), zone) for day in nights])

@@ -12,8 +12,11 @@ import shutil
 import signal
 import socket
 import subprocess
+import threading
+from datetime import UTC, datetime, timedelta
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
-from harness import BINARY, PATIENCE, ROOT, ServerTest, avoid_tick, await_that, block, daily_schedule, require, run, running, said
+from harness import BINARY, PATIENCE, ROOT, ServerTest, await_that, block, daily_schedule, require, run, running, said
 
 # Notes the token of each run under a lock.
 JOB = '[ -z "$TICKETING_TOKEN" ] || echo "$TICKETING_TOKEN" >>runs'
@@ -31,6 +34,32 @@ def command_of(heading):
 def commands_of(heading: str, prefix: str, index: int = 0) -> list[str]:
     """Returns the rest of each line of a recipe that has `prefix`."""
     return re.findall(f"{prefix}(.*)", block("guide/RECIPES.md", heading, index))
+
+
+def due_at(recipe: str, hours_ago: int) -> str:
+    """Moves a recipe's daily tick to a time before now, so that a test decides whether its calls are late."""
+    hour, minute, zone = daily_schedule(recipe)
+    tick = datetime.now(UTC) - timedelta(hours=hours_ago)
+    return recipe.replace(f"{minute} {hour} * * *", f"{tick.minute} {tick.hour} * * *").replace(str(zone), "UTC")
+
+
+class Webhook(HTTPServer):
+    """Keeps the JSON that is posted to it, until its `with` block ends."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.server.bodies.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            self.send_response_only(204)
+            self.end_headers()
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), self.Handler)
+        self.bodies: list[dict[str, str]] = []
+        threading.Thread(target=self.serve_forever).start()
+
+    def __exit__(self, *_: object) -> None:
+        self.shutdown()
+        self.server_close()
 
 
 class Recipes(ServerTest):
@@ -77,12 +106,19 @@ class Recipes(ServerTest):
         (self.folder / "runs").touch()
         return [int(token) for token in (self.folder / "runs").read_text().split()]
 
+    def use_admin_ports(self) -> None:
+        self.environment["TICKETING_ADMIN_ADDRS"] = ",".join(f"127.0.0.1:{port}" for port in self.cluster.admin_ports)
+        self.environment["TICKETING_ADMIN_TOKEN_FILE"] = str(next(self.cluster.directory.glob("nodes/*/admin-token")))
+
+    def shell(self, line: str) -> subprocess.CompletedProcess[str]:
+        return run("sh", "-c", line, cwd=self.folder, env=self.environment)
+
     def code(self, line: str) -> int:
-        return int(run("sh", "-c", line, cwd=self.folder, env=self.environment).returncode)
+        return self.shell(line).returncode
 
     def check_runs_once(self, line):
         """The first host is stopped, the second takes over, and the third and a late one skip the job."""
-        avoid_tick(line)
+        line = due_at(line, hours_ago=0)
         self.script("make-report", f"{JOB}; {UNTIL_DONE}")
         first = self.start(f"exec {line}")
         await_that("the first host runs the job", self.runs)
@@ -93,6 +129,16 @@ class Recipes(ServerTest):
         self.assertEqual([host.wait(PATIENCE) for host in others], [0, 0])
         late = run("sh", "-c", line, cwd=self.folder, env=self.environment)
         self.assertEqual((late.returncode, late.stdout + late.stderr, len(self.runs())), (0, "", 2), late)
+
+    def check_gives_up(self, line: str, label: str) -> None:
+        """A call exits 75 with the holder's label. On a busy machine the leader can be too slow for a short wait."""
+
+        def names_the_holder() -> bool:
+            ended = self.shell(line.replace("--wait 1h", "--wait 2s"))
+            self.assertIn(ended.returncode, (69, 75), ended)
+            return ended.returncode == 75 and label in ended.stderr
+
+        await_that("the call gives up", names_the_holder)
 
     def check_takes_its_turn(self, line, key, job, keys=1):
         self.script(job, JOB)
@@ -132,22 +178,97 @@ class Recipes(ServerTest):
     def test_a_monitor_notices_a_failed_job(self) -> None:
         (check,) = re.findall("`(ticketing jobs --check.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
         line = self.follow("cron")
-        self.environment["TICKETING_ADMIN_ADDRS"] = ",".join(f"127.0.0.1:{port}" for port in self.cluster.admin_ports)
+        self.use_admin_ports()
         for code in (0, 1):
             self.script("make-report", f"exit {code}")
             self.assertEqual((self.code(line.replace("cron/", f"cron/{code}")), self.code(check)), (code, code))
 
+    def test_a_job_that_hangs_is_stopped_and_reported(self) -> None:
+        self.script("make-report", "sleep 600")
+        for heading in ("cron", "systemd timers"):
+            line = self.follow(heading)
+            self.use_admin_ports()
+            self.assertEqual(self.code(line.replace("--max-hold 30m", "--max-hold 5s")), 76)
+        self.assertEqual(self.shell("ticketing jobs --json").stdout.count('"stopped at --max-hold"'), 2)
+
+    def test_a_late_call_that_skips_gets_a_warning_unless_it_is_quiet(self) -> None:
+        self.script("make-report", JOB)
+        line = due_at(self.follow("systemd timers"), hours_ago=3)
+        first, late, quiet = (self.shell(it).stderr for it in (line, line, line.replace("once", "once --quiet")))
+        self.assertRegex(late, "warning: .* 3 hours after")
+        self.assertEqual((first, quiet, len(self.runs())), ("", "", 1))
+
+    def test_pipefail_records_a_failure_in_the_middle_of_a_pipeline(self) -> None:
+        (remedy,) = re.findall("replace `-c` with `(.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
+        self.script("make-report", "exit 3")
+        line = self.follow("cron").replace(" >", " | gzip >")
+        self.assertEqual([self.code(line), self.code(line.replace("report -c", f"other {remedy}"))], [0, 3])
+
+    def test_a_failed_job_is_run_again(self) -> None:
+        line = due_at(self.follow("cron") + "\n" + block("guide/RECIPES.md", "Running a job now"), hours_ago=3)
+        line, forget, again = line.splitlines()
+        self.use_admin_ports()
+        self.script("make-report", "exit 3")
+        self.assertEqual(self.code(line), 3)
+        self.script("make-report", JOB)
+        (own_id,) = re.findall('`(--id "manual.*?)`', (ROOT / "docs/guide/RECIPES.md").read_text())
+        extra = re.sub(r"--schedule .* --tz \S+", own_id, again)
+        self.assertEqual((self.code(extra), len(self.runs()), self.code("ticketing jobs --check")), (0, 1, 1))
+        self.assertEqual((self.code(forget), self.code(forget), self.code(again)), (0, 79, 0))
+        self.assertEqual((len(self.runs()), self.code("ticketing jobs --check")), (2, 0))
+
+    def test_a_paused_job_runs_when_it_is_resumed(self) -> None:
+        line, (pause, resume) = self.follow("cron"), block("guide/RECIPES.md", "Pausing a job").splitlines()
+        self.script("make-report", JOB)
+        self.assertEqual(self.code(pause), 0)
+        self.check_gives_up(line, "paused until Monday")
+        waiting = self.start(f"exec {line}")
+        await_that("it waits", lambda: self.cluster.metric(self.cluster.leader(), "waiters") == 1)
+        self.assertEqual((self.runs(), self.code(resume), waiting.wait(PATIENCE), len(self.runs())), ([], 0, 0, 1))
+
+    def test_a_renamed_job_is_not_repeated_under_either_key(self) -> None:
+        lines = due_at(self.follow("cron") + "\n" + block("guide/RECIPES.md", "Renaming a job"), hours_ago=3)
+        old, *steps = lines.splitlines()
+        self.use_admin_ports()
+        self.script("make-report", JOB)
+        self.assertEqual([self.code(line) for line in (old, *steps, old.replace("cron/report", "cron/sales"))], [0] * 5)
+        self.check_gives_up(old, "renamed to")
+        self.assertEqual(len(self.runs()), 1)
+        jobs = json.loads(self.shell("ticketing jobs --json").stdout)["jobs"]
+        self.assertEqual([(job["key"], job["state"]) for job in jobs], [("cron/sales", "ok")])
+
+    def test_a_webhook_gets_failures_and_outages(self) -> None:
+        require("curl or jq", shutil.which("curl") and shutil.which("jq"))
+        line, check = self.follow("cron"), block("guide/RECIPES.md", "Failures to a webhook")
+        webhook = self.enterContext(Webhook())
+        self.use_admin_ports()
+        self.environment["WEBHOOK_URL"] = f"http://127.0.0.1:{webhook.server_port}/"
+        for code in (0, 3):
+            self.script("make-report", f"exit {code}")
+            self.assertEqual((self.code(line.replace("cron/", f"cron/{code}")), self.code(check)), (code, 0))
+        self.cluster.kill(*self.cluster.indexes)
+        self.assertEqual(self.code(check), 0)
+        failure, outage = (body["text"] for body in webhook.bodies)
+        self.assertRegex(failure, "(?s)cron/3report.*exit 3")
+        self.assertIn(str(self.cluster.admin_ports[0]), outage)
+
     def test_curl_runs_a_job_once_and_reports_a_failure(self) -> None:
         require("curl or jq", shutil.which("curl") and shutil.which("jq"))
-        recipe = block("guide/RECIPES.md", "A job with curl")
-        avoid_tick(recipe)
+        recipe = due_at(block("guide/RECIPES.md", "A job with curl") + "# " + command_of("cron"), hours_ago=3)
+        recipe, cron = recipe.rsplit("# ", 1)
         scripts = [recipe.replace("lock1.example.net:8225", f"127.0.0.1:{port}") for port in self.cluster.http_ports]
-        for code in (0, 1):
+        # A field that these nodes do not know stands for `reason` on an older one.
+        for code, field, codes in [(0, "reason", [0, 0, 0]), (3, "reason", [1, 1, 3]), (4, "unknown", [1, 1, 4])]:
             self.script("make-report", f"echo {code} >>runs; exit {code}")
-            hosts = [self.start(script.replace("http/", f"http/{code}")) for script in scripts]
-            self.assertEqual(sorted(host.wait(PATIENCE) for host in hosts), [0, 0, code])
+            hosts = [self.start(script.replace("http/", f"http/{code}").replace("reason", field)) for script in scripts]
+            self.assertEqual(sorted(host.wait(PATIENCE) for host in hosts), codes)
+            errors = [host.stderr.read() for host in hosts]
+            self.assertEqual(sum("3 hours after" in error for error in errors), 2, errors)
+            self.assertEqual(sum("failed" in error for error in errors), 3 if code else 0, errors)
+        self.use_admin_ports()
+        self.assertIn('"exit 3"', self.shell("ticketing jobs --json http/3").stdout)
         # The command line names the same run.
-        self.assertEqual((self.code(command_of("cron").replace("cron/", "http/0")), self.runs()), (0, [0, 1]))
+        self.assertEqual((self.code(cron.replace("cron/", "http/0")), self.runs()), (0, [0, 3, 4]))
 
     def test_pipelines_get_different_environments_and_reuse_a_free_one(self) -> None:
         require("jq", shutil.which("jq"))
