@@ -1,9 +1,12 @@
-# One entry point for the project's scripts. `make` lists the tasks; ARGS is passed on to the script.
+# One entry point for the project's scripts. `make` lists the tasks and all scripts; ARGS is passed on to the script.
 .DEFAULT_GOAL := help
-.PHONY: help dev test fast gate lint clients rust-client fuzz bugs bench book kubernetes release-fixtures
+.PHONY: help dev test fast gate lint clients rust-client fuzz bugs bench book kubernetes publishing release-fixtures
 
-help: ## list the tasks
+help: ## list the tasks and the scripts
+	@echo Tasks:
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@printf '\nScripts, each with its usage at its top:\n'
+	@.ci/scripts
 
 dev: ## run a local three-node cluster
 	cargo ticketing dev $(ARGS)
@@ -40,6 +43,9 @@ book: ## build the manual as a book in target/book
 
 kubernetes: ## test the manifests and the chart on a real Kubernetes
 	.ci/run build real_kubernetes
+
+publishing: ## try a release against local stand-ins for the registries
+	.ci/run build publishing
 
 release-fixtures: ## record the data and interfaces of a release; ARGS=COMMIT
 	tests/it/released/add $(ARGS)

@@ -213,13 +213,18 @@ part_go_client() {
     client go
 }
 
-part_java_client() {
+# With the plugins that the library's build needs, so that Maven needs no registry.
+install_maven() {
     install javac default-jdk-headless || true
     install mvn maven || true
     for plugin in compiler jar resources; do
         install "/usr/share/doc/libmaven-$plugin-plugin-java/copyright" "libmaven-$plugin-plugin-java" || true
     done
     install /usr/share/doc/libsurefire-java/copyright libsurefire-java || true
+}
+
+part_java_client() {
+    install_maven
     client java
 }
 
@@ -453,6 +458,38 @@ part_release() {
     mapfile -t names < <(heavy_tests)
     run env SHIPPED_BINARY="$(realpath "$target/dist/ticketing")" cargo test --test it --locked -- \
         --ignored --test-threads 2 "${names[@]}"
+}
+
+# A release from the address to its users, against stand-ins for the forge and the registries.
+part_publishing() {
+    conda_tool actionlint actionlint=1.7
+    install shellcheck shellcheck
+    run actionlint
+    if ! has_namespaces; then
+        not_run "the trial of a release needs root and namespaces"
+        return
+    fi
+    conda_tool helm kubernetes-helm=4
+    conda_tool gh gh=2
+    python_tools publishing --requirement deploy/release/requirements.txt
+    for tool in buildah skopeo docker-registry debootstrap gpg curl openssl npm; do
+        install "$tool" "$tool"
+    done
+    install gpg-agent gpg-agent
+    install ip iproute2
+    install dpkg-shlibdeps dpkg-dev
+    install go golang-go
+    install tsc node-typescript
+    install_maven
+    # The base of the image. It gets its name last, so an interrupted attempt is repeated.
+    debian=$target/tools/bookworm
+    if [ ! -d "$debian" ]; then
+        rm -rf "$debian.new"
+        run debootstrap --variant=minbase bookworm "$debian.new" ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"}
+        mv "$debian.new" "$debian"
+    fi
+    run cargo fetch --locked
+    run tests/release/run "$server" "$debian"
 }
 
 # A type check of the binary for macOS.

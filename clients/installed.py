@@ -57,6 +57,9 @@ class Project:
         root = self.folder / "repository.git"
         built = shutil.ignore_patterns("build", "*.egg-info")
         shutil.copytree(CLIENTS / self.language, root / "clients" / self.language, ignore=built)
+        if self.language == "go":
+            # A public path cannot be fetched here. tests/release does that.
+            self.run("go", "mod", "edit", "-module=ticketing", root / "clients/go/go.mod")
         author = ["-c", "user.name=test", "-c", "user.email=test@example.invalid"]
         for command in (["init", "--quiet"], ["add", "."], [*author, "commit", "--quiet", "--message", "Add it"]):
             self.run("git", "-C", root, *command)
@@ -138,7 +141,9 @@ def check_go(project: Project) -> None:
         project.run("go", "mod", "vendor", **offline)
         project.run("go", "run", program, *project.addresses)
     require_licences(project.folder.glob("vendor/ticketing/*"))
-    for code in project.examples("go"):
+    path = (CLIENTS / "go/go.mod").read_text().split()[1]
+    for example in project.examples("go"):
+        code = example.replace(f'"{path}"', '"ticketing"')
         is_test = "func Test" in code
         project.run_example(code, "example_test.go" if is_test else "example.go", "go", "test" if is_test else "run")
 

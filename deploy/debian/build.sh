@@ -4,7 +4,7 @@
 #
 #   deploy/debian/build.sh BINARY DIRECTORY [REVISION]
 #
-# DEBFULLNAME and DEBEMAIL name the maintainer.
+# DEBFULLNAME and DEBEMAIL name another maintainer than the project's.
 set -eu
 umask 022
 
@@ -12,7 +12,9 @@ binary=${1:?usage: build.sh BINARY DIRECTORY [REVISION]}
 directory=${2:?usage: build.sh BINARY DIRECTORY [REVISION]}
 version=$("$binary" --version | cut -d' ' -f2)-${3:-1}
 architecture=$(dpkg --print-architecture)
-maintainer="${DEBFULLNAME:-Ticketing} <${DEBEMAIL:-ticketing@example.org}>"
+# deploy/release/set-address writes the next line.
+name="Ticketing" email="ticketing@example.org" homepage=""
+maintainer="${DEBFULLNAME:-$name} <${DEBEMAIL:-$email}>"
 export SOURCE_DATE_EPOCH="${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}"
 
 work=$(mktemp -d)
@@ -77,6 +79,7 @@ Description: clustered lock service with leases and fencing tokens
  This package has the server and the command line, which runs commands under
  a lock. The server does not start until it is configured and enabled.
 END
+[ -z "$homepage" ] || echo "Homepage: $homepage" >>"$root/DEBIAN/control"
 
 mkdir -p "$directory"
 package=$directory/ticketing_${version}_$architecture.deb

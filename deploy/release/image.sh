@@ -12,7 +12,7 @@ name=${1:?usage: image.sh NAME [ARGUMENTS]}
 shift
 if [ -n "${PGO_PROFILE-}" ]; then
     set -- --volume "$(realpath "$PGO_PROFILE"):/ticketing.profdata:ro" --build-arg PGO_PROFILE=/ticketing.profdata "$@"
-else
+elif ! echo "$*" | grep --quiet -e '--target.runtime'; then
     echo "PGO_PROFILE is not set, so the binary is built without profile-guided optimisation" >&2
 fi
 exec buildah build --file deploy/Dockerfile --identity-label=false --tag "$name" \

@@ -1,0 +1,107 @@
+# A tag such as v1.2.3 makes a release: see docs/internals/RELEASING.md. This workflow has not run on a forge yet.
+# The full gate lints it, and runs its scripts against local stand-ins for the registries.
+name: release
+
+on:
+  push:
+    tags: ["v[0-9]+.[0-9]+.[0-9]+"]
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: deploy/release/check
+
+  binary:
+    needs: check
+    runs-on: ubuntu-24.04
+    # The Debian release of the image's base. The runner's own C library is too new for that.
+    container: rust:1-bookworm
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install && rustup component add llvm-tools
+      - run: TICKETING_COMMIT=${GITHUB_SHA::12} deploy/release/binary.sh target/dist/ticketing
+        shell: bash
+      - uses: actions/upload-artifact@v4
+        with:
+          name: binary
+          path: target/dist
+
+  build:
+    needs: binary
+    # It has rustup, buildah, helm, a JDK, Maven and npm.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: rustup toolchain install && pip install --requirement deploy/release/requirements.txt && npm install --global typescript@5.9.3
+      - uses: actions/download-artifact@v4
+        with:
+          name: binary
+          path: target/dist
+      # An artifact loses its file modes.
+      - run: chmod +x target/dist/ticketing && deploy/release/build target/dist/ticketing target/release-files
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release-files
+          path: target/release-files
+
+  publish:
+    needs: build
+    # It has gh, gpg, skopeo and helm.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    permissions:
+      contents: write
+      # For npm's trusted publishing.
+      id-token: write
+    strategy:
+      # A job for each destination, so that one that fails can be run again alone.
+      fail-fast: false
+      matrix:
+        destination: [forge, go, crates, pypi, npm, maven, registry]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: ${{ matrix.destination == 'go' }}
+      - if: matrix.destination == 'crates'
+        run: rustup toolchain install
+      - if: matrix.destination == 'pypi'
+        run: pipx install "$(grep ^twine deploy/release/requirements.txt)"
+      - if: matrix.destination == 'npm'
+        uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - uses: actions/download-artifact@v4
+        with:
+          name: release-files
+          path: target/release-files
+      - run: deploy/release/publish ${{ matrix.destination }} target/release-files
+        # Each job gets only its own secrets.
+        env:
+          GH_TOKEN: ${{ matrix.destination == 'forge' && github.token || '' }}
+          CARGO_REGISTRY_TOKEN: ${{ matrix.destination == 'crates' && secrets.CARGO_REGISTRY_TOKEN || '' }}
+          PYPI_TOKEN: ${{ matrix.destination == 'pypi' && secrets.PYPI_TOKEN || '' }}
+          NPM_TOKEN: ${{ matrix.destination == 'npm' && secrets.NPM_TOKEN || '' }}
+          NPM_TRUSTED_PUBLISHING: ${{ vars.NPM_TRUSTED_PUBLISHING == 'true' && 'true' || '' }}
+          MAVEN_TOKEN: ${{ matrix.destination == 'maven' && secrets.MAVEN_TOKEN || '' }}
+          MAVEN_GPG_KEY: ${{ matrix.destination == 'maven' && secrets.MAVEN_GPG_KEY || '' }}
+          MAVEN_GPG_PASSPHRASE: ${{ matrix.destination == 'maven' && secrets.MAVEN_GPG_PASSPHRASE || '' }}
+          MAVEN_PORTAL_URL: ${{ vars.MAVEN_PORTAL_URL }}
+          REGISTRY_PASSWORD: ${{ matrix.destination == 'registry' && secrets.REGISTRY_PASSWORD || '' }}
+          REGISTRY_USERNAME: ${{ vars.REGISTRY_USERNAME }}
