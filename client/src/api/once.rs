@@ -157,17 +157,24 @@ impl Once {
     }
 
     /// Sets when the job's next run is due, for a caller with a calendar of its own. Unless set, it
-    /// is the tick after the run's, or the end of the period after the run's. A run with an id leaves it as it is.
+    /// is the tick after the run's, or the end of the period after the run's. A run with an id
+    /// leaves it as it is.
     pub fn due(mut self, due: SystemTime) -> Self {
         self.due = Some(due);
         self
     }
 
-    /// Sets the run's tick and the following one, in seconds from 1970, and the seconds by which the
-    /// call is late. For the command line, and no part of the public API.
+    /// Sets the run's tick and the following one, in seconds from 1970, and the seconds by which
+    /// the call is late. For the command line, and no part of the public API.
     #[doc(hidden)]
     pub fn ticks(mut self, (at, next): (u64, u64), late: u64) -> Self {
-        self.tick = Some(RunTick { at, next, late });
+        let due = self.due.map_or(next, unix_seconds);
+        self.tick = Some(RunTick {
+            at,
+            next,
+            due,
+            late,
+        });
         self
     }
 
@@ -286,16 +293,16 @@ impl Once {
                 let now = called + EARLY_MAX.min(*period / 10);
                 let number = |time| unix_seconds(time) / period.as_secs();
                 let own = number(self.at.unwrap_or(now));
-                // A time in the wrong unit is sent as the latest one, so that the cluster reports it.
+                // A time in the wrong unit is capped, not dropped, so that the cluster reports it.
                 let start = |later| own.saturating_add(later).saturating_mul(period.as_secs());
-                let [at, next, end] = [0, 1, 2].map(start);
-                due = due.or(Some(if at > unix_seconds(now) {
-                    end.min(TIME_MAX)
-                } else {
-                    end
-                }));
-                let (at, next) = (at.min(TIME_MAX), next.min(TIME_MAX));
-                tick = Some(RunTick { at, next, late: 0 });
+                let [at, next, end] = [0, 1, 2].map(|later| start(later).min(TIME_MAX));
+                tick = Some(RunTick {
+                    at,
+                    next,
+                    due: due.unwrap_or(end),
+                    late: 0,
+                });
+                due = due.or((number(now) + 2).checked_mul(period.as_secs()));
                 if self.at.is_none() {
                     let start = Duration::from_secs(number(now) * period.as_secs());
                     not_before = moment_of(UNIX_EPOCH + start, called, Instant::now());

@@ -22,7 +22,7 @@ use crate::api::acquire::{check_key, invalid};
 use crate::api::once::{label, unix_seconds};
 use crate::api::run_log::{self, UnrecordedWarning};
 use crate::api::sticky::ask;
-use crate::api::ticket::CheckedRun;
+use crate::api::ticket::{CheckedRun, RunTick};
 use crate::call::carrier::Carrier as _;
 use crate::call::request::{RELEASE_TIMEOUT, StickyAnswer};
 use crate::clock::LONG_TIME;
@@ -33,7 +33,7 @@ use crate::{Client, Error, Once, OnceOutcome, ReleaseOutcome, Ticket};
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Begun {
-    /// What the caller is to do.
+    /// The next step of the caller.
     pub decision: RunDecision,
     /// Why the call is probably not what its owner meant.
     pub warning: Option<String>,
@@ -327,7 +327,9 @@ impl Ticket {
             None => RunStep::Begin,
         };
         let timeout = self.remaining().max(RELEASE_TIMEOUT);
-        let begun = self.step(&run, step, "started", begin_attributes(&run), timeout);
+        let older = begin_attributes(&run, None).before_format_5();
+        let attributes = (begin_attributes(&run, run.tick), older);
+        let begun = self.step(&run, step, "started", attributes, timeout);
         let answer = begun.await?;
         let (record, details) = (record(answer.reply)?, answer.attributes.unwrap_or_default());
         run.facts.attempt = details.parse(name::ATTEMPT);
@@ -345,17 +347,19 @@ impl Ticket {
         let Some(run) = &self.run else {
             return Err(invalid("no run has begun under this ticket"));
         };
-        self.step(run, RunStep::Finish, outcome, attributes, timeout)
+        let older = attributes.before_format_5();
+        self.step(run, RunStep::Finish, outcome, (attributes, older), timeout)
             .await
     }
 
-    /// Sends one step, whose label ends with `outcome`.
+    /// Sends one step, whose label ends with `outcome`. A cluster before format version 5 gets the
+    /// `older` attributes.
     async fn step(
         &self,
         run: &CheckedRun,
         step: RunStep,
         outcome: &str,
-        attributes: Attributes,
+        (attributes, older): (Attributes, Attributes),
         timeout: Duration,
     ) -> Result<StickyAnswer, Error> {
         // Work that was stopped at its maximum hold counts as lost, and may still report that.
@@ -376,10 +380,11 @@ impl Ticket {
             let request = Envelope::new(request.clone(), attributes);
             Ok(ask(&self.dispatcher, self.key().clone(), request, deadline).await?)
         };
-        // A cluster before format version 5 refuses some attributes, and a refusal changes nothing.
-        match (attributes.before_format_5(), send(attributes).await) {
-            (Some(older), Err(Error::UnsupportedOption(_))) => send(older).await,
-            (_, answer) => answer,
+        // A refusal changes nothing, so the step can be repeated.
+        let is_newer = attributes != older;
+        match send(attributes).await {
+            Err(Error::UnsupportedOption(_)) if is_newer => send(older).await,
+            answer => answer,
         }
     }
 }
@@ -395,15 +400,15 @@ async fn sleep_if_early(dispatcher: &Dispatcher, run: &CheckedRun) -> Result<(),
     Ok(())
 }
 
-fn begin_attributes(run: &CheckedRun) -> Attributes {
+fn begin_attributes(run: &CheckedRun, tick: Option<RunTick>) -> Attributes {
     // A step without any attribute is taken for an old client's, and removes the due time.
     let mut attributes = Attributes::default().with(name::DETAILS, "");
     if let Some(due) = run.facts.due {
-        attributes = attributes.with(name::DUE, unix_seconds(due));
+        attributes = attributes.with(name::DUE, tick.map_or(unix_seconds(due), |tick| tick.due));
         if let Some(grace) = run.grace_seconds {
             attributes = attributes.with(name::GRACE, grace);
         }
-        if let Some(tick) = run.tick {
+        if let Some(tick) = tick {
             let now = unix_seconds(SystemTime::now()).min(TIME_MAX);
             attributes = attributes
                 .with(name::TICK, tick.at)

@@ -58,12 +58,11 @@ impl Once {
         let wait = self.wait.unwrap_or(until_due);
         self.id = RunId::Text(id.to_owned());
         self.remember = self.remember.or(remember);
-        // A server of the last release sends no tick, and its due time follows the caller's clock.
-        let next = answer.parse(name::NEXT);
-        self.due = self.due.or(next.and_then(wall_time)).or(Some(due));
-        if let Some(ticks) = answer.parse(name::TICK).zip(next) {
+        // A server of 0.3.0 sends no tick.
+        if let Some(ticks) = answer.parse(name::TICK).zip(answer.parse(name::NEXT)) {
             self = self.ticks(ticks, answer.parse(name::LATE).unwrap_or(0));
         }
+        self.due = self.due.or(Some(due));
         Ok(self.wait(wait.saturating_sub(started.elapsed())))
     }
 }

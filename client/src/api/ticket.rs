@@ -52,6 +52,9 @@ pub(super) struct RunTick {
     pub(super) at: u64,
     /// The tick of the following run.
     pub(super) next: u64,
+    /// The due time that follows from the run. [`Run::due`] follows the caller's clock, and is sent
+    /// instead to a cluster that does not order runs.
+    pub(super) due: u64,
     /// The seconds by which a schedule's call came after `at`.
     pub(super) late: u64,
 }
@@ -73,7 +76,8 @@ pub struct Run {
     pub attempt: Option<u32>,
     /// The id of the job's last successful run, if the cluster knows one.
     pub last_success: Option<String>,
-    /// The time at which the job's next run is due, if it has one.
+    /// The time at which the job's next run is due, if it has one. It is counted from the call,
+    /// also with [`Once::at`](crate::Once::at).
     pub due: Option<SystemTime>,
 }
 

@@ -176,7 +176,7 @@ async fn the_tick_of_a_schedule_is_passed_on_unless_the_server_does_not_know_it(
     peer.raw(b"+cause unknown_attribute\n").await;
     let begin = peer.answer_step(Err(Cause::Forbidden)).await;
     assert_eq!(without_clock(&begin), "+details+due 9+tick 5+next 9+late 3");
-    assert_eq!(peer.answer_step(Ok("")).await, "+details+due 9");
+    assert_eq!(peer.answer_step(Ok("")).await, "+details+due 900");
     assert_eq!(peer.answer_step(Ok("")).await, "+outcome ok");
     assert!(matches!(call.await.unwrap(), Ok(OnceOutcome::Ran(_))));
 }

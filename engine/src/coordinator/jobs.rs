@@ -1,5 +1,5 @@
 //! The coordinator's part in the state of jobs. The lock table keeps that state, and no decision
-//! depends on it, so there is no mirror: this module only translates between attributes and commands.
+//! depends on it, so there is no mirror: this module translates between attributes and commands.
 
 use wire::Key;
 use wire::level4::{Attributes, GRACE_SECONDS_DEFAULT, Level, TIME_MAX, name};

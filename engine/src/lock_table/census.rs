@@ -1,4 +1,4 @@
-//! Counts the users of the sticky places and of the job table, for notices. No decision depends on it.
+//! Counts the users of the sticky places and the job table, for notices. No decision depends on it.
 
 use std::collections::BTreeMap;
 

@@ -7,8 +7,9 @@ use wire::level4::RunOutcome;
 use wire::{Key, Token};
 
 use super::command::Stamp;
-use super::ordering::{Failure, Order, Position};
+use super::ordering::{Failure, Order, OrderedStep};
 use super::run_details::{Due, WallTime};
+use super::run_extras::tick_in_id;
 
 /// The replicated state of a job. It outlives the records of its runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,20 +129,25 @@ impl ListedJob {
         }
     }
 
-    pub(super) fn is_interrupted(&self) -> bool {
-        self.run_state() == JobState::Interrupted
+    /// Returns its order for the step of another attempt, which replaces its latest run.
+    pub(super) fn order_for(&self, step: &OrderedStep) -> Option<Order> {
+        let mut order = self.job.order.clone()?;
+        if self.run_state() == JobState::Interrupted {
+            order.note_interruption(&self.job.latest.id, step);
+        }
+        Some(order)
     }
 
     /// Returns the run that has failed or was interrupted, if any. Only a success clears it, so an
     /// alert does not resolve each time that a broken job starts.
     pub fn failure(&self) -> Option<Failure> {
-        let (job, position) = (&*self.job, Position::Arrival);
+        let job = &*self.job;
         match (&job.order, self.run_state()) {
-            (_, JobState::Interrupted) => Some(Failure::interruption(job, position)),
+            (_, JobState::Interrupted) => Some(Failure::interruption(&job.latest.id)),
             (Some(order), _) => order.failure.clone(),
             (None, JobState::Ok) => None,
             (None, JobState::Running) if !job.failed_before => None,
-            (None, _) => Some(Failure::without_reason(job, position)),
+            (None, _) => Some(Failure::without_reason(&job.latest.id)),
         }
     }
 
@@ -152,6 +158,22 @@ impl ListedJob {
 }
 
 impl Job {
+    /// Returns it as it is after the switch to format version 5.
+    pub(super) fn ordered(&self) -> Self {
+        let tick = |id: &str| tick_in_id(id).filter(|_| self.due.is_some());
+        let success_tick = self.success.as_ref().and_then(|success| tick(&success.id));
+        let has_failed = match self.latest.outcome {
+            RunOutcome::Ok => false,
+            RunOutcome::Started => self.failed_before,
+            _ => true,
+        };
+        let id = &self.latest.id;
+        Self {
+            order: Some(Order::at_switch(id, [tick(id), success_tick], has_failed)),
+            ..self.clone()
+        }
+    }
+
     /// Returns true if a run has failed, and no success has cleared that. It is false before
     /// format version 5.
     pub(super) fn has_failed(&self) -> bool {
@@ -173,6 +195,6 @@ pub struct JobListing {
     pub is_kept: bool,
     /// In order of key.
     pub jobs: Vec<ListedJob>,
-    /// The last scheduled or failed job that found no room, under any prefix, until a job is retired.
+    /// The last scheduled or failed job that found no room, under any prefix, until one is retired.
     pub without_room: Option<Key>,
 }

@@ -18,7 +18,6 @@ use wire::Key;
 use super::command::Stamp;
 use super::fingerprint::{bytes_hash, chain, text_hash};
 use super::job::Job;
-use super::ordering::Order;
 
 /// The maximum number of jobs. Replicas apply it, so another value needs a new format version.
 pub const JOBS_MAX: usize = 4_096;
@@ -52,19 +51,9 @@ impl JobTable {
 
     /// Applies the switch to format version 5.
     pub(super) fn order(&mut self) {
-        let ordered = |job: &Arc<Job>| {
-            let order = Some(Order::at_switch(job));
-            Arc::new(Job {
-                order,
-                ..Job::clone(job)
-            })
-        };
         if !self.is_ordered {
-            *self = Self::of(
-                self.jobs.values().map(ordered).collect(),
-                self.without_room(),
-                true,
-            );
+            let jobs = self.jobs.values().map(|job| Arc::new(job.ordered()));
+            *self = Self::of(jobs.collect(), self.without_room(), true);
         }
     }
 

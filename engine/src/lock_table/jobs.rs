@@ -145,7 +145,7 @@ impl LockTable {
             is_recorded: progress.is_recorded,
         };
         let due = old.and_then(|old| old.job.due);
-        let mut order = old.map_or_else(|| self.first_order(), |old| Order::after(old, step));
+        let mut order = old.map_or_else(|| self.first_order(), |old| old.order_for(step));
         let mut is_newest = true;
         if let Some(order) = &mut order {
             order.latest = match is_begin {

@@ -33,8 +33,8 @@
 //!   could disagree about.
 //! - **Slots and jobs begin at one entry of the log,** the switch to format version 4. Before it,
 //!   the state and its hash are those of the builds that know neither. After it, every entry
-//!   maintains both, even one that a new leader still wrote in an older version. The order of a job's
-//!   runs begins in the same way, at the switch to version 5.
+//!   maintains both, even one that a new leader still wrote in an older version. The order of a
+//!   job's runs begins in the same way, at the switch to version 5.
 //!
 //! Further rules are in `slots`, `sticky`, `runs`, `jobs` and `ordering`.
 //!

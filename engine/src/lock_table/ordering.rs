@@ -1,7 +1,7 @@
 //! Orders the runs of a job by their ticks, from format version 5.
 //!
-//! Handles: *callers that come late, twice, out of order, or with a wrong clock.* If the last one to
-//! arrive were believed, a job that has failed or stopped could be shown as `ok`.
+//! Handles: *callers that come late, twice, out of order, or with a wrong clock.* If the last one
+//! to arrive were believed, a job that has failed or stopped could be shown as `ok`.
 //!
 //! | rule | so that |
 //! |---|---|
@@ -14,12 +14,11 @@
 //! If the leader shared the caller's wrong clock, such a tick was stored. It stops counting once a
 //! leader sees it in the future, so the next run repairs the job.
 //!
-//! None of this refuses or skips a run: a leader with a wrong clock raises alerts, and stops no job.
+//! None of this refuses or skips a run: a leader with a wrong clock raises alerts, but stops none.
 
 use serde::{Deserialize, Serialize};
 use wire::level4::RunOutcome;
 
-use super::job::{Job, ListedJob};
 use super::run_details::{DueChange, RunDetails, WallTime};
 use super::run_extras::{Tick, tick_in_id};
 
@@ -35,11 +34,11 @@ const AHEAD: &str = "tick in the future";
 pub(super) struct Order {
     /// The run that has set the due time; `None` if all ticks so far were in the future.
     newest: Option<Newest>,
-    /// The position of [`Job::latest`].
+    /// The position of the job's latest run.
     pub(super) latest: Position,
-    /// The tick of [`Job::success`].
+    /// The tick of its last success.
     success_tick: Option<WallTime>,
-    /// The newest failure that no success has cleared. The latest run may have been interrupted since.
+    /// The newest failure that no success has cleared. An interruption is noted at the next begin.
     pub(super) failure: Option<Failure>,
 }
 
@@ -89,17 +88,21 @@ impl Failure {
         }
     }
 
-    /// Returns the interruption of the job's latest run.
-    pub(super) fn interruption(job: &Job, position: Position) -> Self {
+    /// Returns the interruption of the run `id`.
+    pub(super) fn interruption(id: &str) -> Self {
         Self {
             is_interrupted: true,
-            ..Self::new(&job.latest.id, position, INTERRUPTED)
+            ..Self::new(id, Position::Arrival, INTERRUPTED)
         }
     }
 
-    /// Returns the failure of a job from before format version 5, which kept no reason.
-    pub(super) fn without_reason(job: &Job, position: Position) -> Self {
-        Self::new(&job.latest.id, position, RunOutcome::Failed.as_str())
+    /// Returns a failure from before format version 5, which kept no reason.
+    pub(super) fn without_reason(id: &str) -> Self {
+        Self::new(id, Position::Arrival, RunOutcome::Failed.as_str())
+    }
+
+    fn at(self, position: Position) -> Self {
+        Self { position, ..self }
     }
 }
 
@@ -150,36 +153,32 @@ impl Order {
         failure: None,
     };
 
-    /// Returns the order of a job at the switch. Its latest run counts as the newest.
-    pub(super) fn at_switch(job: &Job) -> Self {
-        let tick = |id: &str| tick_in_id(id).filter(|_| job.due.is_some());
-        let (id, newest_tick) = (job.latest.id.clone(), tick(&job.latest.id));
-        let latest = newest_tick.map_or(Position::Arrival, Position::At);
-        let has_failed = match job.latest.outcome {
-            RunOutcome::Ok => false,
-            RunOutcome::Started => job.failed_before,
-            _ => true,
-        };
+    /// Returns the order of a job at the switch, from the id of its latest run, which counts as the
+    /// newest, and the ticks of that run and of its last success.
+    pub(super) fn at_switch(
+        id: &str,
+        [tick, success_tick]: [Option<WallTime>; 2],
+        has_failed: bool,
+    ) -> Self {
+        let latest = tick.map_or(Position::Arrival, Position::At);
         Self {
+            failure: has_failed.then(|| Failure::without_reason(id).at(latest)),
             newest: Some(Newest {
-                id,
-                tick: newest_tick,
+                id: id.to_owned(),
+                tick,
                 next: None,
             }),
             latest,
-            success_tick: job.success.as_ref().and_then(|success| tick(&success.id)),
-            failure: has_failed.then(|| Failure::without_reason(job, latest)),
+            success_tick,
         }
     }
 
-    /// Returns the order of `old` for another attempt, which replaces its latest run.
-    pub(super) fn after(old: &ListedJob, step: &OrderedStep) -> Option<Self> {
-        let mut order = old.job.order.clone()?;
+    /// Notes that the latest run, `id`, was interrupted. The step is about to replace it.
+    pub(super) fn note_interruption(&mut self, id: &str, step: &OrderedStep) {
         // A tick in the future was noted when it came. Noted again now, it would outlast this run.
-        if old.is_interrupted() && order.latest != Position::Ahead {
-            order.note_failure(Failure::interruption(&old.job, order.latest), step);
+        if self.latest != Position::Ahead {
+            self.note_failure(Failure::interruption(id).at(self.latest), step);
         }
-        Some(order)
     }
 
     /// Returns the position of a run that begins, or that a caller skips.

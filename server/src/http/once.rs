@@ -224,15 +224,11 @@ async fn send_step(
     wait: Wait,
 ) -> (Outcome, Attributes) {
     let answer = gateway.call_with(caller, request.clone(), wait).await;
-    let is_unknown = answer.1.get(name::CAUSE) == Some(name::UNKNOWN_ATTRIBUTE);
-    match request.attributes.before_format_5().filter(|_| is_unknown) {
-        Some(older) => {
-            gateway
-                .call_with(caller, Envelope::new(request.message, older), wait)
-                .await
-        }
-        None => answer,
+    if answer.1.get(name::CAUSE) != Some(name::UNKNOWN_ATTRIBUTE) {
+        return answer;
     }
+    let older = Envelope::new(request.message, request.attributes.before_format_5());
+    gateway.call_with(caller, older, wait).await
 }
 
 /// Returns a step of a run. Its label ends with `outcome`, where released programs read it.

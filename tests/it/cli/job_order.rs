@@ -1,4 +1,4 @@
-//! A job is `ok` only if it is fine, whatever its callers do: their warnings, and the reasons of failures.
+//! A job is `ok` only if it is fine, whatever its callers do. Warnings, and reasons of failures.
 
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};

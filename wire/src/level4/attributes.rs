@@ -90,14 +90,14 @@ impl Attributes {
         frames.map(|frame| split(&frame[1..]))
     }
 
-    /// Returns the attributes of a step of a run for a server that has refused them as unknown:
-    /// without those that came with format version 5. Returns `None` if there are none of those.
-    pub fn before_format_5(&self) -> Option<Self> {
+    /// Returns the attributes of a step of a run without those that came with format version 5,
+    /// for a server that has refused them as unknown.
+    #[must_use]
+    pub fn before_format_5(&self) -> Self {
         use super::name::{LATE, NEXT, NOW, PEEK, REASON, TICK};
-        let is_older =
-            |(name, _): &(&str, &str)| ![TICK, NEXT, LATE, NOW, PEEK, REASON].contains(name);
-        let add = |all: Self, (name, value)| all.with(name, value);
-        Some(self.iter().filter(is_older).fold(Self::default(), add)).filter(|older| older != self)
+        let newer = [TICK, NEXT, LATE, NOW, PEEK, REASON];
+        let older = self.iter().filter(|(name, _)| !newer.contains(name));
+        older.fold(Self::default(), |all, (name, value)| all.with(name, value))
     }
 
     /// Returns the `+` frames.

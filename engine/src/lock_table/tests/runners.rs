@@ -6,7 +6,7 @@
 //! - `finish JOB@ID by=N OUTCOME [retry]`
 //! - from version 5, a begin takes `tick=T`, whose next is `due`, or `peek=1`; a finish `exit=N`
 //! - `forget JOB@ID`, `retire JOB`, `jobs`, `slots`
-//! - `version N`, `switch`: the format version of the following entries; the switch to version 4, or to that
+//! - `version N`, `switch`: the format version of the following entries; the switch to it, or to 4
 //!
 //! Every command takes `at=T`, in seconds of both cluster time and wall time. A step with `level=3`
 //! has no attributes. The grace is 5 s. After each command the table goes through a snapshot.
