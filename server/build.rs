@@ -1,8 +1,8 @@
 //! Names the build: the commit that it is made from, where that is known, and the target.
 //!
-//! Only an optimised build names a commit: what is built while it is being written is some commit
-//! and changes, and naming it would rebuild everything here after every commit. Without git, or
-//! outside of a repository of its own, the commit is left out; nothing of this can fail a build.
+//! Only a build without debug assertions names a commit. The others are for development and the
+//! simulation, and would be rebuilt after every commit. Without git, or outside a repository of its
+//! own, the commit is left out; nothing of this can fail a build.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,7 +17,7 @@ fn main() {
     let named = std::env::var(COMMIT_VARIABLE).ok();
     let commit = match named.filter(|commit| !commit.is_empty()) {
         Some(commit) => Some(commit),
-        None if std::env::var("PROFILE").as_deref() == Ok("release") => commit(),
+        None if std::env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_none() => commit(),
         None => None,
     };
     let known = commit.as_deref().unwrap_or_default();

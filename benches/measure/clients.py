@@ -39,8 +39,8 @@ def compare_python(ours: Servers, redis: Servers) -> None:
     """Without a disk, the client's own CPU decides the rate of one thread."""
     setups = [([*callers.PYTHON, "blocking"], ours), ([*callers.PYTHON, "redis"], redis)]
     pairs = [[measure(*setup, 1)[0] for setup in setups] for _ in range(PAIRS)]
-    row = [*map(statistics.median, zip(*pairs)), statistics.median(blocking / other for blocking, other in pairs)]
-    report.table("python", ["", "Python, blocking", "redis-py", "ratio"], [["operations a second", *row]])
+    ratio = statistics.median(blocking / other for blocking, other in pairs)
+    report.table("python", ["relative to redis-py", "rate"], [["Python, blocking", ratio]])
 
 
 def run() -> None:
