@@ -113,7 +113,9 @@ mod tests {
         for (plain, command) in commands(definition()).iter().zip(arranged) {
             let help = command.term_width(0).render_long_help().to_string();
             let help = Vec::from_iter(help.split_whitespace()).join(" ");
-            let arguments = plain.get_arguments().filter(|it| it.get_id() != "help");
+            let arguments = plain
+                .get_arguments()
+                .filter(|it| it.get_id() != "help" && !it.is_hide_set());
             let texts = arguments.filter_map(|it| Some(it.get_help()?.to_string()));
             let abouts = (plain.get_subcommands())
                 .filter_map(|it| Some(format!("{} {}", it.get_name(), it.get_about()?)));
