@@ -293,7 +293,7 @@ part_faults() {
     under_faults --shared-machine --minutes 5
 }
 
-# The promises about time, which `--shared-machine` switches off. These faults expose the bugs that are planted for
+# The promises about time, which `--shared-machine` switches off. The faults are those of the bugs that are planted for
 # `responsive` and `stale_leader`. One light workload leaves the machine idle enough for them to be judged.
 part_timed_faults() {
     under_faults --minutes 3 --nodes 3 --faults stuck-disk,strangers,partition-alone --workload reconnects \
