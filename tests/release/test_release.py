@@ -121,8 +121,8 @@ class Release(unittest.TestCase):
 
     def test_the_downloaded_binary_runs_the_example_of_the_readme(self) -> None:
         self.assertEqual(self.shell("command -v ticketing").strip(), str(self.installed / "ticketing"))
-        # With a fixed id, because a tick between two hosts would start a second run.
-        example = re.sub(r"--schedule '.*?' --tz \S+", "--id today", self.tree.block("README.md", "sh", "for host in"))
+        # With a fixed id, because midnight between two hosts would start a second run.
+        example = re.sub(r"--per \S+", "--id today", self.tree.block("README.md", "sh", "for host in"))
         self.assertEqual(self.shell(example).count("the backup runs on "), 1)
 
     def ci_step(self) -> str:

@@ -165,7 +165,8 @@ impl Once {
     }
 
     /// Sets the run's tick and the following one, in seconds from 1970, and the seconds by which
-    /// the call is late. For the command line, and no part of the public API.
+    /// the call is late. Set the due time first. For the command line, and no part of the public
+    /// API.
     #[doc(hidden)]
     pub fn ticks(mut self, (at, next): (u64, u64), late: u64) -> Self {
         let due = self.due.map_or(next, unix_seconds);

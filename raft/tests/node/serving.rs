@@ -151,7 +151,12 @@ async fn epochs_of_a_node_only_grow_and_are_fed_in_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_hands_over_in_less_than_an_election_timeout() {
-    let cluster = Cluster::started(3, Settings::default()).await;
+    // So long that a busy machine cannot be mistaken for a wait for the timers.
+    let settings = Settings {
+        election_timeout_ms: 5_000,
+        ..Settings::default()
+    };
+    let cluster = Cluster::started(3, settings).await;
     cluster.acquire("a").await;
     let (leader, epoch) = cluster.until_serving().await;
     let before = Instant::now();

@@ -54,8 +54,9 @@ impl BuildScript {
         let mut script = inside(&package, self.0.path().join("script"));
         script
             .env_remove("TICKETING_COMMIT")
+            .env_remove("CARGO_CFG_DEBUG_ASSERTIONS")
             .env("CARGO_MANIFEST_DIR", &package)
-            .env("PROFILE", profile)
+            .envs((profile == "debug").then_some(("CARGO_CFG_DEBUG_ASSERTIONS", "")))
             .env("TARGET", "here")
             .envs(more.iter().copied());
         let said = output(script, PATIENCE);

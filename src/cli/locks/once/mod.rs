@@ -113,14 +113,14 @@ impl OnceArgs {
         let mut once = Once::id(&run.id)
             .remember(run.remember)
             .label(label.as_str());
-        if let Some(ticks) = run.ticks {
-            once = once.ticks(ticks, run.late);
-        }
         if let Some(due) = run.due {
             once = once.due(UNIX_EPOCH + Duration::from_secs(due));
             if let Some(grace) = self.grace {
                 once = once.grace(grace);
             }
+        }
+        if let Some(ticks) = run.ticks {
+            once = once.ticks(ticks, run.late);
         }
         match self.max_attempts {
             Some(attempts) => once.max_attempts(attempts),
