@@ -63,7 +63,7 @@ fn a_failure_keeps_its_reason_with_the_job_and_in_the_history() {
         ("--id c job -- no-such-command", 127, "not started"),
         ("--id d --at-most-once job -- /dev/null", 126, "not started"),
         (
-            "--id e --max-hold 3 job -- sleep 600",
+            "--id e --max-hold 7 --kill-after 4 job -- sleep 600",
             code::LEASE_OVER,
             "stopped at --max-hold",
         ),
