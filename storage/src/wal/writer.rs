@@ -8,10 +8,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use support::format_version::WrittenVersion;
 use support::metrics::{Counter, DurationHistogram};
+// Virtual in the simulation, where a stall of the real machine must not count as a slow sync.
+use tokio::time::Instant;
 
 use super::blocks::BlockWriter;
 use super::index::Index;
