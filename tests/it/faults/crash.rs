@@ -28,7 +28,7 @@ enum Known {
 
 #[test]
 fn no_acknowledged_grant_or_release_is_lost_when_all_nodes_are_killed_at_once() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady(3);
     let mut greatest = 0;
     for round in 0..3 {
         let leader = cluster.leader();

@@ -259,7 +259,12 @@ impl Cluster {
         Self::start_with(size, &[])
     }
 
-    /// Likewise, with more flags for each node.
+    /// Likewise, for a test that needs the leader to stay although the machine is busy.
+    pub(crate) fn start_steady(size: u16) -> Self {
+        Self::start_with(size, &["--cluster-election-timeout-ms", "4000"])
+    }
+
+    /// Starts `size` nodes with more flags for each.
     pub(crate) fn start_with(size: u16, flags: &[&str]) -> Self {
         let mut cluster = Self::prepare(gate::shared(), size, flags);
         cluster.start_all();

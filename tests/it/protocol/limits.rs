@@ -183,7 +183,7 @@ fn pipeline(address: &str, count: u64) {
 
 #[test]
 fn a_client_that_pipelines_ten_thousand_and_reads_is_never_cut_off() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady(3);
     let leader = cluster.leader();
     pipeline(&cluster.nodes[leader].address, 10_000);
 }

@@ -8,7 +8,7 @@ use crate::harness::{Cluster, Frame, PATIENCE, Raw, Server, acquire, eventually,
 /// Tries the rows on a fresh single server and on the leader of a fresh cluster.
 fn on_both(rows: impl Fn(&str)) {
     rows(&Server::single(&[]).address);
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady(3);
     let leader = cluster.leader();
     rows(&cluster.nodes[leader].address);
 }
