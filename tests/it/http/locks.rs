@@ -186,7 +186,7 @@ fn a_grant_that_finds_its_caller_gone_is_given_back() {
     gone.send("acquire", waiting("k"));
     await_waiters(&nodes[leader], 1);
     nodes[follower].pause();
-    drop(gone);
+    gone.hang_up();
     ok(holder.release(&grant));
     await_waiters(&nodes[leader], 0);
     nodes[follower].resume();

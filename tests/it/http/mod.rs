@@ -99,6 +99,13 @@ impl Caller {
     pub(crate) fn connect(address: &str) -> Self {
         Self::over(socket(address))
     }
+
+    /// Ends the connection now. A drop may not: a process that another test is starting has a
+    /// copy of the socket until its `exec`.
+    fn hang_up(self) {
+        let ended = self.stream.get_ref().shutdown(std::net::Shutdown::Both);
+        ended.expect("it is connected");
+    }
 }
 
 fn socket(address: &str) -> TcpStream {

@@ -172,7 +172,7 @@ fn a_grant_that_finds_its_caller_gone_is_not_converted() {
     gone.send("acquire", forever("k", "gone"));
     await_waiters(&nodes[leader], 1);
     nodes[follower].pause();
-    drop(gone);
+    gone.hang_up();
     ok(holder.release(&grant));
     await_waiters(&nodes[leader], 0);
     nodes[follower].resume();
@@ -257,7 +257,7 @@ fn a_release_whose_caller_has_hung_up_does_not_end_a_later_grant() {
         ok(gone.post("acquire", forever("k", "me")));
         nodes[follower].pause();
         gone.send("release", named("k", "me"));
-        drop(gone);
+        gone.hang_up();
         ok(holder.post("release", named("k", "me")));
         let grant = ok(holder.post("acquire", forever("k", "me")));
         nodes[follower].resume();
