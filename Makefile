@@ -45,7 +45,7 @@ kubernetes: ## test the manifests and the chart on a real Kubernetes
 	.ci/run build real_kubernetes
 
 publishing: ## try a release against local stand-ins for the registries
-	.ci/run build publishing
+	.ci/run build aarch64 publishing
 
 release-fixtures: ## record the data and interfaces of a release; ARGS=COMMIT
 	tests/it/released/add $(ARGS)

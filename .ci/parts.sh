@@ -351,7 +351,7 @@ part_runbooks() {
 # The same with Compose, and in containers with the Debian package and systemd.
 part_machines() {
     has_containers || return 0
-    install dpkg-shlibdeps dpkg-dev
+    install readelf binutils
     run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/runbooks \
         --pattern 'machines_*.py'
 }
@@ -359,7 +359,7 @@ part_machines() {
 # The recipes for cron, timers and reboots in such containers, with a faked time for cron.
 part_recipes_on_machines() {
     has_containers || return 0
-    install dpkg-shlibdeps dpkg-dev
+    install readelf binutils
     install /usr/share/zoneinfo/UTC tzdata
     run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents \
         --pattern 'machines_*.py'
@@ -373,8 +373,8 @@ part_containers() {
     end_to_end containers
     install buildah buildah || true
     optional buildah deploy/test/image.sh "$base"
-    install dpkg-shlibdeps dpkg-dev || true
-    optional "dpkg-dev, and systemd in a container" deploy/test/debian.sh "$server" "$server-next" "$base"
+    install readelf binutils || true
+    optional "binutils, and systemd in a container" deploy/test/debian.sh "$server" "$server-next" "$base"
 }
 
 part_dependencies() {
@@ -450,46 +450,70 @@ part_real_kubernetes() {
     optional "root, containerd and runc" deploy/test/real-kubernetes/run "$server" "$target/tools/kubelet"
 }
 
-# The binary as it is shipped, under the end-to-end tests.
-part_release() {
-    conda_tool llvm-profdata-22 llvm-tools=22.1.2 || true
-    run deploy/release/binary.sh "$target/dist/ticketing"
-    run env SHIPPED_BINARY="$(realpath "$target/dist/ticketing")" cargo test --test it --locked
-    mapfile -t names < <(heavy_tests)
-    run env SHIPPED_BINARY="$(realpath "$target/dist/ticketing")" cargo test --test it --locked -- \
-        --ignored --test-threads 2 "${names[@]}"
+# on_oldest_glibc ARCHITECTURE PLATFORM [COMMAND...]: tests a release's binary with the glibc 2.28 of that conda platform.
+on_oldest_glibc() {
+    install patchelf patchelf
+    glibc=$(realpath --canonicalize-missing "$target/tools/glibc-$1")
+    sysroot=$glibc/$1-conda-linux-gnu/sysroot
+    [ -d "$sysroot" ] || obtain "glibc 2.28" from_conda "$glibc" "sysroot_$2=2.28"
+    run "${@:3}" tests/platforms/run "$target/dist/$1/ticketing" "$sysroot"
 }
 
-# A release from the address to its users, against stand-ins for the forge and the registries.
+# The binary as it is shipped for x86-64, under the end-to-end tests.
+part_release() {
+    conda_tool llvm-profdata-22 llvm-tools=22.1.2 || true
+    python_tools linker --requirement deploy/release/linker.txt
+    shipped=$(realpath --canonicalize-missing "$target/dist/x86_64/ticketing")
+    run deploy/release/portable.sh x86_64 "$shipped"
+    on_oldest_glibc x86_64 linux-64
+    run env SHIPPED_BINARY="$shipped" cargo test --test it --locked
+    mapfile -t names < <(heavy_tests)
+    run env SHIPPED_BINARY="$shipped" cargo test --test it --locked -- --ignored --test-threads 2 "${names[@]}"
+}
+
+# Succeeds if programs for aarch64 can run here.
+can_emulate() {
+    if ! has_namespaces || ! install qemu-aarch64-static qemu-user-static || ! tests/platforms/emulating true; then
+        not_run "the emulation of aarch64 needs root, namespaces, qemu-user-static and Linux 6.7"
+        return 1
+    fi
+}
+
+# The binary as it is shipped for aarch64, in an emulator.
+part_aarch64() {
+    can_emulate || return 0
+    python_tools linker --requirement deploy/release/linker.txt
+    compiler=$(realpath --canonicalize-missing "$target/tools/cross-compiler")
+    if [ -d "$compiler" ] || ! run rustup target add aarch64-unknown-linux-gnu; then
+        obtain "Rust for aarch64" run tests/platforms/cross-compiler "$compiler"
+        export RUSTC=$compiler/rustc
+    fi
+    run deploy/release/portable.sh aarch64 "$target/dist/aarch64/ticketing"
+    on_oldest_glibc aarch64 linux-aarch64 tests/platforms/emulating
+}
+
+# A release from the address to its users, against stand-ins for the forge and the registries. It needs the part `aarch64`.
 part_publishing() {
     conda_tool actionlint actionlint=1.7
     install shellcheck shellcheck
     run actionlint
-    if ! has_namespaces; then
-        not_run "the trial of a release needs root and namespaces"
-        return
-    fi
+    can_emulate || return 0
     conda_tool helm kubernetes-helm=4
     conda_tool gh gh=2
     python_tools publishing --requirement deploy/release/requirements.txt
-    for tool in buildah skopeo docker-registry debootstrap gpg curl openssl npm; do
+    for tool in buildah docker-registry debootstrap gpg curl openssl npm; do
         install "$tool" "$tool"
     done
     install gpg-agent gpg-agent
     install ip iproute2
-    install dpkg-shlibdeps dpkg-dev
+    install readelf binutils
     install go golang-go
     install tsc node-typescript
     install_maven
-    # The base of the image. It gets its name last, so an interrupted attempt is repeated.
-    debian=$target/tools/bookworm
-    if [ ! -d "$debian" ]; then
-        rm -rf "$debian.new"
-        run debootstrap --variant=minbase bookworm "$debian.new" ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"}
-        mv "$debian.new" "$debian"
-    fi
+    install aarch64-linux-gnu-strip binutils-aarch64-linux-gnu
+    run tests/platforms/emulating tests/release/bases "$target/tools/bases"
     run cargo fetch --locked
-    run tests/release/run "$server" "$debian"
+    run tests/release/run "$server" "$target/dist/aarch64/ticketing" "$target/tools/bases"
 }
 
 # A type check of the binary for macOS.

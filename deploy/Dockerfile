@@ -6,7 +6,7 @@
 # registry builds the same file on bases of its own (deploy/bases.sh makes them). Both must be of
 # the same Debian release: the binary runs with the C library of RUNTIME_BASE.
 #
-# A static binary would be smaller by four files, but names must be resolved (a peer's address
+# A static binary would need no other file, but names must be resolved (a peer's address
 # changes with every restart of its pod), and glibc resolves names only when it is loaded
 # dynamically.
 #
@@ -21,7 +21,7 @@ ARG RUNTIME_BASE=debian:bookworm-20260518-slim@sha256:0104b334637a5f19aa9c983a91
 FROM ${RUNTIME_BASE} AS root
 RUN set -eu; \
     libraries=$(dpkg --listfiles libc6 libgcc-s1 \
-        | grep -E '/(ld-linux[^/]*|libc|libm|libgcc_s)\.so\.[0-9]+$'); \
+        | grep -E '/(ld-linux[^/]*|libc|libm|libdl|libpthread|librt|libutil|libgcc_s)\.so\.[0-9]+$'); \
     mkdir --parents /root-fs/etc /root-fs/var/lib/dpkg/status.d /root-fs/var/lib/ticketing; \
     cp --dereference --parents $libraries /root-fs; \
     for package in base-files libc6 libgcc-s1; do \

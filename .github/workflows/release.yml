@@ -22,19 +22,23 @@ jobs:
   binary:
     needs: check
     runs-on: ubuntu-24.04
-    # The Debian release of the image's base. The runner's own C library is too new for that.
-    container: rust:1-bookworm
     timeout-minutes: 120
+    strategy:
+      matrix:
+        architecture: [x86_64, aarch64]
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup toolchain install && rustup component add llvm-tools
-      - run: TICKETING_COMMIT=${GITHUB_SHA::12} deploy/release/binary.sh target/dist/ticketing
-        shell: bash
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: rustup toolchain install && rustup component add llvm-tools && rustup target add ${{ matrix.architecture }}-unknown-linux-gnu
+      - run: pip install --requirement deploy/release/linker.txt
+      - run: deploy/release/portable.sh ${{ matrix.architecture }} target/dist/${{ matrix.architecture }}/ticketing
       - uses: actions/upload-artifact@v4
         with:
-          name: binary
+          name: binary-${{ matrix.architecture }}
           path: target/dist
 
   build:
@@ -42,6 +46,8 @@ jobs:
     # It has rustup, buildah, helm, a JDK, Maven and npm.
     runs-on: ubuntu-24.04
     timeout-minutes: 30
+    env:
+      QEMU_LD_PREFIX: /usr/aarch64-linux-gnu
     steps:
       - uses: actions/checkout@v4
         with:
@@ -50,12 +56,15 @@ jobs:
         with:
           python-version: "3.13"
       - run: rustup toolchain install && pip install --requirement deploy/release/requirements.txt && npm install --global typescript@5.9.3
+      - run: sudo apt-get update && sudo apt-get install --yes qemu-user-static binutils-aarch64-linux-gnu libc6-arm64-cross
       - uses: actions/download-artifact@v4
         with:
-          name: binary
+          pattern: binary-*
+          merge-multiple: true
           path: target/dist
       # An artifact loses its file modes.
-      - run: chmod +x target/dist/ticketing && deploy/release/build target/dist/ticketing target/release-files
+      - run: chmod +x target/dist/*/ticketing && deploy/release/exercise.sh target/dist/aarch64/ticketing 1
+      - run: deploy/release/build target/dist/*/ticketing target/release-files
       - uses: actions/upload-artifact@v4
         with:
           name: release-files
@@ -63,7 +72,7 @@ jobs:
 
   publish:
     needs: build
-    # It has gh, gpg, skopeo and helm.
+    # It has gh, gpg, buildah and helm.
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     permissions:

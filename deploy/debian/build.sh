@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes the Debian package of a binary for this machine, and prints its path. Run it in the root of
-# the sources. It needs dpkg-dev and cargo, but not root. The same inputs give the same bytes.
+# Makes the Debian package of a binary that this machine can run or emulate, and prints its path. Run it in the root
+# of the sources. It needs cargo and the binutils of that architecture, but not root. The same inputs give the same bytes.
 #
 #   deploy/debian/build.sh BINARY DIRECTORY [REVISION]
 #
@@ -11,7 +11,13 @@ umask 022
 binary=${1:?usage: build.sh BINARY DIRECTORY [REVISION]}
 directory=${2:?usage: build.sh BINARY DIRECTORY [REVISION]}
 version=$("$binary" --version | cut -d' ' -f2)-${3:-1}
-architecture=$(dpkg --print-architecture)
+target=$("$binary" --version | sed 's/.*, \(.*\))$/\1/')
+case $target in
+x86_64-*) architecture=amd64 ;;
+aarch64-*) architecture=arm64 ;;
+*) architecture=$(dpkg --print-architecture) ;;
+esac
+strip=$(command -v "${target%%-*}-linux-gnu-strip" || echo strip)
 # deploy/release/set-address writes the next line.
 name="Ticketing" email="ticketing@example.org" homepage=""
 maintainer="${DEBFULLNAME:-$name} <${DEBEMAIL:-$email}>"
@@ -19,7 +25,7 @@ export SOURCE_DATE_EPOCH="${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}"
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-root=$work/debian/ticketing
+root=$work/ticketing
 documents=usr/share/doc/ticketing
 
 # put PATH: writes standard input to a file of the package.
@@ -28,7 +34,7 @@ put() {
     cat >"$root/$1"
 }
 
-install -D --strip "$binary" "$root/usr/bin/ticketing"
+install -D --strip --strip-program="$strip" "$binary" "$root/usr/bin/ticketing"
 install -d "$root/etc/ticketing"
 # The unit without its first paragraph, which says how to install it by hand.
 paths='s,/usr/local/bin/,/usr/bin/,; s,/etc/ticketing/ticketing.env,/etc/default/ticketing,'
@@ -41,7 +47,7 @@ sed "$paths" deploy/systemd/ticketing.env | put etc/default/ticketing
 mkdir -p "$root/usr/share/man/man1"
 "$binary" man --out "$root/usr/share/man/man1"
 
-deploy/release/notices.sh "$root/$documents"
+deploy/release/notices.sh "$root/$documents" "$target"
 put $documents/copyright <<END
 Ticketing may be used under the Apache License 2.0 (/usr/share/common-licenses/Apache-2.0) or
 under the licence below. NOTICES.gz has the licences of the libraries in the binary.
@@ -61,9 +67,10 @@ gzip -9n "$root"/usr/share/man/man1/* "$root/$documents"/changelog* "$root/$docu
 install -D -t "$root/DEBIAN" deploy/debian/postinst deploy/debian/prerm deploy/debian/postrm
 echo /etc/default/ticketing | put DEBIAN/conffiles
 (cd "$root" && find lib usr -type f | LC_ALL=C sort | xargs md5sum) | put DEBIAN/md5sums
-# dpkg-shlibdeps insists on this file.
-touch "$work/debian/control"
-libraries=$(cd "$work" && dpkg-shlibdeps -O debian/ticketing/usr/bin/ticketing)
+# dpkg-shlibdeps would go by this machine's libraries, which may be newer or of another architecture.
+needs=$(readelf --dynamic --version-info "$binary")
+glibc=$(echo "$needs" | sed -n 's/.*Name: GLIBC_\([0-9.]*\) .*/\1/p' | sort --version-sort | tail -n 1)
+libgcc=$(echo "$needs" | sed -n 's/.*(NEEDED).*libgcc_s.*/, libgcc-s1/p')
 # The unit reloads with the `kill` of procps.
 put DEBIAN/control <<END
 Package: ticketing
@@ -71,7 +78,7 @@ Version: $version
 Architecture: $architecture
 Maintainer: $maintainer
 Installed-Size: $(($(find "$root/usr" -type f -exec cat {} + | wc -c) / 1024))
-Depends: procps${libraries:+, ${libraries#shlibs:Depends=}}
+Depends: procps${glibc:+, libc6 (>= $glibc)}$libgcc
 Section: net
 Priority: optional
 Description: clustered lock service with leases and fencing tokens

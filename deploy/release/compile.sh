@@ -2,7 +2,9 @@
 # Builds an optimised binary without debug information, and without the paths of this machine. Run it
 # in the root of the sources.
 #
-#   deploy/release/compile.sh FILE [TARGET]
+#   [GLIBC=VERSION] deploy/release/compile.sh FILE [TARGET]
+#
+# With GLIBC, it links against that version instead of this machine's, with the cargo-zigbuild of linker.txt.
 set -eu
 
 file=${1:?usage: compile.sh FILE [TARGET]}
@@ -19,7 +21,7 @@ for rename in "$sources=." "$crates=cargo" "$(rustc --print sysroot)=rust" "$bui
 done
 export RUSTFLAGS CFLAGS
 export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=debuginfo
-cargo build --locked --release --package ticketing --bin ticketing --target "$target"
+cargo "${GLIBC:+zig}build" --locked --release --package ticketing --bin ticketing --target "$target${GLIBC:+.$GLIBC}"
 
 binary=$built/$target/release/ticketing
 for path in "$sources/src/" "$crates/registry/" "$built/"; do

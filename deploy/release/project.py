@@ -12,6 +12,9 @@ ROOT = Path(__file__).resolve().parents[2]
 ADDRESS_FILE = "deploy/release/address.json"
 VERSION: str = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 
+# The names of `uname -m`, which a release's files have, and those of images.
+ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+
 # A release's files that do not depend on the architecture.
 CHECKSUMS = "SHA256SUMS"
 CHART = f"ticketing-{VERSION}.tgz"

@@ -11,7 +11,7 @@ work=$(mktemp -d)
 container=
 trap 'rm -rf "$work"; [ -z "$container" ] || docker rm --force "$container" >/dev/null' EXIT
 
-command -v dpkg-shlibdeps >/dev/null || exit 2
+command -v readelf >/dev/null || exit 2
 docker build --quiet --network host --tag $image - >/dev/null <<END || exit 2
 FROM $3
 RUN mkdir -p /var/cache/apt/archives/partial && apt-get update -qq \\

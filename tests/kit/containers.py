@@ -1,6 +1,6 @@
 """Machines for tests: containers with the Debian package, real systemd and real cron, on a network that leads nowhere.
 
-It needs root, Docker, dpkg-dev and the image of `deploy/bases.sh runtime`.
+It needs root, Docker, binutils and the image of `deploy/bases.sh runtime`.
 """
 
 import contextlib

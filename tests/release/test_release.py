@@ -68,6 +68,7 @@ class Release(unittest.TestCase):
         tree.run(
             "deploy/release/build",
             cls.binary,
+            world.AARCH64_BINARY,
             FILES,
             RUNTIME_BASE=world.import_base_image(tree),
             **world.cached_crates(),
@@ -135,7 +136,7 @@ class Release(unittest.TestCase):
         self.assertIn("it works", self.shell('"$(cat path)/ticketing" lock deploy -- echo it works'))
 
     def test_a_corrupt_download_is_not_installed(self) -> None:
-        [archive] = self.downloads.glob("*-linux-*.tar.gz")
+        [archive] = self.downloads.glob("*-linux-x86_64.tar.gz")
         original = archive.read_bytes()
         self.addCleanup(archive.write_bytes, original)
         # tar would still unpack it.
@@ -207,10 +208,28 @@ class Release(unittest.TestCase):
         self.assertCountEqual(
             checked, [f"{file.name}: OK" for file in self.downloads.iterdir() if file.name != "SHA256SUMS"]
         )
-        [sbom] = self.downloads.glob(f"*-linux-{self.shell('uname -m').strip()}.sbom.cdx.json")
-        self.assertIn("openraft", [crate["name"] for crate in json.loads(sbom.read_text())["components"]])
-        fields = self.shell(f"dpkg-deb --field {self.downloads}/*.deb Maintainer Homepage")
-        self.assertEqual(fields, f"Maintainer: Acme's Lock Team <locks@example.com>\nHomepage: {URL}\n")
+        for machine, architecture in (("x86_64", "amd64"), ("aarch64", "arm64")):
+            [sbom] = self.downloads.glob(f"*-linux-{machine}.sbom.cdx.json")
+            self.assertIn("openraft", [crate["name"] for crate in json.loads(sbom.read_text())["components"]])
+            fields = self.shell(f"dpkg-deb --field {self.downloads}/*_{architecture}.deb Maintainer Homepage")
+            self.assertEqual(fields, f"Maintainer: Acme's Lock Team <locks@example.com>\nHomepage: {URL}\n")
+
+    def test_the_download_the_package_and_the_image_for_aarch64(self) -> None:
+        write_script(self.project / "tools/uname", "echo aarch64")
+        path = f"{self.project}/tools:{self.tree.environment['PATH']}"
+        self.shell(self.ci_step(), GITHUB_PATH=str(self.project / "path"), TMPDIR=str(self.project), PATH=path)
+        self.assertIn("it works", self.shell('"$(cat path)/ticketing" lock deploy -- echo it works'))
+        version = self.shell('"$(cat path)/ticketing" --version')
+        self.assertIn("aarch64-unknown-linux-gnu", version)
+
+        [package] = self.downloads.glob("*_arm64.deb")
+        fields = self.shell(f"dpkg-deb --field {package} Architecture Depends")
+        self.assertEqual(fields, "Architecture: arm64\nDepends: procps, libc6 (>= 2.28)\n")
+        self.assertEqual(self.shell(f"dpkg-deb --extract {package} . && usr/bin/ticketing --version"), version)
+
+        pull = "buildah from --quiet --pull-always --creds=acme:registry-password --arch=arm64"
+        container = self.shell(f"{pull} registry.example.com/acme/ticketing:{self.tree.version}").strip()
+        self.assertEqual(self.shell(f"buildah run {container} /usr/local/bin/ticketing --version"), version)
 
     def test_the_workflow_has_every_destination_and_secret(self) -> None:
         self.refused(f"publish {'|'.join(self.destinations)} DIRECTORY", PUBLISH)
@@ -246,5 +265,6 @@ class Release(unittest.TestCase):
         self.refused("must be a new or empty directory", "deploy/release/build", self.binary, FILES)
         write_script(self.project / "old", "echo 'ticketing 0.0.1 (abc, x86_64-unknown-linux-gnu)'")
         self.refused("is not version", "deploy/release/build", self.project / "old", self.project / "out")
+        self.refused("the same architecture", "deploy/release/build", self.binary, self.binary, self.project / "out")
         self.write("files/SHA256SUMS", f"{'0' * 64}  SHA256SUMS\n")
         self.refused("sha256sum failed", PUBLISH, "pypi", self.project / "files", **self.secrets)

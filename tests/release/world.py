@@ -24,6 +24,8 @@ __all__ = ["BINARY", "await_that", "running"]
 # The bcrypt hash of `registry-password`.
 REGISTRY_USERS = "acme:$2b$04$j2rqQPZ.MT9aV9.59imObeMZNJvbMEB6fro3cYN6EjZfdF6jV5l6G\n"
 
+BASES = Path(os.environ["BASES"])
+AARCH64_BINARY = Path(os.environ["AARCH64_BINARY"])
 DEBIAN_MAVEN = Path("/usr/share/maven-repo")
 
 
@@ -116,6 +118,7 @@ def configure_tools(tree: Tree, folder: Path) -> None:
         "PIP_CONFIG_FILE": os.devnull,
         "PIP_DISABLE_PIP_VERSION_CHECK": "1",
         "PIP_INDEX_URL": f"{PACKAGES}/simple",
+        "QEMU_LD_PREFIX": str(BASES / "arm64"),
         "TWINE_REPOSITORY_URL": f"{PACKAGES}/pypi/",
     }
 
@@ -126,9 +129,12 @@ def cached_crates() -> dict[str, str]:
 
 
 def import_base_image(tree: Tree) -> str:
-    container = tree.run("buildah", "from", "scratch").strip()
-    tree.run("buildah", "copy", "--quiet", container, os.environ["DEBIAN_ROOT"], "/")
-    tree.run("buildah", "commit", "--quiet", "--rm", container, "localhost/base")
+    """Makes one name for an image of each architecture, as a registry has."""
+    for root in BASES.iterdir():
+        container = tree.run("buildah", "from", "scratch").strip()
+        tree.run("buildah", "copy", "--quiet", container, root, "/")
+        tree.run("buildah", "config", f"--arch={root.name}", container)
+        tree.run("buildah", "commit", "--quiet", "--rm", "--manifest=localhost/base", container)
     return "localhost/base"
 
 
