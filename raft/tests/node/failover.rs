@@ -17,6 +17,14 @@ fn defaults() -> Settings {
     }
 }
 
+/// For tests in which the leader must stay. A stall of a whole timeout rightly ends its term.
+fn steady() -> Settings {
+    Settings {
+        election_timeout_ms: 5_000,
+        ..defaults()
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_leader_is_replaced_without_waiting_for_the_election_timeout() {
     let mut cluster = Cluster::started(3, defaults()).await;
@@ -56,7 +64,7 @@ async fn a_leader_that_restarts_at_once_costs_no_grant() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_comes_and_goes_does_not_move_the_leader() {
-    let mut cluster = Cluster::started(3, defaults()).await;
+    let mut cluster = Cluster::started(3, steady()).await;
     cluster.acquire("a").await;
     cluster.until_equal().await;
     let (leader, epoch) = cluster.until_serving().await;
@@ -101,7 +109,7 @@ fn leads_on(cluster: &Cluster, leader: usize, epoch: LeaderEpoch, term: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_alone_loses_the_leader_does_not_depose_it() {
-    let mut cluster = Cluster::started_with_links(3, defaults()).await;
+    let mut cluster = Cluster::started_with_links(3, steady()).await;
     cluster.acquire("a").await;
     cluster.until_equal().await;
     let (leader, epoch) = cluster.until_serving().await;
@@ -114,7 +122,7 @@ async fn a_follower_that_alone_loses_the_leader_does_not_depose_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn false_alarms_of_two_followers_in_turn_do_not_depose_the_leader() {
-    let mut cluster = Cluster::started_with_links(3, defaults()).await;
+    let mut cluster = Cluster::started_with_links(3, steady()).await;
     cluster.acquire("a").await;
     cluster.until_equal().await;
     let (leader, epoch) = cluster.until_serving().await;
