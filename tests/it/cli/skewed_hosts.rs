@@ -180,7 +180,9 @@ fn every_period_is_completed_and_none_runs_again_after_its_record() {
                 } else if has_succeeded {
                     let log = call.process.log();
                     let expected = usize::from(!record.ends_with(" ok\n"));
-                    assert_eq!(log.lines().count(), expected, "{record}: {log}");
+                    // The hosts' clocks are years from the nodes', which rightly gets a warning.
+                    let others = log.lines().filter(|line| !line.contains("host's clock is"));
+                    assert_eq!(others.count(), expected, "{record}: {log}");
                 }
             }
         }
