@@ -473,8 +473,8 @@ part_release() {
 
 # Succeeds if programs for aarch64 can run here.
 can_emulate() {
-    if ! has_namespaces || ! install qemu-aarch64-static qemu-user-static || ! tests/platforms/emulating true; then
-        not_run "the emulation of aarch64 needs root, namespaces, qemu-user-static and Linux 6.7"
+    if ! has_namespaces || ! obtain "an emulator" tests/platforms/emulating true; then
+        not_run "the emulation of aarch64 needs root, namespaces, Debian 12 and Linux 6.7"
         return 1
     fi
 }
@@ -485,7 +485,7 @@ part_aarch64() {
     python_tools linker --requirement deploy/release/linker.txt
     compiler=$(realpath --canonicalize-missing "$target/tools/cross-compiler")
     if [ -d "$compiler" ] || ! run rustup target add aarch64-unknown-linux-gnu; then
-        obtain "Rust for aarch64" run tests/platforms/cross-compiler "$compiler"
+        obtain "Rust for aarch64" run tests/platforms/unpack compiler "$compiler"
         export RUSTC=$compiler/rustc
     fi
     run deploy/release/portable.sh aarch64 "$target/dist/aarch64/ticketing"

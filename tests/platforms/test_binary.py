@@ -46,8 +46,9 @@ class Binary(unittest.TestCase):
 
     def test_a_holder_keeps_its_lock_through_a_failover(self):
         work = "touch began; until [ -e end ]; do sleep 0.1; done"
-        with running(BINARY, "lock", "--renew", "--lease=30s", "key", "-c", work, **self.options) as holder:
-            await_that("the work begins", (self.cluster.folder / "began").exists)
+        with running(BINARY, "lock", "--renew", "--lease=30s", "key", "-c", work, stderr=None, **self.options) as holder:
+            await_that("the work begins", lambda: holder.poll() is not None or (self.cluster.folder / "began").exists())
+            self.assertIsNone(holder.poll())
             self.cluster.kill(self.cluster.leader())
             self.cluster.leader()
             with self.assertRaises(subprocess.CalledProcessError) as refused:
