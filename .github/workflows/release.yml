@@ -63,8 +63,7 @@ jobs:
           merge-multiple: true
           path: target/dist
       # An artifact loses its file modes.
-      - run: chmod +x target/dist/*/ticketing && deploy/release/exercise.sh target/dist/aarch64/ticketing 1
-      - run: deploy/release/build target/dist/*/ticketing target/release-files
+      - run: chmod +x target/dist/*/ticketing && deploy/release/build target/dist/*/ticketing target/release-files
       - uses: actions/upload-artifact@v4
         with:
           name: release-files

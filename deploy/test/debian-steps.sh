@@ -41,12 +41,13 @@ bash -c 'exec 3<>/dev/tcp/127.0.0.1/8225
     "$(cat /etc/ticketing/auth-token)" | grep "\"token\":\"$token\""
 
 # The upgrade to the next version restarts the node under load, and keeps its settings and its locks.
+format=$(get /v1/status | sed -n 's/.*"format_version_written": *\([0-9]*\).*/\1/p')
 ticketing bench --seconds 10 --tasks 4 --keys 4096 >/root/load &
 dpkg --install /root/2.deb
 await_ready
 wait
 grep 'every counter is exact' /root/load
-get /v1/status | grep '"format_version_read": *5'
+get /v1/status | grep "\"format_version_read\": *$((format + 1))"
 [ "$(property MainPID)" != "$first" ]
 ticketing release kept "$token"
 

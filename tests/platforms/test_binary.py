@@ -7,7 +7,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
 from init_cluster import InitCluster
-from servers import BINARY, PATIENCE, ROOT, await_that, running
+from servers import BINARY, PATIENCE, await_that, running
 
 
 class Binary(unittest.TestCase):
@@ -57,7 +57,5 @@ class Binary(unittest.TestCase):
             (self.cluster.folder / "end").touch()
             self.assertEqual(holder.wait(PATIENCE), 0)
 
-
-class Load(unittest.TestCase):
     def test_no_lock_is_shared_under_load(self):
-        subprocess.run([ROOT / "deploy/release/exercise.sh", BINARY, "1"], timeout=PATIENCE, check=True)
+        self.assertIn("every counter is exact", self.ticketing("bench", "--seconds=2"))
