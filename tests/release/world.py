@@ -101,6 +101,10 @@ def configure_tools(tree: Tree, folder: Path) -> None:
     </settings>"""
     write(home / ".m2/settings.xml", maven)
 
+    # Only the libraries, because QEMU looks there first for every path, even /proc.
+    (home / "aarch64").mkdir()
+    (home / "aarch64/lib").symlink_to(BASES / "arm64/lib")
+
     storage = f'[storage]\ndriver = "vfs"\ngraphroot = "{home}/images"\nrunroot = "{home}/containers"\n'
     tree.environment |= {
         "BUILDAH_ISOLATION": "chroot",
@@ -118,7 +122,7 @@ def configure_tools(tree: Tree, folder: Path) -> None:
         "PIP_CONFIG_FILE": os.devnull,
         "PIP_DISABLE_PIP_VERSION_CHECK": "1",
         "PIP_INDEX_URL": f"{PACKAGES}/simple",
-        "QEMU_LD_PREFIX": str(BASES / "arm64"),
+        "QEMU_LD_PREFIX": str(home / "aarch64"),
         "TWINE_REPOSITORY_URL": f"{PACKAGES}/pypi/",
     }
 
