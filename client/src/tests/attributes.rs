@@ -244,6 +244,7 @@ async fn an_early_call_sleeps_until_its_tick_and_then_begins_to_wait() {
     assert!(matches!(call.await.unwrap(), Ok(OnceOutcome::Ran(_))));
 }
 
+#[cfg(feature = "testing")]
 #[tokio::test(start_paused = true)]
 async fn an_early_call_sleeps_until_its_period_unless_it_has_a_time_or_is_closed() {
     let client = crate::testing::Server::new().client().unwrap();
