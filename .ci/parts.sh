@@ -473,8 +473,10 @@ part_release() {
 
 # Succeeds if programs for aarch64 can run here.
 can_emulate() {
+    install debootstrap debootstrap || true
+    install /usr/share/keyrings/debian-archive-keyring.gpg debian-archive-keyring || true
     if ! has_namespaces || ! obtain "an emulator" tests/platforms/emulating true; then
-        not_run "the emulation of aarch64 needs root, namespaces, Debian 12 and Linux 6.7"
+        not_run "the emulation of aarch64 needs root, namespaces, apt and Linux 6.7"
         return 1
     fi
 }
@@ -501,7 +503,7 @@ part_publishing() {
     conda_tool helm kubernetes-helm=4
     conda_tool gh gh=2
     python_tools publishing --requirement deploy/release/requirements.txt
-    for tool in buildah docker-registry debootstrap gpg curl openssl npm; do
+    for tool in buildah docker-registry gpg curl openssl npm; do
         install "$tool" "$tool"
     done
     install gpg-agent gpg-agent
