@@ -26,6 +26,9 @@ const SKEW_SECONDS: u64 = 5;
 /// The first period: 2030-01-01 00:00:00 UTC.
 const FIRST_PERIOD: u64 = 1_893_456_000 / PERIOD_SECONDS;
 
+/// The warning that the hosts get, because their clocks are years from those of the nodes.
+const WRONG_CLOCK: &str = "this host's clock is";
+
 /// The time for all calls to end, on the busiest machine.
 const TIME_MAX: Duration = Duration::from_secs(300);
 
@@ -154,6 +157,8 @@ fn every_period_is_completed_and_none_runs_again_after_its_record() {
         calls.join().expect("all calls end")
     });
 
+    let is_warned = |call: &Call| call.process.log().contains(WRONG_CLOCK);
+    assert!(calls.iter().any(is_warned), "no host was warned");
     for (job, flags) in JOBS {
         let log = fs::read_to_string(dir.join(job)).expect("it has run");
         assert!(log.contains("hang") && !log.contains("overlap"), "{log}");
@@ -180,8 +185,7 @@ fn every_period_is_completed_and_none_runs_again_after_its_record() {
                 } else if has_succeeded {
                     let log = call.process.log();
                     let expected = usize::from(!record.ends_with(" ok\n"));
-                    // The hosts' clocks are years from the nodes', which rightly gets a warning.
-                    let others = log.lines().filter(|line| !line.contains("host's clock is"));
+                    let others = log.lines().filter(|line| !line.contains(WRONG_CLOCK));
                     assert_eq!(others.count(), expected, "{record}: {log}");
                 }
             }
