@@ -13,7 +13,7 @@ use super::http::get;
 use super::ports::Ports;
 use super::process::{self, Process, binary, clean};
 use super::raw::{Frame, Raw, Received, acquire};
-use super::{PATIENCE, SETTLE, eventually};
+use super::{PATIENCE, SETTLE, STEADY, eventually};
 
 /// How long one node may take to say whom it follows, while all are being asked in turn.
 const GLANCE: Duration = Duration::from_millis(200);
@@ -261,7 +261,7 @@ impl Cluster {
 
     /// Likewise, for a test that needs the leader to stay although the machine is busy.
     pub(crate) fn start_steady(size: u16) -> Self {
-        Self::start_with(size, &["--cluster-election-timeout-ms", "4000"])
+        Self::start_with(size, STEADY)
     }
 
     /// Starts `size` nodes with more flags for each.

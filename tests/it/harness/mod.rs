@@ -29,6 +29,9 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// syncs its first log segments, which takes long on a disk that others use as well.
 pub(crate) const SETTLE: Duration = Duration::from_secs(60);
 
+/// Flags with which a cluster keeps its leader although the machine is busy.
+pub(crate) const STEADY: &[&str] = &["--cluster-election-timeout-ms", "4000"];
+
 /// Tells the threads of a scope that it ends, also when it ends by a panic: else they would go on
 /// and be waited for.
 pub(crate) struct Ending<'a>(pub(crate) &'a AtomicBool);
