@@ -12,9 +12,21 @@ file=${1:?usage: binary.sh FILE [TARGET]}
 target=${2:-$(rustc --print host-tuple)}
 profile=${PGO_PROFILE:-$file.profdata}
 
+# A function's name has a hash of how it was built, and LLVM silently ignores a profile with other names.
+is_profile_used() {
+    library=$(find "$built/$target/release/deps" -name 'libengine-*.rlib' -newer "$profile")
+    grep --text --only-matching '_ZN6engine[[:alnum:]_]*17h[0-9a-f]\{16\}E' "$profile" |
+        grep --quiet --fixed-strings --file - "$library"
+}
+
 [ -n "${PGO_PROFILE-}" ] || deploy/release/profile.sh "$profile" "$target"
+built=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 # Cargo notices other flags, but not other contents of a file that they name.
-copy=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")/profiles/$(sha256sum <"$profile" | cut -c1-16)
+copy=$built/profiles/$(sha256sum <"$profile" | cut -c1-16)
 install -D --mode 644 --preserve-timestamps "$profile" "$copy"
 RUSTFLAGS="${RUSTFLAGS-} -Cprofile-use=$copy" deploy/release/compile.sh "$file" "$target"
+if [ -z "${PGO_PROFILE-}" ] && ! is_profile_used; then
+    echo "$profile does not match the functions of $file, which is therefore not optimised with it" >&2
+    exit 1
+fi
 deploy/release/exercise.sh "$file" 1

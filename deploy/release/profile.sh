@@ -20,8 +20,8 @@ fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-# Zig's linker refuses the profiler's arguments. The linker has no effect on the profile.
-GLIBC='' RUSTFLAGS="${RUSTFLAGS-} -Cprofile-generate" deploy/release/compile.sh "$work/ticketing" "$target"
+# Zig's linker refuses the profiler's arguments. GLIBC must stay set, because cargo-zigbuild changes the functions' names.
+RUSTFLAGS="${RUSTFLAGS-} -Cprofile-generate${GLIBC:+ -Clinker=cc}" deploy/release/compile.sh "$work/ticketing" "$target"
 LLVM_PROFILE_FILE=$work/%p.profraw deploy/release/exercise.sh "$work/ticketing" 3
 mkdir -p "$(dirname "$file")"
 "$profdata" merge --output "$file" "$work"/*.profraw
