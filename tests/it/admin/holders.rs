@@ -35,7 +35,8 @@ pub(super) fn operate(node: &Server, arguments: &[&str]) -> (i32, String) {
     (ended.status.code().expect("it exits by itself"), text)
 }
 
-fn inspect(node: &Server, key: &str) -> Option<Value> {
+/// Returns `None` after a warning, such as that no leader serves.
+pub(super) fn inspect(node: &Server, key: &str) -> Option<Value> {
     serde_json::from_str(&operate(node, &["inspect", "--json", key]).1).ok()
 }
 

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use client::{Error, FOREVER, Once};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::holders::{blocking_client, operate};
+use super::holders::{blocking_client, inspect, operate};
 use crate::harness::http::get;
 use crate::harness::metrics::Page;
 use crate::harness::{Cluster, Raw, SETTLE, Server, acquire, eventually};
@@ -114,7 +114,7 @@ fn names_real_ends_and_records_are_shown_after_a_failover() {
     }
     assert!(!shown("top").contains("job@7"));
     assert_eq!(shown("locks").matches("forever").count(), 2);
-    let inspected: Value = serde_json::from_str(&shown("inspect --json host")).expect("JSON");
+    let inspected = eventually("the new leader serves", SETTLE, || inspect(node, "host"));
     for grant in [&inspected, &inspected["holders"][0]] {
         assert_eq!(grant["sticky"], rows[1]["sticky"]);
     }
