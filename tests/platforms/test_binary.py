@@ -59,3 +59,7 @@ class Binary(unittest.TestCase):
 
     def test_no_lock_is_shared_under_load(self):
         self.assertIn("every counter is exact", self.ticketing("bench", "--seconds=2"))
+
+    def test_many_locks_outlast_their_lease_by_renewal(self):
+        report = self.ticketing("bench", "--renew", "--keys=2000", "--lease=15", "--seconds=18")
+        self.assertRegex(report, r"^2000 locks, .* 0 locks lost")
