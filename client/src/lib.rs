@@ -2,10 +2,10 @@
 //!
 //! ```no_run
 //! use std::time::Duration;
-//! use ticketing_client::Client;
+//! use ticketing_client::ClientBuilder;
 //!
 //! # async fn example() -> Result<(), ticketing_client::Error> {
-//! let client = Client::builder().addresses(["127.0.0.1:5225"]).token("secret").build()?;
+//! let client = ClientBuilder::from_env()?.build()?;
 //! let budget = Duration::from_secs(10); // The time that the work needs to stop.
 //! let ticket = client
 //!     .lock("order-1", budget)
@@ -44,7 +44,8 @@
 //!
 //! A grant may arrive when no caller waits for it any more: its future was dropped, or its time was
 //! over, or its connection was lost. The request is then withdrawn in the background, which
-//! releases the grant. A dropped [`Ticket`] is released, too. If that fails, the lease ends it.
+//! releases the grant. A dropped [`Ticket`] is released, too. If that fails, the lease ends it,
+//! unless the call had [`Acquire::retry`]: then the client keeps trying.
 //!
 //! # Older servers
 //!

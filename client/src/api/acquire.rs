@@ -70,6 +70,8 @@ pub(super) struct LockRequest {
     pub(super) lease: Duration,
     await_answer: bool,
     retries: bool,
+    /// True for the lock of [`Client::once`](crate::Client::once).
+    pub(super) is_run: bool,
     on_retry: OnRetry,
     pub(super) label: Option<String>,
     /// The name of a sticky lock's holder.
@@ -119,6 +121,7 @@ impl<Held> Acquire<Held> {
             lease: DEFAULT_LEASE,
             await_answer: false,
             retries: false,
+            is_run: false,
             on_retry: OnRetry::default(),
             label: None,
             holder: None,
@@ -171,6 +174,9 @@ impl<Held> Acquire<Held> {
     /// There are never two holders by this. If the lost request was granted, the new one replaces
     /// that grant, so the key does not stay blocked. An [old server](crate#older-servers) cannot do
     /// that.
+    ///
+    /// A release or withdrawal that gets no answer in its 5 s continues in the background, for ten
+    /// minutes or until the client is closed.
     pub fn retry(mut self) -> Self {
         self.request.retries = true;
         self
@@ -528,6 +534,7 @@ impl LockRequest {
         let limit = self.limit()?;
         let label = Label::try_from(self.label.as_deref().unwrap_or_default());
         let needs_claim = self.renew || limit != Limit::EXCLUSIVE || keys.len() > 1;
+        let has_backlog = self.retries && self.holder.is_none() && !self.is_run;
         let terms = ClaimTerms {
             limit,
             label: label.map_err(invalid)?,
@@ -541,6 +548,7 @@ impl LockRequest {
                 .transpose()
                 .map_err(invalid)?,
             retries: self.retries,
+            backlog: has_backlog.then(|| Arc::clone(&self.dispatcher.backlog)),
             is_urgent: self.is_urgent,
             // A lock that is free is granted to the first attempt, which so needs no attribute.
             forever_from: (wait == LONG_TIME).then_some(if self.announces_wait { 1 } else { 2 }),

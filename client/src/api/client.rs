@@ -14,6 +14,7 @@ use wire::{Key, Token, is_address};
 use crate::Tls;
 use crate::api::acquire::{check_key, check_lease, invalid};
 use crate::api::ticket_set::order_keys;
+use crate::call::backlog::EndingClaim;
 use crate::call::carrier::Carrier as _;
 use crate::call::limits::{ACQUIRES_DEFAULT, ACQUIRES_MAX};
 use crate::call::request::RELEASE_TIMEOUT;
@@ -475,6 +476,10 @@ impl Client {
         let key = key.map_err(Error::InvalidInput)?;
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         let permit = self.dispatcher().limits.admit_release(deadline).await?;
+        let claim = claim.map(|secret| EndingClaim {
+            secret,
+            backlog: None,
+        });
         self.dispatcher()
             .release(key, token, claim, deadline, permit)
             .await

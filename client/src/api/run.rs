@@ -162,6 +162,7 @@ impl Client {
         if let Some(max_hold) = once.max_hold {
             acquire = acquire.max_hold(max_hold);
         }
+        acquire.request.is_run = true;
         acquire.request.level = match run.max_attempts {
             Some(2..) => Level::Four,
             _ => Level::Three,
@@ -335,6 +336,8 @@ impl Ticket {
         &mut self,
         mut run: CheckedRun,
     ) -> Result<(Option<Label>, Option<String>), Error> {
+        // A release that is repeated could overtake the finish.
+        self.grant.backlog = None;
         let step = match run.max_attempts {
             Some(_) => RunStep::BeginAtMostOnce,
             None => RunStep::Begin,

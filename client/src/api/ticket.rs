@@ -272,7 +272,8 @@ impl Ticket {
     ///
     /// # Errors
     ///
-    /// After each of them the lock ends with its lease at the latest.
+    /// After each of them the lock ends with its lease at the latest. If it was acquired with
+    /// [`retry`](crate::Acquire::retry), the release continues in the background.
     /// - [`Error::Indeterminate`]: there was no answer.
     /// - [`Error::NotConnected`], [`Error::NoLeader`], [`Error::Auth`], [`Error::Protocol`],
     ///   [`Error::UnknownReason`]: the release was not sent.
@@ -300,7 +301,7 @@ impl Ticket {
             error => error,
         })?;
         grant.disarm();
-        let (key, token, claim) = (grant.key.clone(), grant.token, grant.claim);
+        let (key, token, claim) = (grant.key.clone(), grant.token, grant.ending_claim());
         dispatcher
             .release(key, token, claim, deadline, permit)
             .await

@@ -97,6 +97,7 @@ impl CheckedAcquire {
         if !attempts.claim.keep() {
             return Err(Error::Indeterminate.into());
         }
+        grant.backlog.clone_from(&self.terms.backlog);
         grant.arm();
         Ok(grant)
     }

@@ -14,10 +14,11 @@ use wire::level3::{CLAIM_BYTES, Cause, Claim, HolderName, Label, Limit};
 use wire::level4::{Attributes, Level, name};
 
 use crate::Error;
+use crate::call::backlog::{Backlog, EndingClaim};
 
 /// Withdraws claims. The dispatcher does it; a claim knows it only as this.
 pub(crate) trait BackgroundWithdrawal: Send + Sync {
-    fn withdraw_in_background(&self, key: Key, claim: Claim);
+    fn withdraw_in_background(&self, key: Key, claim: EndingClaim);
 }
 
 /// The settings that all attempts of a call share.
@@ -31,6 +32,8 @@ pub(crate) struct ClaimTerms {
     pub(crate) holder: Option<HolderName>,
     /// True if the caller sends another attempt when one gets no answer.
     pub(crate) retries: bool,
+    /// Where its release or withdrawal continues without an answer.
+    pub(crate) backlog: Option<Arc<Backlog>>,
     pub(crate) is_urgent: bool,
     /// For a wait without an end: the first attempt that reports this even if it has no other
     /// attribute.
@@ -176,8 +179,9 @@ impl CallClaim {
     }
 
     fn withdraw(&self) {
+        let (secret, backlog) = (self.secret, self.terms.backlog.clone());
         self.withdrawer
-            .withdraw_in_background(self.key.clone(), self.secret);
+            .withdraw_in_background(self.key.clone(), EndingClaim { secret, backlog });
     }
 
     fn state(&self) -> MutexGuard<'_, ClaimState> {

@@ -14,6 +14,7 @@ use wire::level4::{Attributes, Level, name};
 use wire::{Key, Lease, Owner, Token, Wait};
 
 use crate::Error;
+use crate::call::backlog::{Backlog, EndingClaim};
 use crate::call::claim::CallClaim;
 use crate::clock::{ClockReading, LeaseValidity};
 
@@ -163,10 +164,10 @@ pub(crate) struct ReleaseCall {
     pub(crate) token: Token,
     /// With it, the release cannot end another holder's grant that has the same token, as happens
     /// after a single server has restarted.
-    pub(crate) claim: Option<Claim>,
+    pub(crate) claim: Option<EndingClaim>,
     /// For a release with a claim. Drawn anew whenever the call is submitted.
     pub(crate) owner: Owner,
-    /// The time at which it is given up; the lease ends the grant then.
+    /// The time at which it is given up; the backlog or the lease ends the grant then.
     pub(crate) deadline: Instant,
     /// True if a byte of it may have been sent, on any connection.
     pub(crate) sent: bool,
@@ -177,6 +178,9 @@ pub(crate) struct ReleaseCall {
 
 impl ReleaseCall {
     pub(crate) fn answer(self, answer: Result<ReleaseOutcome, Error>) {
+        if let (Err(_), Some(claim)) = (&answer, &self.claim) {
+            claim.unanswered(&self.key, Some(self.token));
+        }
         if let Some(caller) = self.caller {
             caller.answer(answer, self.sent);
         }
@@ -204,6 +208,11 @@ pub(crate) enum Repeatable {
         reply: oneshot::Sender<Result<LeaseValidity, Error>>,
     },
     Withdraw {
+        claim: EndingClaim,
+    },
+    /// A release or withdrawal from the [`Backlog`].
+    Backlogged {
+        token: Option<Token>,
         claim: Claim,
     },
     Watch {
@@ -251,7 +260,7 @@ impl Repeatable {
             Self::Renew { reply, .. } => drop(reply.send(Err(error))),
             Self::Watch { reply, .. } => drop(reply.send(Err(error))),
             Self::Sticky { reply, .. } => drop(reply.send(Err(error))),
-            Self::Withdraw { .. } => {}
+            Self::Withdraw { .. } | Self::Backlogged { .. } => {}
         }
     }
 }
@@ -277,7 +286,7 @@ impl RepeatableCall {
             Repeatable::Renew { reply, .. } => reply.is_closed(),
             Repeatable::Watch { reply, .. } => reply.is_closed(),
             Repeatable::Sticky { reply, .. } => reply.is_closed(),
-            Repeatable::Withdraw { .. } => false,
+            Repeatable::Withdraw { .. } | Repeatable::Backlogged { .. } => false,
         }
     }
 
@@ -298,6 +307,9 @@ impl RepeatableCall {
 
     /// Ends the call without an answer from a server.
     pub(crate) fn give_up(self, error: Error) {
+        if let Repeatable::Withdraw { claim } = &self.request {
+            claim.unanswered(&self.key, None);
+        }
         let may_be_done = self.may_be_done();
         self.request.fail(match may_be_done {
             true => Error::Indeterminate,
@@ -321,7 +333,7 @@ pub(crate) fn whole_seconds(duration: Duration) -> Option<u64> {
 /// Releases grants that no caller has any more. The dispatcher does it; calls, which the dispatcher
 /// is made of, know it only as this.
 pub(crate) trait BackgroundRelease: Send + Sync {
-    fn release_in_background(&self, key: Key, token: Token, claim: Option<Claim>);
+    fn release_in_background(&self, key: Key, token: Token, claim: Option<EndingClaim>);
 }
 
 /// A grant that cannot get lost: unless it is disarmed, its drop releases it in the background. So
@@ -335,6 +347,8 @@ pub(crate) struct Grant {
     pub(crate) claim: Option<Claim>,
     pub(crate) validity: LeaseValidity,
     pub(crate) slot: Option<u16>,
+    /// Where its release continues without an answer.
+    pub(crate) backlog: Option<Arc<Backlog>>,
     armed: bool,
 }
 
@@ -353,8 +367,15 @@ impl Grant {
             claim,
             validity,
             slot: None,
+            backlog: None,
             armed: claim.is_none(),
         }
+    }
+
+    /// Returns the claim for its release.
+    pub(crate) fn ending_claim(&self) -> Option<EndingClaim> {
+        let (secret, backlog) = (self.claim?, self.backlog.clone());
+        Some(EndingClaim { secret, backlog })
     }
 
     pub(crate) fn arm(&mut self) {
@@ -377,7 +398,7 @@ impl Drop for Grant {
     fn drop(&mut self) {
         if self.armed {
             self.releaser
-                .release_in_background(self.key.clone(), self.token, self.claim);
+                .release_in_background(self.key.clone(), self.token, self.ending_claim());
         }
     }
 }

@@ -14,9 +14,9 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
-use wire::level3::Claim;
 use wire::{Key, Owner, Token};
 
+use crate::call::backlog::{Backlog, EndingClaim};
 use crate::call::carrier::Carrier;
 use crate::call::claim::BackgroundWithdrawal;
 use crate::call::limits::CallLimits;
@@ -63,6 +63,7 @@ pub(crate) struct ClientSettings {
 pub(crate) struct Dispatcher {
     pub(crate) settings: ClientSettings,
     pub(crate) limits: CallLimits,
+    pub(crate) backlog: Arc<Backlog>,
     pub(crate) holdings: Holdings,
     /// The warning that the server forgets sticky grants and records.
     pub(crate) volatile_warning: std::sync::Once,
@@ -105,6 +106,7 @@ impl Dispatcher {
             }),
             settings,
             lifecycle: Lifecycle::new(),
+            backlog: Backlog::new(),
             holdings: Holdings::default(),
             volatile_warning: std::sync::Once::new(),
             warned_runs: Mutex::default(),
@@ -151,7 +153,7 @@ impl Dispatcher {
         &self,
         key: Key,
         token: Token,
-        claim: Option<Claim>,
+        claim: Option<EndingClaim>,
         deadline: Instant,
         permit: Permit,
     ) -> Result<ReleaseOutcome, Error> {
@@ -302,7 +304,8 @@ impl Dispatcher {
         }
         // Made before the check, so that no call is missed. A grant begins with a call, too.
         let call = self.demand.notified();
-        if self.holdings.is_empty() && !self.limits.has_calls() {
+        let has_calls = self.limits.has_calls() || self.backlog.has_requests_in_flight();
+        if self.holdings.is_empty() && !has_calls {
             call.await;
         }
     }
@@ -353,16 +356,27 @@ impl Dispatcher {
         self.lifecycle.reached(ClientPhase::Closed).await;
     }
 
-    /// Serves the queue while the client is open, then closes the client.
+    /// Serves the queue and the backlog while the client is open, then closes the client.
     pub(crate) async fn run(&self) {
         let closing = self.lifecycle.reached(ClientPhase::Closing);
-        tokio::pin!(closing);
+        let backlog = self.backlog.drain(|unanswered, place| {
+            let (token, claim) = (unanswered.token, unanswered.claim);
+            let request = Repeatable::Backlogged { token, claim };
+            self.submit_repeatable(
+                unanswered.key,
+                request,
+                unanswered.deadline,
+                Arc::new(place),
+            );
+        });
+        tokio::pin!(closing, backlog);
         loop {
             let now = Instant::now();
             let next = self.tick(now);
             tokio::select! {
                 biased;
                 () = &mut closing => break,
+                never = &mut backlog => never,
                 () = self.wake.notified() => {}
                 () = tokio::time::sleep_until(next.unwrap_or(now)), if next.is_some() => {}
             }
@@ -482,7 +496,7 @@ impl Carrier for Dispatcher {
             Call::Acquire(_) => (ClientPhase::Closing, None),
             Call::Release(release) => (
                 ClientPhase::Closed,
-                release.claim.and(Some(&mut release.owner)),
+                release.claim.as_ref().and(Some(&mut release.owner)),
             ),
             Call::Repeatable(call) => (ClientPhase::Closed, Some(&mut call.owner)),
         };
@@ -546,7 +560,7 @@ impl Carrier for Dispatcher {
 }
 
 impl BackgroundRelease for Dispatcher {
-    fn release_in_background(&self, key: Key, token: Token, claim: Option<Claim>) {
+    fn release_in_background(&self, key: Key, token: Token, claim: Option<EndingClaim>) {
         let Some(permit) = self.limits.admit_background_release() else {
             logging::warn!(%key, %token, "too many releases, this grant is left to its lease");
             return;
@@ -565,7 +579,7 @@ impl BackgroundRelease for Dispatcher {
 }
 
 impl BackgroundWithdrawal for Dispatcher {
-    fn withdraw_in_background(&self, key: Key, claim: Claim) {
+    fn withdraw_in_background(&self, key: Key, claim: EndingClaim) {
         let Some(permit) = self.limits.admit_background_release() else {
             logging::warn!(
                 ?key,
@@ -638,6 +652,7 @@ impl RoutesAndQueue {
                 Repeatable::Renew { .. } | Repeatable::Sticky { .. } => is_rotation,
                 // It has no caller to report to, and one bad frame does not rule out a good server.
                 Repeatable::Withdraw { .. } => is_rotation || *reason == DisconnectReason::Protocol,
+                Repeatable::Backlogged { .. } => true,
                 Repeatable::Watch { .. } => false,
             },
         }

@@ -7,6 +7,7 @@
 
 mod acquire;
 mod attributes;
+mod backlog;
 mod batching;
 mod cancellation;
 mod claims;

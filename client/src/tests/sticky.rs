@@ -422,3 +422,24 @@ async fn a_finish_outlasts_a_silent_connection_and_ends_5_s_after_the_lease() {
         assert!(is_answered || started.elapsed().as_secs() == 35);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn sticky_locks_and_runs_stay_out_of_the_backlog() {
+    let (mut server, client, mut peer) = connected3().await;
+    let sticky = acquire(&client);
+    peer.convert().await;
+    let waiting = tokio::spawn(succeed(client.clone()));
+    assert!(matches!(peer.after_pings().await, Request::Claim(_)));
+    let (mut ticket, _) = hold(&client, &mut peer, Acquire::retry).await;
+    let begun = tokio::spawn(async move { ticket.begin_run(Once::id("1")).await });
+    assert!(matches!(peer.after_pings().await, Request::Run(_)));
+
+    drop(peer);
+    sticky.abort();
+    waiting.abort();
+    begun.abort();
+    tokio::time::sleep(ms(6000)).await;
+    while server.is_dialled() {}
+    let mut peer = accept_at(&mut server, Level::Three).await;
+    peer.expect_silence(60_000).await;
+}

@@ -14,6 +14,7 @@ use wire::level3::{Claim, Decode, Label, Limit, Request};
 use wire::level4::{Level, decode_request};
 
 use super::*;
+use crate::call::backlog::EndingClaim;
 use crate::call::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
 use crate::call::request::{
     AcquireCall, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, Repeatable, RepeatableCall,
@@ -58,7 +59,7 @@ enum Step {
 struct BackgroundReleases(Mutex<Vec<Token>>);
 
 impl BackgroundRelease for BackgroundReleases {
-    fn release_in_background(&self, _: Key, token: Token, _: Option<Claim>) {
+    fn release_in_background(&self, _: Key, token: Token, _: Option<EndingClaim>) {
         self.0.lock().unwrap().push(token);
     }
 }
@@ -67,8 +68,8 @@ impl BackgroundRelease for BackgroundReleases {
 struct Withdrawals(Mutex<Vec<Claim>>);
 
 impl BackgroundWithdrawal for Withdrawals {
-    fn withdraw_in_background(&self, _: Key, claim: Claim) {
-        self.0.lock().unwrap().push(claim);
+    fn withdraw_in_background(&self, _: Key, claim: EndingClaim) {
+        self.0.lock().unwrap().push(claim.secret);
     }
 }
 
@@ -173,6 +174,7 @@ impl Trial {
                 level: Level::One,
                 holder: None,
                 retries,
+                backlog: None,
                 is_urgent: false,
                 forever_from: None,
             };

@@ -590,22 +590,23 @@ fn asker(
 mod tests {
     use tokio::sync::{Semaphore, oneshot};
     use wire::Lease;
-    use wire::level3::{Claim, Label};
+    use wire::level3::Label;
 
     use super::*;
+    use crate::call::backlog::EndingClaim;
     use crate::call::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
     use crate::call::request::AcquireCall;
 
     struct NoReleases;
 
     impl BackgroundRelease for NoReleases {
-        fn release_in_background(&self, _: Key, _: Token, _: Option<Claim>) {
+        fn release_in_background(&self, _: Key, _: Token, _: Option<EndingClaim>) {
             panic!("nothing was granted");
         }
     }
 
     impl BackgroundWithdrawal for NoReleases {
-        fn withdraw_in_background(&self, _: Key, _: Claim) {
+        fn withdraw_in_background(&self, _: Key, _: EndingClaim) {
             panic!("nothing was sent");
         }
     }
@@ -627,6 +628,7 @@ mod tests {
             level: Level::One,
             holder: None,
             retries: false,
+            backlog: None,
             is_urgent: false,
             forever_from: None,
         };

@@ -84,7 +84,7 @@ impl PendingReleases {
         self.insert_entry(PendingRelease {
             key: call.key.clone(),
             token: call.token,
-            claim: call.claim.map(|claim| (call.owner, claim)),
+            claim: call.claim.as_ref().map(|claim| (call.owner, claim.secret)),
             deadline: call.deadline,
             sent: None,
             call: Some(call),

@@ -33,7 +33,7 @@ struct SentRequest {
     frame: SentFrame,
     /// The time at which the session is closed without an answer.
     overdue: Instant,
-    /// For a renewal or a sticky request: its patience.
+    /// For a renewal, a sticky request or one from the backlog: its patience.
     patience: Option<Duration>,
 }
 
@@ -157,12 +157,22 @@ impl PendingRepeatables {
                     key,
                 })
             }
-            Repeatable::Withdraw { claim } => Request::Withdraw(Withdraw {
+            Repeatable::Withdraw { ref claim } => Request::Withdraw(Withdraw {
                 owner,
                 token: None,
-                claim,
+                claim: claim.secret,
                 key,
             }),
+            Repeatable::Backlogged { token, claim } => {
+                // Its deadline is minutes away, and a dead connection must not keep it that long.
+                patience = Some(RELEASE_TIMEOUT + LATE_ANSWER_TIMEOUT);
+                Request::Withdraw(Withdraw {
+                    owner,
+                    token,
+                    claim,
+                    key,
+                })
+            }
             Repeatable::Sticky {
                 ref request,
                 ref attributes,
@@ -327,6 +337,7 @@ fn is_answered_by(request: &Repeatable, reply: &Reply) -> bool {
             )
             | (Repeatable::Renew { .. }, Reply::Renewed { .. })
             | (Repeatable::Withdraw { .. }, Reply::Withdrawn { .. })
+            | (Repeatable::Backlogged { .. }, Reply::Withdrawn { .. })
             | (Repeatable::Watch { .. }, Reply::Holders { .. })
     )
 }
