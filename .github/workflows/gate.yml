@@ -55,16 +55,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      # Keeps the compiled dependencies. Only pushes to main save them, so that the caches fit into the repository's quota.
-      - uses: Swatinem/rust-cache@v2
-        with:
-          key: ${{ matrix.parts }}
-          save-if: ${{ github.event_name == 'push' && github.ref == 'refs/heads/main' }}
-          cache-on-failure: true
+      # There is no cache: rust-cache empties the folders of target/tools, which the gate then takes for installed tools.
       # As root, because the fault tests need namespaces and loop mounts.
       - run: |
           read -r -a parts <<<"$PARTS"
           sudo --preserve-env env CI=true "HOME=$HOME" "PATH=$PATH:$HOME/micromamba-bin" .ci/run "${parts[@]}"
-      # The cache is saved by the runner's user.
-      - if: always()
-        run: sudo chown --recursive "$USER" target ~/.cargo
