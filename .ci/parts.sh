@@ -338,6 +338,19 @@ part_loop_mounts() {
 
 base=ticketing-runtime-base:local
 
+# The server for containers. They run Debian 12, whose glibc may be too old for a binary that is linked with this machine's.
+portable=$target/debug/portable/ticketing
+
+# relink FILE ARGUMENT...: in a subshell, so that the linker's Python does not stay in PATH.
+relink() (
+    python_tools linker --requirement deploy/release/linker.txt
+    run tests/platforms/relink "$@"
+)
+
+link_portable_server() {
+    relink "$portable" --example ticketing
+}
+
 # Succeeds if containers can run here.
 has_engine() {
     if ! { [ "$(id -u)" = 0 ] && docker info && { docker compose version || docker-compose version; }; } \
@@ -347,11 +360,16 @@ has_engine() {
     fi
 }
 
-# The same, and makes their base image if it is missing.
+# Ubuntu's debootstrap comes without Debian's keys.
+install_debootstrap() {
+    install debootstrap debootstrap && install /usr/share/keyrings/debian-archive-keyring.gpg debian-archive-keyring
+}
+
+# Like `has_engine`, and makes the containers' base image if it is missing.
 has_containers() {
     has_engine || return
     if ! docker image inspect "$base" >/dev/null 2>&1 &&
-        ! { install debootstrap debootstrap && run deploy/bases.sh runtime; }; then
+        ! { install_debootstrap && run deploy/bases.sh runtime; }; then
         not_run "the tests with containers need a base image"
         return 1
     fi
@@ -368,7 +386,8 @@ part_runbooks() {
 part_machines() {
     has_containers || return 0
     install readelf binutils
-    run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/runbooks \
+    link_portable_server
+    run env SERVER_BINARY="$portable" python3 -B -m unittest discover --verbose --start-directory tests/runbooks \
         --pattern 'machines_*.py'
 }
 
@@ -378,20 +397,24 @@ part_recipes_on_machines() {
     install readelf binutils
     install ssh openssh-client
     install /usr/share/zoneinfo/UTC tzdata
-    run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents \
+    link_portable_server
+    run env SERVER_BINARY="$portable" python3 -B -m unittest discover --verbose --start-directory tests/documents \
         --pattern 'machines_*.py'
 }
 
-# The image is the real one but for its binary, which is the one that the other parts test.
+# The image is the real one but for its binary, which is the debug build that the other parts test.
 part_containers() {
     has_containers || return 0
     run docker build --quiet --file deploy/Dockerfile --build-arg RUNTIME_BASE="$base" \
         --target runtime --tag ticketing-runtime:local .
+    link_portable_server
+    relink "$portable-next" --manifest-path "$target/next-version/Cargo.toml" --target-dir "$target" \
+        --workspace --bin ticketing-next
     end_to_end containers
     install buildah buildah || true
     optional buildah deploy/test/image.sh "$base"
     install readelf binutils || true
-    optional "binutils, and systemd in a container" deploy/test/debian.sh "$server" "$server-next" "$base"
+    optional "binutils, and systemd in a container" deploy/test/debian.sh "$portable" "$portable-next" "$base"
 }
 
 part_dependencies() {
@@ -494,8 +517,7 @@ part_release() {
 
 # Succeeds if programs for aarch64 can run here.
 can_emulate() {
-    install debootstrap debootstrap || true
-    install /usr/share/keyrings/debian-archive-keyring.gpg debian-archive-keyring || true
+    install_debootstrap || true
     if ! has_namespaces || ! obtain "an emulator" tests/platforms/emulating true; then
         not_run "the emulation of aarch64 needs root, namespaces, apt and Linux 6.7"
         return 1
@@ -537,7 +559,8 @@ part_publishing() {
     install aarch64-linux-gnu-strip binutils-aarch64-linux-gnu
     run tests/platforms/emulating tests/release/bases "$target/tools/bases"
     run cargo fetch --locked
-    run tests/release/run "$server" "$target/dist/aarch64/ticketing" "$target/tools/bases"
+    link_portable_server
+    run tests/release/run "$portable" "$target/dist/aarch64/ticketing" "$target/tools/bases"
 }
 
 # A type check of the binary for macOS.

@@ -1,6 +1,7 @@
 """Machines for tests: containers with the Debian package, real systemd and real cron, on a network that leads nowhere.
 
-It needs root, Docker, binutils and the image of `deploy/bases.sh runtime`.
+It needs root, Docker, binutils and the image of `deploy/bases.sh runtime`. If this machine's glibc is newer than the
+image's, SERVER_BINARY must name a binary from `tests/platforms/relink`.
 """
 
 import contextlib

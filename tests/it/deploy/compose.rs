@@ -14,7 +14,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::harness::clients::Clients;
-use crate::harness::process::{binary, detached_shell, next_version, output};
+use crate::harness::process::{binary, detached_shell, output};
 use crate::harness::raw::Received;
 use crate::harness::{Frame, PATIENCE, Raw, SETTLE, acquire, eventually, gate};
 use crate::http::Caller;
@@ -42,7 +42,7 @@ static PORTS: Mutex<()> = Mutex::new(());
 fn containers_from_init_serve_over_tls_and_reload_renewed_certificates() {
     let _ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let _gate = gate::shared();
-    let _image = Image::build(IMAGE, env!("CARGO_BIN_EXE_ticketing").as_ref());
+    let _image = Image::build(IMAGE, "ticketing");
     let dir = TempDir::new().expect("a temporary directory");
     let cluster = dir.path().join("cluster");
     let init = |flag| {
@@ -71,8 +71,8 @@ fn containers_from_init_serve_over_tls_and_reload_renewed_certificates() {
 fn containers_lose_no_lock_when_the_leader_is_cut_off_or_killed_and_when_all_restart_or_update() {
     let _ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let _gate = gate::shared();
-    let image = Image::build(IMAGE, env!("CARGO_BIN_EXE_ticketing").as_ref());
-    let next = Image::build(NEXT_IMAGE, &next_version());
+    let image = Image::build(IMAGE, "ticketing");
+    let next = Image::build(NEXT_IMAGE, "ticketing-next");
     assert!(
         !image.runs("/bin/sh") && image.runs("/usr/local/bin/ticketing"),
         "there is a shell in the image"
@@ -166,12 +166,16 @@ fn said(command: Command) -> String {
 struct Image(&'static str);
 
 impl Image {
-    /// Puts a server where the Dockerfile puts the one that it builds.
-    fn build(name: &'static str, server: &Path) -> Self {
+    /// Puts a server where the Dockerfile puts the one that it builds. `program` is one of those
+    /// that the gate has linked for the image's glibc.
+    fn build(name: &'static str, program: &str) -> Self {
+        let folder = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name("portable");
+        let server = folder.join(program);
+        assert!(server.exists(), "run this test with `.ci/run containers`");
         let context = TempDir::new().expect("a temporary directory");
         let binary = context.path().join("ticketing");
         let mut strip = Command::new("objcopy");
-        strip.arg("--strip-debug").args([server, &binary]);
+        strip.arg("--strip-debug").args([&server, &binary]);
         said(strip);
         let steps = "FROM ticketing-runtime:local\nCOPY ticketing /usr/local/bin/ticketing\n";
         fs::write(context.path().join("Dockerfile"), steps).expect("the directory is writable");
