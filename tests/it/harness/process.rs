@@ -87,9 +87,12 @@ pub(crate) fn on_terminal(line: &str) -> Command {
 /// of the process that made it: it sees neither its parent nor its session.
 pub(crate) fn contained() -> Command {
     let mut command = heeding("unshare");
+    // In a user namespace, root could not reach a binary in another user's private home.
+    if !rustix::process::geteuid().is_root() {
+        command.args(["--user", "--map-root-user"]);
+    }
     command
-        .args(["--user", "--map-root-user", "--pid", "--fork"])
-        .arg("--mount-proc")
+        .args(["--pid", "--fork", "--mount-proc"])
         .arg(binary_path());
     command
 }
