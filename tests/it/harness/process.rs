@@ -34,7 +34,7 @@ pub(crate) fn next_version() -> PathBuf {
 
 /// The path of the server of the last release.
 pub(crate) fn released_version() -> PathBuf {
-    release("3a0f44d7")
+    release("08c43209")
 }
 
 /// The path of the server of 0.3.0, the last release with format version 4.
