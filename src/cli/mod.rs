@@ -32,3 +32,4 @@ mod server_settings;
 mod signals;
 mod text_table;
 pub mod tools;
+mod unit;

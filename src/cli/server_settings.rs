@@ -69,7 +69,9 @@ impl ServerSettings {
         protect_secrets();
         check_variables(std::env::vars_os())?;
         let mut config = Config::resolve(&|setting| self.lookup(setting))?;
-        config.warnings.extend(overridden_variables());
+        config
+            .warnings
+            .extend(overridden_variables(|name| std::env::var(name).ok()));
         config
             .warnings
             .extend(LogFilter::from_environment().warnings);

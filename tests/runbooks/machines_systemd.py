@@ -58,3 +58,33 @@ class Systemd(Runbooks, unittest.TestCase):
                 self.grant(ahead=1000)
             refusal = self.operator.run("sudo --user nobody ticketing data inspect 2>&1 || true")
             self.assertIn("run this as root", refusal)
+
+    def test_config_check_predicts_the_next_start(self) -> None:
+        from_init = "install -D -m 0600 -t /etc/ticketing/node ticketing-cluster/nodes/*/*; cd /etc/ticketing/node"
+        elsewhere = f"{from_init}; echo IDENTITIES_FILE=/srv/identities.toml >>ticketing.env; install identities.toml /srv -m"
+        by_hand = """rm -r /etc/ticketing/node; printf '%s\\n' CLUSTER_{SELF,PEERS}=node:5225 SOCKET_BIND=0.0.0.0 >/etc/default/ticketing
+            for name in auth-token admin-token cluster-secret; do
+                echo a-long-enough-$name | install -m 0400 /dev/stdin /etc/ticketing/$name
+            done"""
+        situations = [
+            (from_init, None),
+            (f"{from_init}; sed -i s/rights/rihgts/ identities.toml", "line 7: expected one of"),
+            (f"{from_init}; echo CLUSTER_BOOTSTRAP=nevr >>ticketing.env", "nevr"),
+            (f"{elsewhere} 600", "may not read it"),
+            (f"{elsewhere} 644", None),
+            (by_hand, None),
+            # The running node still has its copy of the good one.
+            ("echo short >/etc/ticketing/auth-token", "at least 16 bytes"),
+        ]
+        with Network() as network:
+            node = network.machine("node")
+            node.run("ticketing init node && systemctl enable ticketing")
+            for situation, error in situations:
+                node.run(situation)
+                expected = f"{error}.*\n64$" if error else "node:5225 of a cluster.*\n0$"
+                for shell in ("sudo ", pages.ADMIN_ON_NODE):
+                    said = node.run(f"{shell}ticketing config check 2>&1 && echo 0 || echo $?")
+                    self.assertRegex(said, f"(?s)checking the settings of ticketing.service.*{expected}")
+                node.run("systemctl restart ticketing")
+                repeat(node, "systemctl show ticketing | grep -x ExecMainStatus=64" if error else "ticketing health")
+            self.assertIn("run this as root", node.run("! sudo --user nobody ticketing config check 2>&1"))

@@ -42,6 +42,17 @@ class StoppedNode(unittest.TestCase):
     def test_certificates_and_secrets_are_not_needed(self) -> None:
         self.assertIn("127.0.0.1:5225", self.shell(f"rm /etc/ticketing/node/{{node.pem,cluster-secret}} && {RECOVER}"))
 
+    def test_config_check_uses_the_unit_unless_it_is_given_settings(self) -> None:
+        check = "env -u ADMIN_BIND ticketing config check"
+        self.assertRegex(self.shell(check), "ticketing.service, with .*ticketing.env\n127.0.0.1:5225 of a cluster")
+        for file, line, error in [
+            ("identities.toml", "rihgts = []", "expected one of"),
+            ("ticketing.env", "CLUSTER_PEER=a:1", "CLUSTER_PEER is not a setting"),
+        ]:
+            self.shell(f"echo '{line}' >>/etc/ticketing/node/{file}")
+            self.assertRegex(self.shell(f"{check} 2>&1 || echo $?"), f"{error}.*\n64")
+        self.assertRegex(self.shell(f"{check} --port 7000"), "^a single server")
+
     def test_incomplete_or_wrong_flags_never_reach_the_data_of_the_unit(self) -> None:
         for flags, error in [
             (ADDRESSES, "Set all three"),

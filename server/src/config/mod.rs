@@ -39,7 +39,9 @@ pub use reader::{ConfigError, Lookup, Source};
 pub(crate) use settings::PEER_TLS_CA;
 pub use settings::{SETTINGS, Setting, SettingValue};
 pub use support::secret::Secret;
-pub use variables::{check_variables, from_environment, is_own_variable, overridden_variables};
+pub use variables::{
+    check_variables, from_environment, from_variables, is_own_variable, overridden_variables,
+};
 
 pub use settings::{ADMIN_BIND, ADMIN_TOKEN, ADMIN_TOKEN_FILE, ALLOW_READABLE_SECRETS, PORT};
 pub use settings::{CLUSTER_PEERS, CLUSTER_SELF, DATA_DIR};

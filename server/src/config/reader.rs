@@ -119,9 +119,11 @@ impl<'a> Reader<'a> {
             .map_or(0, |file| file.mode() & 0o777);
         if !self.switch(ALLOW_READABLE_SECRETS)? && mode & 0o006 != 0 {
             let allowed = format_args!(
-                "its mode is {mode:04o}, so it is open to every user of this machine: run \
-                 `chmod o= FILE` (in Kubernetes, give the volume `defaultMode: 0440` and the pod \
-                 an `fsGroup`), or set --allow-readable-secrets"
+                "its mode is {mode:04o}, so it is open to every user who can enter its folder. In \
+                 /etc/ticketing/node, the systemd unit needs that mode and protects the folder: \
+                 set --allow-readable-secrets. Elsewhere, give the file to the server's user, and \
+                 run `chmod o= FILE` (in Kubernetes, give the volume `defaultMode: 0440` and the \
+                 pod an `fsGroup`)"
             );
             return Err(self.refuse(setting, allowed));
         }

@@ -54,22 +54,35 @@ const OTHER_VARIABLES: &[&str] = &[
 /// Returns the value of a setting in the environment. The name with the prefix wins, so that it can
 /// override a short name that an image or a unit sets.
 pub fn from_environment(setting: &Setting) -> Option<(Source, String)> {
-    values(setting).next()
+    values(setting, |name| std::env::var(name).ok()).next()
+}
+
+/// As [`from_environment`], for any environment.
+pub fn from_variables(
+    setting: &Setting,
+    variables: impl Fn(&str) -> Option<String>,
+) -> Option<(Source, String)> {
+    values(setting, variables).next()
 }
 
 /// Returns a warning for each setting whose two names have different values.
-pub fn overridden_variables() -> impl Iterator<Item = String> {
-    SETTINGS.iter().filter_map(|setting| {
-        let (mut values, name) = (values(setting), setting.env);
+pub fn overridden_variables(
+    variables: impl Fn(&str) -> Option<String>,
+) -> impl Iterator<Item = String> {
+    SETTINGS.iter().filter_map(move |setting| {
+        let (mut values, name) = (values(setting, &variables), setting.env);
         let differ = values.next()?.1 != values.next()?.1;
         differ.then(|| format!("{name} is ignored: {PREFIX}{name} has another value"))
     })
 }
 
-fn values(setting: &Setting) -> impl Iterator<Item = (Source, String)> {
+fn values(
+    setting: &Setting,
+    variables: impl Fn(&str) -> Option<String>,
+) -> impl Iterator<Item = (Source, String)> {
     [Source::PrefixedEnvironment, Source::Environment]
         .into_iter()
-        .filter_map(|source| Some((source, std::env::var(source.name(setting)).ok()?)))
+        .filter_map(move |source| Some((source, variables(&source.name(setting))?)))
         .filter(|(source, value)| is_set(setting, value) && !is_link(&source.name(setting), value))
 }
 

@@ -48,7 +48,8 @@ impl LogFilter {
         Self::parse(&value.to_string_lossy())
     }
 
-    pub(super) fn parse(value: &str) -> Self {
+    /// Reads a value of `RUST_LOG`.
+    pub fn parse(value: &str) -> Self {
         let warning = |what: &str| format!("RUST_LOG is {value:?}: {what}");
         let (mut directives, mut warnings) = (Vec::new(), Vec::new());
         let parts = text::clean(value).split(',').map(text::trim);

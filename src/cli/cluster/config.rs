@@ -3,6 +3,9 @@
 //! Both subcommands take the flags of `serve` and read the same environment, so a command line is
 //! tried by writing `config check` for `serve`. They open no port and leave the data directory
 //! alone, so they can be used beside a running server.
+//!
+//! Handles: *a check that passes because it was given nothing.* On a node, the settings belong to
+//! the systemd unit, and an operator's shell has none. Then the unit's are checked.
 
 use serde_json::{Value, json};
 
@@ -10,12 +13,21 @@ use crate::cli::error::CliError;
 use crate::cli::format::FormatArgs;
 use crate::cli::server_settings::ServerSettings;
 use crate::cli::text_table::{Align, TextTable};
-use crate::config::{Config, ConfigError, ShownSetting};
+use crate::cli::unit::Unit;
+use crate::config::{Config, ShownSetting, check_variables};
+
+/// Settings that an operator's shell has because the other subcommands read them too.
+const CLIENT_VARIABLES: [&str; 4] = [
+    "TICKETING_ADMIN_TOKEN",
+    "TICKETING_ADMIN_TOKEN_FILE",
+    "TICKETING_AUTH_TOKEN",
+    "TICKETING_AUTH_TOKEN_FILE",
+];
 
 /// The subcommands of `config`.
 #[derive(clap::Subcommand, Debug)]
 pub enum ConfigCommand {
-    /// Validate the settings that `serve` would use: exit code 0 or 64
+    /// Validate the given settings, or else the systemd unit's: exit code 0 or 64
     Check(ConfigArgs),
     /// Show every setting with its value and source; secrets are hidden
     Show(ConfigArgs),
@@ -30,19 +42,37 @@ pub struct ConfigArgs {
     settings: ServerSettings,
 }
 
+/// The result of a check.
+struct Checked {
+    /// Whose settings these are, if that is not obvious.
+    subject: Option<String>,
+    settings: Vec<ShownSetting>,
+    resolved: Result<Config, CliError>,
+}
+
 /// Checks or shows.
 pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
-    let (args, shown) = match command {
-        ConfigCommand::Check(args) => (args, None),
-        ConfigCommand::Show(args) => (args, Some(args.settings.shown())),
+    let (args, shows) = match command {
+        ConfigCommand::Check(args) => (args, false),
+        ConfigCommand::Show(args) => (args, true),
     };
-    let resolved = args.settings.resolve();
+    let Checked {
+        subject,
+        settings,
+        resolved,
+    } = check(&args.settings, shows);
+    let shown = shows.then_some(&settings[..]);
     if args.format.is_json() {
-        say!("{:#}", to_json(&resolved, shown.as_deref()));
-        return Ok(resolved.map(drop)?);
+        let mut object = to_json(&resolved, shown);
+        object["checked"] = subject.into();
+        say!("{object:#}");
+        return resolved.map(drop);
     }
-    for line in shown.as_deref().map(lines).unwrap_or_default() {
+    for line in shown.map(lines).unwrap_or_default() {
         say!("{line}");
+    }
+    if let Some(subject) = subject {
+        say!("checking {subject}");
     }
     let config = resolved?;
     say!("{config}");
@@ -52,7 +82,61 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     Ok(())
 }
 
-fn to_json(resolved: &Result<Config, ConfigError>, shown: Option<&[ShownSetting]>) -> Value {
+/// Checks the caller's settings, or without any, those of the unit.
+fn check(settings: &ServerSettings, shows: bool) -> Checked {
+    let mut own = Checked {
+        subject: None,
+        settings: settings.shown(),
+        resolved: settings.resolve().map_err(CliError::from),
+    };
+    let given = own.settings.iter().filter(|one| one.source.is_some());
+    let given = Vec::from_iter(given.map(origin));
+    // A misspelt variable was meant as a setting too.
+    if check_variables(std::env::vars_os()).is_err()
+        || given
+            .iter()
+            .any(|name| !CLIENT_VARIABLES.contains(&name.as_str()))
+    {
+        return own;
+    }
+    // Listing the defaults and checking a token are useful by themselves. So those calls mean the
+    // unit only for root on a node.
+    let means_unit = |unit: &Unit| {
+        given.is_empty() && !shows || rustix::process::geteuid().is_root() && unit.is_in_use()
+    };
+    match Unit::read() {
+        Ok(unit) if means_unit(&unit) => return check_unit(&unit),
+        _ if !given.is_empty() => own.subject = Some(format!("only {}", given.join(", "))),
+        Ok(_) => own.subject = Some("the defaults, not ticketing.service".to_owned()),
+        Err(why) => own.subject = Some(format!("the defaults (tried ticketing.service: {why})")),
+    }
+    own
+}
+
+fn check_unit(unit: &Unit) -> Checked {
+    let mut subject = "the settings of ticketing.service".to_owned();
+    let (settings, resolved) = match unit.all_variables() {
+        Ok(variables) => {
+            if !variables.files.is_empty() {
+                subject += &format!(", with {}", variables.files.join(" and "));
+            }
+            let settings = ShownSetting::all(&|setting| variables.lookup(setting)).collect();
+            (settings, variables.resolve().map_err(CliError::from))
+        }
+        Err(why) => (
+            Vec::new(),
+            Err(CliError::usage(why).context("ticketing.service")),
+        ),
+    };
+    let subject = Some(subject);
+    Checked {
+        subject,
+        settings,
+        resolved,
+    }
+}
+
+fn to_json(resolved: &Result<Config, CliError>, shown: Option<&[ShownSetting]>) -> Value {
     let config = resolved.as_ref().ok();
     let mut object = json!({
         "valid": config.is_some(),

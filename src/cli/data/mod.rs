@@ -8,4 +8,3 @@ mod owner;
 pub mod recover;
 pub mod snapshot;
 mod stopped_node;
-mod unit;

@@ -5,10 +5,10 @@
 
 use std::path::PathBuf;
 
-use super::unit::{Unit, state_directory};
 use crate::cli::environment::protect_secrets;
 use crate::cli::error::CliError;
 use crate::cli::server_settings::ServerSettings;
+use crate::cli::unit::{Unit, state_directory};
 use crate::config::{
     CLUSTER_PEERS, CLUSTER_SELF, DATA_DIR, PeerAddress, Setting, check_variables, from_environment,
     parse_peers,
@@ -63,10 +63,15 @@ pub(super) fn default_data_dir() -> Result<PathBuf, CliError> {
 
 fn from_unit<const N: usize>(needed: [&Setting; N], advice: &str) -> Result<[String; N], CliError> {
     let fail = |why| CliError::usage(format!("{advice} (tried ticketing.service: {why})"));
-    let unit = Unit::read().map_err(fail)?;
-    match needed.iter().find(|setting| unit.value(setting).is_none()) {
+    let variables =
+        Unit::read().and_then(|unit| unit.variables(&[DATA_DIR, CLUSTER_SELF, CLUSTER_PEERS]));
+    let variables = variables.map_err(fail)?;
+    match needed
+        .iter()
+        .find(|setting| variables.value(setting).is_none())
+    {
         Some(missing) => Err(fail(format!("it does not set {}", missing.env))),
-        None => Ok(needed.map(|setting| unit.value(setting).unwrap_or_default())),
+        None => Ok(needed.map(|setting| variables.value(setting).unwrap_or_default())),
     }
 }
 
