@@ -190,10 +190,7 @@ impl MetadataStore {
         if version > self.version.get() {
             self.change_in(version, |_| Ok(()))?;
             self.version.raise(version);
-            tracing::info!(
-                version,
-                "writing in a newer format version: older builds refuse this data from now on"
-            );
+            tracing::info!(version, "writing in a newer format version");
         }
         Ok(())
     }

@@ -175,10 +175,13 @@ impl Dialer {
             if tls.mode == TlsMode::Require {
                 return Err(error);
             }
-            if let Some(dropped) = self.log.admit_text(&format!("{address}: {error}")) {
+            let plain = open(None).await;
+            if (plain.is_ok() || !error.is_transient())
+                && let Some(dropped) = self.log.admit_text(&format!("{address}: {error}"))
+            {
                 tracing::warn!(address, %error, dropped, "dialling a peer without TLS");
             }
-            open(None).await
+            plain
         };
         let dialled = timeout(DIAL_TIMEOUT, dialled)
             .await
@@ -196,7 +199,11 @@ impl Dialer {
             && !error.is_transient()
             && let Some(dropped) = self.log.admit_text(&format!("{address}: {error}"))
         {
-            tracing::warn!(address, %error, dropped, "no handshake with a peer");
+            if error.is_other_node() {
+                tracing::info!(address, %error, dropped, "another node has a member's address");
+            } else {
+                tracing::warn!(address, %error, dropped, "no handshake with a peer");
+            }
         }
         dialled
     }

@@ -73,10 +73,19 @@ impl Error {
     /// that they need no line in the log. An old copy is told by control requests, and logs that
     /// itself; a node that began its next incarnation during the handshake is refused once for one.
     pub(super) fn is_transient(&self) -> bool {
-        matches!(
-            self,
-            Self::Refused(Refusal::NotReady | Refusal::NoCluster | Refusal::OldCopy { .. })
-        )
+        match self {
+            Self::Refused(Refusal::NotReady | Refusal::NoCluster | Refusal::OldCopy { .. }) => true,
+            // A peer that stops closes the connection without a verdict of TLS. One that closes it
+            // because it refuses this node logs the reason itself.
+            Self::Tls(error) => error.kind() != io::ErrorKind::InvalidData,
+            _ => false,
+        }
+    }
+
+    /// Returns true if the address leads to another node than expected, as it does throughout a
+    /// replacement. The leader has its own warning for the member that is missing.
+    pub(super) fn is_other_node(&self) -> bool {
+        matches!(self, Self::Refused(Refusal::OtherNode { .. }))
     }
 
     /// Converts to the error that makes openraft do the right thing: replace a lost connection at

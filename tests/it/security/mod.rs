@@ -8,6 +8,7 @@ mod peer_ports;
 mod peers;
 mod pem_files;
 mod reload;
+mod routine_logs;
 mod secrets;
 mod site;
 mod token_files;

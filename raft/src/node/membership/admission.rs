@@ -18,6 +18,10 @@ use crate::type_config::Peer;
 /// The election timeouts for which a voter must have been silent before it may be replaced.
 const SILENT_TIMEOUTS: u32 = 10;
 
+/// The reply until the voter has been silent for that long. Joining nodes recognise it by its
+/// text, which all releases send.
+pub(super) const VOTER_RESPONDS: &str = "the voter with this address still responds";
+
 /// Most learners that a cluster takes.
 const LEARNERS_MAX: usize = 16;
 
@@ -124,7 +128,7 @@ fn decide(
     let is_silent =
         |old: &u64| silent_for(metrics, *old, led_for) >= replaceable_after(election_timeout);
     if !replaced.iter().all(is_silent) {
-        return wait("the voter with this address still responds");
+        return wait(VOTER_RESPONDS);
     }
     if !known {
         let stale = at_address(false);

@@ -5,9 +5,9 @@ use std::future::pending;
 use std::time::Duration;
 
 use storage::Storage;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::admission::replaceable_after;
+use super::admission::{VOTER_RESPONDS, replaceable_after};
 use crate::node::bootstrap::attempt::{self, BootstrapRound, WaitReason};
 use crate::node::bootstrap::participant::has_log;
 use crate::node::error::Error;
@@ -27,6 +27,10 @@ const OWN_PAUSES_MS: u64 = 100;
 /// An empty node raises a notice when it has waited for this long. A bootstrap takes less.
 const NOTICE_AFTER: Duration = Duration::from_secs(5);
 
+/// A replacement waits for the old voter's silence, and each new leader counts that anew. Only
+/// after this many such waits is the voter reported as running.
+const SILENCE_WAITS_MAX: u32 = 3;
+
 /// The name under which it is stored that this node has been a voter.
 const VOTER_STORED_AS: &str = "voter";
 
@@ -41,6 +45,8 @@ pub(crate) async fn run(context: &NodeContext) -> Error {
     let mut wait = PeerWait::new(NOTICE_AFTER);
     // Two initiators that ask in step would outbid each other again and again.
     let own_pause = Duration::from_millis(context.id % OWN_PAUSES_MS);
+    let silence = replaceable_after(context.election_timeout);
+    let mut first_deferred = None;
     loop {
         if let Some(error) = misplaced(context) {
             return error;
@@ -52,13 +58,22 @@ pub(crate) async fn run(context: &NodeContext) -> Error {
         } else {
             become_member(context).await
         };
-        let reason = match step {
+        let mut reason = match step {
             Ok(reason) => reason,
             Err(error) => return error,
         };
+        let (WaitReason::Temporary(text) | WaitReason::NeedsOperator(text)) = &mut reason;
+        let is_routine = text.ends_with(VOTER_RESPONDS)
+            && first_deferred.get_or_insert_with(Instant::now).elapsed()
+                < silence * SILENCE_WAITS_MAX;
+        if is_routine {
+            *text = format!(
+                "joining: waiting until the voter with this address has been silent for {silence:?}"
+            );
+        }
         // Once this node has a log, the rounds of incarnations report peers that it cannot reach.
-        let (WaitReason::Temporary(text) | WaitReason::NeedsOperator(text)) = &reason;
-        wait.observe(&context.notices, (!has_log(context)).then(|| text.clone()));
+        let is_stuck = !is_routine && !has_log(context);
+        wait.observe(&context.notices, is_stuck.then(|| text.clone()));
         if logged.as_ref() != Some(&reason) {
             match &reason {
                 WaitReason::Temporary(why) => tracing::info!("{why}"),

@@ -323,7 +323,7 @@ where
             Err(error @ (Error::Lost(_) | Error::Timeout(_))) => {
                 tracing::debug!(%address, "peer connection ended: {error}");
             }
-            Err(error) if error.is_transient() => {
+            Err(error) if error.is_transient() || error.is_other_node() => {
                 tracing::debug!(%address, "peer connection refused: {error}");
             }
             Err(error) => {
