@@ -37,7 +37,7 @@ fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
     let mut server = server();
     let browser = Browser::open(&format!("http://{}/", server.admin));
     assert!(!browser.shows("Admin token").contains("Rates"));
-    browser.enter("#token", TOKEN);
+    browser.enter("#token", &format!(" {TOKEN} "));
     let shown = browser.shows("in single mode: locks held 0");
     assert!(shown.starts_with("Ticketing\n\nNo job is known. The server is healthy."));
     assert!(!shown.contains("Rates"), "{shown}");

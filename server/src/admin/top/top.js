@@ -146,7 +146,7 @@ async function refresh() {
 
 byId("login").addEventListener("submit", (event) => {
   event.preventDefault();
-  headers = { Authorization: `Bearer ${byId("token").value}` };
+  headers = { Authorization: `Bearer ${byId("token").value.trim()}` };
   event.target.reset();
 });
 // By then history.js has run too.
