@@ -129,7 +129,7 @@ spec:
             description: Have the disk of {{ $labels.pod }}{{ $labels.instance }} checked.
         # The two topics that are left out have alerts of their own.
         - alert: TicketingNotice
-          expr: max by (namespace, job, topic) (ticketing_notice{topic!~"sticky_places|certificate_expiring"}) == 1
+          expr: max by (namespace, job, topic) (ticketing_notice{topic!~"sticky_places|certificate_expiring|reload_failed"}) == 1
           for: 1m
           labels:
             severity: warning

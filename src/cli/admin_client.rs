@@ -228,15 +228,13 @@ impl AdminClient {
         address: &str,
         path: &str,
     ) -> Result<T, String> {
-        let answer = get(
-            address,
-            &self.tls,
-            path,
-            self.token.as_deref(),
-            self.timeout,
-        )
-        .await;
-        answer.and_then(decode)
+        self.fetch(address, path).await.and_then(decode)
+    }
+
+    /// Asks one node for `path`, and returns its response, whatever it is.
+    pub(super) async fn fetch(&self, address: &str, path: &str) -> Result<HttpAnswer, String> {
+        let token = self.token.as_deref();
+        get(address, &self.tls, path, token, self.timeout).await
     }
 }
 

@@ -113,7 +113,7 @@ impl AnsweringNodes {
                 return Ok(node);
             }
             if Instant::now() >= deadline {
-                let line = "cannot determine which keys are held: none of the queried nodes has \
+                let line = "the cluster's state is unknown: none of the queried nodes has \
                             a quorum and is ready. `ticketing status` shows which nodes are up";
                 return Err(CliError::unavailable(line));
             }

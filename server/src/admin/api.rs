@@ -85,6 +85,8 @@ pub struct NodeStatus {
     pub now_unix_ms: Option<u64>,
     /// Number of grants: a shared key counts once for each holder.
     pub active_keys: u64,
+    /// How many of those are records of runs. Servers before 0.4.2 lack the field.
+    pub records: Option<u64>,
     /// Number of acquires that queue on this node.
     pub waiters: u64,
     /// Number of grants that were ever made: the newest token.
@@ -133,6 +135,8 @@ pub struct MemberStatus {
     pub node_id: String,
     /// The member's client address.
     pub address: String,
+    /// The address at which other nodes dial it. Servers before 0.4.2 lack the field.
+    pub peer_address: Option<String>,
     /// Voter or learner.
     pub kind: MemberKind,
     /// Time since it last answered, in milliseconds; only the leader knows.

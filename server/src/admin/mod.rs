@@ -58,7 +58,7 @@ use raft::node::Notices;
 use support::reloadable::Reloadable;
 use tokio::sync::oneshot;
 
-pub use crate::conditions::files::CERTIFICATE_EXPIRED;
+pub use crate::conditions::files::{CERTIFICATE_EXPIRED, RELOAD_FAILED, failed_reload};
 pub use crate::history::{ContendedKey, Contention, KeyHistory, Moment, PastGrant};
 pub use api::{
     LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedSticky, ListedTerms,

@@ -47,6 +47,7 @@ pub(super) fn status(report: &NodeReport, may_list: bool) -> NodeStatus {
         cluster_time_ms: table.now.0 / 1_000_000,
         now_unix_ms: UNIX_EPOCH.elapsed().ok().map(|now| now.as_millis() as u64),
         active_keys: table.active_keys as u64,
+        records: Some(table.records as u64),
         waiters: driver.map_or(0, |driver| driver.gauges.waiters as u64),
         tokens_granted: table.tokens_granted,
         connections: report.connections as u64,
@@ -86,6 +87,7 @@ fn member(member: &raft::node::Member) -> MemberStatus {
     MemberStatus {
         node_id: hex(member.id),
         address: member.peer.client.clone(),
+        peer_address: Some(member.peer.raft.clone()),
         kind: if member.voter {
             MemberKind::Voter
         } else {

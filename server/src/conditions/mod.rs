@@ -39,11 +39,7 @@ pub(crate) async fn watch_files(
     notices: Arc<FileNotices>,
 ) -> Infallible {
     loop {
-        let own = NodeFiles::new(
-            &address,
-            server.identities().get().hash(),
-            &files.get().certificates,
-        );
+        let own = NodeFiles::new(&address, server.identities().get().hash(), &files.get());
         let members = node
             .as_ref()
             .map(|node| node.overview().members)

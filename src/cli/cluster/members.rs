@@ -2,8 +2,13 @@
 //!
 //! A node joins by itself, as a learner, when it is started with the cluster's settings. With TLS
 //! between nodes, one at a new host needs `admit` first. `add` gives a learner its vote, as soon as
-//! it has the log; `remove` takes a member out. Each is asked of the leader, and ends when its
-//! membership shows the change.
+//! it has the log; `remove` takes a member out. Each is asked of the leader, and ends when the
+//! change is committed.
+//!
+//! Handles: *a change that is lost after it was reported.* The leader's membership shows a change
+//! as soon as it is in its log, perhaps on no disk yet. So the command notes the end of that log,
+//! and waits until the leader has applied it in the same term. A leader never replaces its own
+//! entries, and applies only committed ones.
 
 use std::time::Duration;
 
@@ -289,7 +294,7 @@ fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Asks the leader, whichever node that is by then, until its membership shows the change. A new
+/// Asks the leader, whichever node that is by then, until the change is committed. A new
 /// leader is asked again: the change may have been lost with the old one.
 ///
 /// `is_done` gets the members, and whether a leader has accepted the request. `pending` explains a
@@ -302,10 +307,19 @@ async fn ask_until_done(
 ) -> Result<(), CliError> {
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     let mut asked_in_term = None;
+    let mut commit = CommitWait::default();
     let mut reason: Option<String> = None;
     while Instant::now() < deadline {
         let delay = match members_of_leader(client).await {
-            Ok((_, members)) if is_done(&members, asked_in_term.is_some()) => return Ok(()),
+            Ok((AnsweringNode { status, .. }, members))
+                if is_done(&members, asked_in_term.is_some()) =>
+            {
+                if commit.observe(status.term, status.last_log_index, status.applied_index) {
+                    return Ok(());
+                }
+                reason = Some("the change is not committed yet, and may still be lost".to_owned());
+                None
+            }
             Ok((leader, _)) if asked_in_term == Some(leader.status.term) => None,
             Ok((leader, _)) => match client.change(&leader.admin, path).await {
                 Ok(answer) if answer.status.is_success() => {
@@ -334,10 +348,34 @@ async fn ask_until_done(
     )))
 }
 
+/// The wait for the commit of a change that the leader's membership shows.
+#[derive(Default)]
+struct CommitWait {
+    term: Option<u64>,
+    /// The end of the log when the leader of that term first showed the change.
+    index: Option<u64>,
+}
+
+impl CommitWait {
+    /// Takes a status that shows the change, and returns true if the change is committed.
+    fn observe(&mut self, term: Option<u64>, last: Option<u64>, applied: Option<u64>) -> bool {
+        if self.term != term {
+            *self = Self { term, index: last };
+        }
+        applied >= self.index
+    }
+}
+
 fn is_done(change: MemberChange, id: &str, members: &[MemberStatus]) -> bool {
     let member = members.iter().find(|member| member.node_id == id);
     match change {
-        MemberChange::Promote => member.is_some_and(|member| member.kind == MemberKind::Voter),
+        // Halfway through a replacement, the old voter is still listed beside the new one.
+        MemberChange::Promote => member.is_some_and(|member| {
+            let voters = members.iter().filter(|one| one.kind == MemberKind::Voter);
+            voters
+                .filter(|one| one.address == member.address)
+                .eq([member])
+        }),
         MemberChange::Remove => member.is_none(),
     }
 }
@@ -350,6 +388,7 @@ mod tests {
         MemberStatus {
             node_id: id.to_owned(),
             address: address.to_owned(),
+            peer_address: None,
             kind,
             last_contact_ms: contact,
             lag_entries: Some(0),
@@ -416,5 +455,25 @@ mod tests {
         assert!(!is_done(MemberChange::Promote, "1c", &members));
         assert!(is_done(MemberChange::Remove, "0d", &members));
         assert!(!is_done(MemberChange::Remove, "0c", &members));
+        let mut joint = members;
+        joint[3].kind = MemberKind::Voter;
+        assert!(!is_done(MemberChange::Promote, "1c", &joint));
+    }
+
+    #[test]
+    fn a_change_is_committed_once_the_leader_that_showed_it_has_applied_that_log() {
+        let mut commit = CommitWait::default();
+        for (term, last, applied, expected) in [
+            (1, 10, 9, false),
+            // The next leader may have the change at a later index.
+            (2, 12, 11, false),
+            // Under load, the log always ends beyond what is applied.
+            (2, 15, 12, true),
+        ] {
+            assert_eq!(
+                commit.observe(Some(term), Some(last), Some(applied)),
+                expected
+            );
+        }
     }
 }

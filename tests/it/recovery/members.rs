@@ -147,3 +147,30 @@ fn any_node_passes_an_operators_request_to_the_leader_which_checks_the_token() {
         assert!(logs.lines().any(is_audit), "{logs}");
     }
 }
+
+#[test]
+#[ignore = "needs strace"]
+fn a_removal_that_was_reported_survives_a_crash_of_all_nodes() {
+    let mut cluster = start(&["--cluster-election-timeout-ms", "5000"]);
+    cluster.nodes.iter().for_each(await_ready);
+    let leader = cluster.settle();
+    let (follower, removed) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.nodes[removed].kill();
+    // A write that has not begun is lost with its process, as one without a sync is in a power cut.
+    let slow =
+        |node: usize| disks::inject(&cluster.nodes[node], "pwrite64", "delay_enter=1500000", &[]);
+    let straces = [leader, follower].map(slow);
+    eventually("strace is attached", SETTLE, || {
+        let is_attached = straces.iter().all(|one| one.log().contains("attached"));
+        is_attached.then_some(())
+    });
+    let address = cluster.nodes[removed].address.clone();
+    run_until_done(&cluster, &["members", "remove", &address, "--yes"]);
+    kill_all(&mut cluster);
+    for node in [leader, follower] {
+        cluster.nodes[node].start();
+    }
+    let members = run_until_done(&cluster, &["members"]).output;
+    assert!(!members.contains(&address), "{members}");
+    assert!(straces.iter().all(|one| one.log().contains("DELAYED")));
+}

@@ -99,6 +99,8 @@ fn an_expiry_is_announced_then_fails_status_but_no_probe_and_a_renewal_ends_it()
         site.host(number)
     );
     await_warning(&site, &nodes, &warning);
+    let check = format!("{OPERATORS_STATUS} --check");
+    site.await_output(&check, 1, |text| text.contains(&warning));
 
     // A node refuses a certificate that has expired already, so a slow one gets another.
     let mut end = Duration::ZERO;
@@ -189,5 +191,31 @@ fn every_node_reports_a_follower_with_another_identities_file() {
     fs::write(&path, original).unwrap();
     eventually("the notices end", SETTLE, || {
         ([1, 2, 3].map(notice) == [0.0; 3]).then_some(())
+    });
+}
+
+#[test]
+fn the_check_on_one_node_reports_the_failed_reload_of_another_and_then_its_death() {
+    let _gate = gate::shared();
+    let site = Site::new();
+    site.init("");
+    let mut nodes = site.start_all();
+    let number = follower(&site);
+    let check = format!("{} --check", status(&site, number % 3 + 1));
+    site.await_output(&check, 0, str::is_empty);
+
+    let path = site.folder(number).join("identities.toml");
+    let original = fs::read_to_string(&path).unwrap();
+    fs::write(&path, original.replace("rights", "rihgts")).unwrap();
+    let refused = format!("was refused on {}.", site.host(number));
+    await_warning(&site, &nodes, &refused);
+    site.await_output(&check, 1, |text| text.contains(&refused));
+    fs::write(&path, original).unwrap();
+    site.await_output(&check, 0, str::is_empty);
+
+    nodes[usize::from(number) - 1].kill();
+    let missed = format!("at its peer address {}", site.peer(number));
+    site.await_output(&format!("{check} --json"), 1, |text| {
+        text.starts_with('{') && text.contains(&missed)
     });
 }

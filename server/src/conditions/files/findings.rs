@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{PEER_TLS_CA, RENEW_AUTHORITY, RENEW_CERTIFICATE};
-use crate::reload::CertificateEnd;
+use crate::reload::ReloadStatus;
 
 const DAY_SECONDS: u64 = 24 * 60 * 60;
 
@@ -24,14 +24,14 @@ pub(crate) struct NodeFiles {
     pub(super) first_ca_end: Option<u64>,
     /// The last one. During a rotation, the old CA may expire without harm.
     pub(super) last_ca_end: Option<u64>,
+    /// True if it has refused the present content of a file.
+    #[serde(default)]
+    pub(super) reload_failed: bool,
 }
 
 impl NodeFiles {
-    pub(crate) fn new(
-        address: &str,
-        identities_hash: Option<&str>,
-        ends: &[CertificateEnd],
-    ) -> Self {
+    pub(crate) fn new(address: &str, identities_hash: Option<&str>, files: &ReloadStatus) -> Self {
+        let ends = &files.certificates;
         let unix = |time: SystemTime| {
             time.duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
@@ -45,6 +45,7 @@ impl NodeFiles {
             certificate_end: chains.map(|end| unix(end.at)).min(),
             first_ca_end: authorities.map(|end| unix(end.at)),
             last_ca_end: authorities.map(|end| unix(end.last)),
+            reload_failed: files.refused > 0,
         }
     }
 
@@ -119,9 +120,25 @@ pub(super) fn identities(nodes: &[&NodeFiles]) -> Option<String> {
     ))
 }
 
+pub(super) fn failed_reloads(nodes: &[&NodeFiles]) -> Option<String> {
+    let failed = nodes.iter().filter(|node| node.reload_failed);
+    let addresses = Vec::from_iter(failed.map(|node| node.address.as_str())).join(", ");
+    (!addresses.is_empty()).then(|| failed_reload(&addresses))
+}
+
+/// Describes a failed reload on these nodes. It leaves the error to their logs, because not every
+/// reader of the status may see what is in the files.
+pub fn failed_reload(addresses: &str) -> String {
+    format!(
+        "a changed identities file, secret or certificate was refused on {addresses}. The old one \
+         stays in use, but a restart may fail. The node's log names the file and the error"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reload::CertificateEnd;
 
     #[test]
     fn the_warning_begins_30_days_early_and_names_the_command_that_helps() {
@@ -141,7 +158,11 @@ mod tests {
                 days.map(|day| UNIX_EPOCH + Duration::from_secs(day * DAY_SECONDS));
             let ends = [("tls-cert", own, own), ("peer-tls-ca", first, last)];
             let ends = ends.map(|(flag, at, last)| CertificateEnd { flag, at, last });
-            let nodes = [&NodeFiles::new("a:1", None, &ends)];
+            let files = ReloadStatus {
+                refused: 0,
+                certificates: ends.into(),
+            };
+            let nodes = [&NodeFiles::new("a:1", None, &files)];
             for (text, part) in [
                 (expiring(&nodes, now), warning),
                 (expired(&nodes, now), failure),

@@ -3,8 +3,9 @@
 //! - *Certificates that expire.* Open connections stay, so the cluster looks healthy while it
 //!   refuses every new client.
 //! - *A follower with another identities file.* Nothing fails until it becomes the leader.
+//! - *A changed file that is invalid.* Nothing fails until the node restarts.
 //!
-//! Neither affects health: a restart would not help, and a node does not start with an expired
+//! None affects health: a restart would not help, and a node does not start with an expired
 //! certificate. These notices are logged whenever their text changes, so the countdown to an expiry
 //! appears once a day. `findings` words them, and the admin endpoint collects the others' files.
 
@@ -14,11 +15,20 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(crate) use findings::NodeFiles;
+pub use findings::failed_reload;
 
 /// The topic of the notice that makes `ticketing status` fail.
 pub const CERTIFICATE_EXPIRED: &str = "certificate_expired";
 
-const TOPICS: [&str; 3] = ["certificate_expiring", CERTIFICATE_EXPIRED, "identities"];
+/// The topic of the notice about a changed file that a node has refused.
+pub const RELOAD_FAILED: &str = "reload_failed";
+
+const TOPICS: [&str; 4] = [
+    "certificate_expiring",
+    CERTIFICATE_EXPIRED,
+    "identities",
+    RELOAD_FAILED,
+];
 
 /// The number of polls after which a silent member's files are forgotten. It may have been rolled
 /// back to a version that does not report them.
@@ -45,7 +55,7 @@ struct State {
     /// By address, with the number of polls since each was received.
     known: BTreeMap<String, (NodeFiles, u64)>,
     /// In the order of [`TOPICS`].
-    notices: [FileNotice; 3],
+    notices: [FileNotice; TOPICS.len()],
 }
 
 impl FileNotices {
@@ -64,6 +74,7 @@ impl FileNotices {
             findings::expiring(&all, now),
             findings::expired(&all, now),
             findings::identities(&all),
+            findings::failed_reloads(&all),
         ];
         for ((topic, notice), text) in TOPICS.into_iter().zip(&mut state.notices).zip(texts) {
             match &text {

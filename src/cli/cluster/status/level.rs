@@ -2,7 +2,8 @@
 
 use support::format_version::VERSION_MAX;
 
-use crate::admin::{MemberStatus, NodeStatus, SILENT_MS};
+use super::silence::is_silent;
+use crate::admin::{MemberStatus, NodeStatus};
 
 const ROLLBACK_WINDOW: [&str; 2] = [
     "all members are upgraded, and a rollback is still possible. The switch comes",
@@ -34,10 +35,8 @@ pub(super) fn lines(serving: &NodeStatus) -> Vec<String> {
 
 /// Returns why `member` delays the switch to `format`, if it does.
 fn obstacle(member: &MemberStatus, leader: &NodeStatus, format: u8) -> Option<String> {
-    let is_leader = Some(&member.node_id) == leader.node_id.as_ref();
-    let is_silent = !is_leader && member.last_contact_ms.is_none_or(|ms| ms > SILENT_MS);
     let is_old = |version| version < format;
-    let reason = if is_silent {
+    let reason = if is_silent(member, leader) {
         "does not answer: start it, or remove it from the cluster"
     } else if member.format_version_read.is_some_and(is_old) {
         "runs an older version: upgrade it"

@@ -8,7 +8,9 @@ mod clocks;
 mod inconsistencies;
 mod level;
 mod notices;
+mod problems;
 mod report;
+mod silence;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -33,6 +35,12 @@ use report::{NodeAnswer, clock_skew};
 /// The time between two rounds of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long a problem must last for `--check`. An election or a restart takes less.
+const CHECK_PATIENCE: Duration = Duration::from_secs(3);
+
+/// The time between two rounds of `--check`.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The arguments of `status`.
 #[derive(Args, Debug)]
 pub struct StatusArgs {
@@ -41,6 +49,10 @@ pub struct StatusArgs {
     /// Refresh every second until interrupted; with --json, print one line each time
     #[arg(long)]
     watch: bool,
+    /// Only show what needs attention, such as a dead node, an expiring certificate or a failed
+    /// reload. Exit with 1 if there is anything
+    #[arg(long, conflicts_with = "watch")]
+    check: bool,
 }
 
 /// The answer in JSON.
@@ -57,17 +69,16 @@ pub fn run(args: &StatusArgs) -> Result<(), CliError> {
         if args.watch {
             return watch(&client, is_default, args.admin.output()).await;
         }
+        if args.check {
+            return check(&client, is_default, args.admin.output()).await;
+        }
         let nodes = ask(&client, is_default).await;
         let all = match args.admin.output() {
             OutputFormat::Json if !is_default => nodes.clone(),
             _ => with_leader(&client, &nodes).await,
         };
         match args.admin.output() {
-            OutputFormat::Json => {
-                let (nodes, clock_skew) = (&nodes, clock_skew(&all));
-                let text = serde_json::to_string_pretty(&Nodes { nodes, clock_skew });
-                say!("{}", text.expect("plain data always encodes"));
-            }
+            OutputFormat::Json => print_json(&nodes, clock_skew(&all)),
             OutputFormat::Table => say_unescaped(&table(&all)),
         }
         if let Some(hint) = client.default_hint()
@@ -88,6 +99,44 @@ pub fn run(args: &StatusArgs) -> Result<(), CliError> {
             EXIT_FAILURE
         })
     })
+}
+
+fn print_json(nodes: &[NodeAnswer], clock_skew: Option<ClockSkew<'_>>) {
+    let text = serde_json::to_string_pretty(&Nodes { nodes, clock_skew });
+    say!("{}", text.expect("plain data always encodes"));
+}
+
+/// Prints the problems, and fails if there are any. Otherwise it prints no text, so that cron
+/// sends no mail.
+async fn check(
+    client: &AdminClient,
+    is_default: bool,
+    output: OutputFormat,
+) -> Result<(), CliError> {
+    let deadline = Instant::now() + CHECK_PATIENCE;
+    let (nodes, all, mut found) = loop {
+        let nodes = ask(client, is_default).await;
+        let all = with_leader(client, &nodes).await;
+        let mut found = problems::find(&all);
+        found.extend(problems::of_older_servers(client, &nodes).await);
+        if found.is_empty() || Instant::now() >= deadline {
+            break (nodes, all, found);
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    };
+    if nodes.iter().all(|node| node.status.is_none()) {
+        found.extend(client.default_hint());
+    }
+    if output == OutputFormat::Json {
+        print_json(&nodes, clock_skew(&all));
+    }
+    for line in found.iter().map(|line| escape::inline(line)) {
+        match output {
+            OutputFormat::Json => complain!("{line}"),
+            OutputFormat::Table => say_unescaped(&line),
+        }
+    }
+    exit_with(if found.is_empty() { 0 } else { EXIT_FAILURE })
 }
 
 async fn ask(client: &AdminClient, is_default: bool) -> Vec<NodeAnswer> {

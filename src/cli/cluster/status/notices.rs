@@ -4,21 +4,35 @@ use std::collections::BTreeMap;
 
 use raft::node::Topic;
 
-use crate::admin::NodeStatus;
+use crate::admin::{NodeStatus, RELOAD_FAILED};
 
-/// Returns a line for each build if there are several, and one for each topic of notices.
-pub(super) fn lines(known: &[&NodeStatus]) -> Vec<String> {
+/// Returns a line for each build if there are several.
+pub(super) fn builds(known: &[&NodeStatus]) -> Vec<String> {
     let mut versions: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    let mut topics: BTreeMap<_, (&str, Vec<&str>)> = BTreeMap::new();
     for status in known {
         let build = match &status.commit {
             Some(commit) => format!("{} ({commit})", status.version),
             None => status.version.clone(),
         };
         versions.entry(build).or_default().push(&status.address);
+    }
+    if versions.len() == 1 {
+        versions.clear();
+    }
+    versions
+        .iter()
+        .map(|(version, nodes)| format!("version {version} runs on {}", nodes.join(", ")))
+        .collect()
+}
+
+/// Returns a line for each topic of notices.
+pub(super) fn lines(known: &[&NodeStatus]) -> Vec<String> {
+    let mut topics: BTreeMap<_, (&str, Vec<&str>)> = BTreeMap::new();
+    for status in known {
         for (topic, text) in &status.notices {
-            // Each node has its own view of which peers it can reach.
-            let view = (topic == Topic::Peers.name()).then_some(text);
+            // Each node has its own view of which peers it can reach. Under an older leader, it
+            // also knows only of its own failed reload.
+            let view = (topic == Topic::Peers.name() || topic == RELOAD_FAILED).then_some(text);
             let (shown, nodes) = topics.entry((topic, view)).or_insert((text, Vec::new()));
             nodes.push(&status.address);
             // Each node counts times by itself, and those of the leader decide.
@@ -27,14 +41,8 @@ pub(super) fn lines(known: &[&NodeStatus]) -> Vec<String> {
             }
         }
     }
-    if versions.len() == 1 {
-        versions.clear();
-    }
-    let versions = versions
-        .iter()
-        .map(|(version, nodes)| format!("version {version} runs on {}", nodes.join(", ")));
     let topics = topics.iter().map(|((topic, _), (text, nodes))| {
         format!("{topic} (seen by {}): {text}", nodes.join(", "))
     });
-    versions.chain(topics).collect()
+    topics.collect()
 }

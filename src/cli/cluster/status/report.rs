@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::clocks::ClockSkew;
 use super::inconsistencies::{self, short};
-use super::{level, notices};
+use super::{level, notices, silence};
 use crate::admin::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
 use crate::cli::text_table::{Align, TextTable, brief, grouped};
 use crate::escape;
@@ -66,26 +66,37 @@ impl Line {
 /// Returns the whole text.
 pub(super) fn lines(nodes: &[NodeAnswer]) -> Vec<Line> {
     let known: Vec<&NodeStatus> = nodes.iter().filter_map(|n| n.status.as_ref()).collect();
-    // For a moment there may be two: one that was cut off has not noticed yet.
-    let leader = known
+    let leader = leader(&known);
+    let mut lines = heading(&known, leader);
+    lines.extend(table(nodes, leader));
+    let silent = leader
         .iter()
-        .filter(|status| status.active && status.mode == Mode::Cluster)
-        .max_by_key(|status| status.term);
-    let mut lines = heading(&known, leader.copied());
-    lines.extend(table(nodes, leader.copied()));
-    lines.extend(totals(&known, leader.copied()));
+        .flat_map(|leader| silence::lines(leader, &known));
+    lines.extend(silent.map(|text| Line(Tone::Alarm, text)));
+    lines.extend(totals(&known, leader));
     let single = known.iter().find(|s| s.active && s.mode == Mode::Single);
-    let level = leader.or(single).map(|serving| level::lines(serving));
+    let level = leader.or(single.copied()).map(level::lines);
     let level = level.unwrap_or_default().into_iter();
     lines.extend(level.map(|text| Line(Tone::Plain, text)));
     lines.extend(
         inconsistencies::find(&known)
             .into_iter()
             .chain(clock_skew(nodes).iter().flat_map(ClockSkew::lines))
+            .chain(notices::builds(&known))
             .chain(notices::lines(&known))
             .map(|text| Line(Tone::Alarm, text)),
     );
     lines
+}
+
+/// Returns the node that serves as the cluster's leader.
+pub(super) fn leader<'a>(known: &[&'a NodeStatus]) -> Option<&'a NodeStatus> {
+    // For a moment there may be two: one that was cut off has not noticed yet.
+    known
+        .iter()
+        .copied()
+        .filter(|status| status.active && status.mode == Mode::Cluster)
+        .max_by_key(|status| status.term)
 }
 
 fn heading(known: &[&NodeStatus], leader: Option<&NodeStatus>) -> Vec<Line> {
@@ -173,7 +184,7 @@ fn answered(status: &NodeStatus, leader: Option<&NodeStatus>) -> (Vec<String>, T
     let mark = if leads { '*' } else { ' ' };
     let cells = vec![
         format!("{mark} {}", status.address),
-        status.role.map_or("single", role).to_owned(),
+        role(status).to_owned(),
         if status.ready { "yes" } else { "no" }.to_owned(),
         status.applied_index.map_or("-".to_owned(), grouped),
         lag,
@@ -211,8 +222,13 @@ fn contact(member: &MemberStatus) -> String {
     member.last_contact_ms.map_or("never".to_owned(), brief)
 }
 
-fn role(role: NodeRole) -> &'static str {
+fn role(status: &NodeStatus) -> &'static str {
+    let Some(role) = status.role else {
+        return "single";
+    };
     match role {
+        // Raft keeps a leader without a quorum in its role until it learns of a newer term.
+        NodeRole::Leader if !status.active => "inactive",
         NodeRole::Leader => "leader",
         NodeRole::Follower => "follower",
         NodeRole::Candidate => "candidate",
@@ -233,9 +249,13 @@ fn totals(known: &[&NodeStatus], leader: Option<&NodeStatus>) -> Vec<Line> {
     let Some(best) = leader.or_else(furthest) else {
         return Vec::new();
     };
+    let (what, count) = match best.records {
+        Some(records) => ("locks held", best.active_keys.saturating_sub(records)),
+        None => ("locks and records", best.active_keys),
+    };
     let mut text = format!(
-        "locks held {}, waiters {}, tokens granted {}, state {}",
-        grouped(best.active_keys),
+        "{what} {}, waiters {}, tokens granted {}, state {}",
+        grouped(count),
         grouped(best.waiters),
         grouped(best.tokens_granted),
         best.state_hash,

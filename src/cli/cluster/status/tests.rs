@@ -9,6 +9,7 @@ fn member(number: u64, contact: Option<u64>, lag: u64) -> MemberStatus {
     MemberStatus {
         node_id: format!("{number:016x}"),
         address: format!("127.0.0.1:522{number}"),
+        peer_address: Some(format!("127.0.0.1:622{number}")),
         kind: MemberKind::Voter,
         last_contact_ms: contact,
         lag_entries: Some(lag),
@@ -45,7 +46,8 @@ fn node(number: u64, role: NodeRole) -> NodeAnswer {
         purged_index: None,
         cluster_time_ms: 5,
         now_unix_ms: None,
-        active_keys: 12,
+        active_keys: 19,
+        records: Some(7),
         waiters: if leads { 3 } else { 0 },
         tokens_granted: 98_765,
         connections: 340,
@@ -94,6 +96,8 @@ cluster 3f2a90b1, term 7, version 0.1.0, 127.0.0.1:5225 leads
   127.0.0.1:5226  follower  yes    1,234,567       3    12 ms        0    340
   127.0.0.1:5227  (voter)   ?              -  40,000   61.5 s        -      -
   admin 127.0.0.1:7227  unreachable: Connection refused (os error 111)
+the leader cannot reach 127.0.0.1:5227 at its peer address 127.0.0.1:6227:
+  start the node, or if it is running, open that port in the firewall
 
 locks held 12, waiters 3, tokens granted 98,765, state 00f00d0000f00d00
 protocol level 3";
@@ -263,4 +267,75 @@ fn clocks_that_differ_are_named_and_slow_or_older_nodes_are_not() {
         assert_eq!(line, expected, "{clock_ms:?} {during:?}");
         assert!(verdict::are_healthy(&nodes));
     }
+}
+
+/// Returns a leader that is in contact with all members, and one follower, after `change`.
+fn changed(change: fn(&mut NodeStatus, &mut NodeStatus)) -> [NodeAnswer; 2] {
+    let mut nodes = [node(5, NodeRole::Leader), node(6, NodeRole::Follower)];
+    let [leader, follower] = nodes.each_mut().map(|node| node.status.as_mut().unwrap());
+    seen(leader, 2).last_contact_ms = Some(12);
+    change(leader, follower);
+    nodes
+}
+
+fn seen(by: &mut NodeStatus, index: usize) -> &mut MemberStatus {
+    &mut by.members.as_mut().unwrap()[index]
+}
+
+#[test]
+fn the_check_finds_nothing_in_an_upgrade() {
+    let nodes = changed(|leader, follower| {
+        leader.format_version_written = Some(VERSION_MAX - 1);
+        follower.version = "0.2.0".to_owned();
+    });
+    assert!(shown(&nodes).contains("runs on") && shown(&nodes).contains("not switched"));
+    assert_eq!(problems::find(&nodes), [""; 0]);
+}
+
+#[test]
+fn the_check_names_each_problem() {
+    let finds = |expected: &str, nodes: &[NodeAnswer]| {
+        let found = problems::find(nodes).join("\n");
+        assert!(found.contains(expected), "{expected}: {found}");
+    };
+    finds("no status from 127.0.0.1:7225", &[gone(5)]);
+    finds("5225 does not respond", &[node(6, NodeRole::Follower)]);
+    finds("6227:\n  start the node", &[node(5, NodeRole::Leader)]);
+    let after = |expected, change| finds(expected, &changed(change));
+    after("5226 is not ready", |_, follower| follower.ready = false);
+    after("DIVERGED", |_, follower| follower.state_hash.clear());
+    after("5227 has no vote", |leader, _| {
+        seen(leader, 2).kind = MemberKind::Learner;
+    });
+    after("novel (seen by 127.0.0.1:5226): text", |_, follower| {
+        follower.notices.insert("novel".into(), "text".into());
+    });
+    after("the clock of", |leader, follower| {
+        (leader.now_unix_ms, follower.now_unix_ms) = (Some(0), Some(3_600_000));
+    });
+    after("6226:\n  the node is running", |older_leader, _| {
+        let member = seen(older_leader, 1);
+        (member.last_contact_ms, member.peer_address) = (None, None);
+    });
+    after("5226 now runs without", |leader, emptied| {
+        seen(leader, 1).last_contact_ms = None;
+        emptied.node_id = Some("new".to_owned());
+    });
+}
+
+#[test]
+fn no_row_says_leader_without_a_quorum() {
+    let nodes = changed(|leader, _| (leader.active, leader.leader) = (false, None));
+    let text = shown(&nodes[..1]);
+    assert!(
+        text.contains("no leader") && text.contains("5225  inactive"),
+        "{text}"
+    );
+    assert!(problems::find(&nodes[..1])[0].starts_with("no leader is known"));
+}
+
+#[test]
+fn the_count_of_an_older_server_is_not_called_locks_held() {
+    let text = shown(&changed(|leader, _| leader.records = None));
+    assert!(text.contains("locks and records 19,"), "{text}");
 }

@@ -1,0 +1,46 @@
+//! The lines about members that the leader cannot reach.
+
+use crate::admin::{MemberStatus, NodeStatus, SILENT_MS};
+
+/// Returns two lines for each such member: where it is missed, and the remedy.
+pub(super) fn lines(leader: &NodeStatus, known: &[&NodeStatus]) -> Vec<String> {
+    let members = leader.members.iter().flatten();
+    let silent = members.filter(|member| is_silent(member, leader));
+    Vec::from_iter(silent.flat_map(|member| describe(member, leader, known)))
+}
+
+/// Returns true if `member` has not replied to `leader` recently.
+pub(super) fn is_silent(member: &MemberStatus, leader: &NodeStatus) -> bool {
+    Some(&member.node_id) != leader.node_id.as_ref()
+        && member.last_contact_ms.is_none_or(|ms| ms > SILENT_MS)
+}
+
+fn describe(member: &MemberStatus, leader: &NodeStatus, known: &[&NodeStatus]) -> [String; 2] {
+    let (address, id) = (&member.address, &member.node_id);
+    let running = known.iter().find(|node| node.address == *address);
+    let has_its_address =
+        |other: &MemberStatus| other.address == *address && !is_silent(other, leader);
+    if running.is_some_and(|node| node.node_id.as_ref() != Some(id))
+        || leader.members.iter().flatten().any(has_its_address)
+    {
+        return [
+            format!("the leader cannot reach the member {id}:"),
+            format!("  {address} now runs without that member's data"),
+        ];
+    }
+    // An older leader does not report peer addresses, but another node may.
+    let views = known.iter().flat_map(|node| node.members.iter().flatten());
+    let mut views = views.filter(|view| view.node_id == *id);
+    let place = match views.find_map(|view| view.peer_address.as_ref()) {
+        Some(peer) => format!("its peer address {peer}"),
+        None => "its peer port".to_owned(),
+    };
+    let remedy = match running {
+        Some(_) => "the node is running, so open that port in the firewall, or see its log",
+        None => "start the node, or if it is running, open that port in the firewall",
+    };
+    [
+        format!("the leader cannot reach {address} at {place}:"),
+        format!("  {remedy}"),
+    ]
+}
