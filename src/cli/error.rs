@@ -42,8 +42,11 @@ impl CliError {
         Self::new(code, "")
     }
 
-    /// Prefixes the message with `subject` and a colon.
+    /// Prefixes the message with `subject` and a colon. A silent error stays silent.
     pub(super) fn context(self, subject: &str) -> Self {
+        if self.message.is_empty() {
+            return self;
+        }
         Self::new(self.code, format_args!("{subject}: {self}"))
     }
 

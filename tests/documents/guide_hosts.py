@@ -133,6 +133,7 @@ class Hosts(contextlib.ExitStack):
             "HOME": str(self.folder),
             "BINARY": str(BINARY),
             "NO_COLOR": "1",
+            "TZ": "Europe/Berlin",
             "TICKETING_ADDRS": self.cluster.addresses[0],
             "TICKETING_ADMIN_ADDRS": f"127.0.0.1:{self.cluster.admin_ports[0]}",
         }

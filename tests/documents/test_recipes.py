@@ -291,12 +291,16 @@ class Recipes(ServerTest):
         webhook = self.enterContext(Webhook())
         self.use_admin_ports()
         self.environment["WEBHOOK_URL"] = f"http://127.0.0.1:{webhook.server_port}/"
+        await_that("all nodes are ready", lambda: self.code("ticketing status") == 0)
         for code in (0, 3):
             self.script("make-report", f"exit {code}")
             self.assertEqual((self.code(line.replace("cron/", f"cron/{code}")), self.code(check)), (code, 0))
-        self.cluster.kill(*self.cluster.indexes)
-        self.assertEqual(self.code(check), 0)
-        failure, outage = (body["text"] for body in webhook.bodies)
+        # Only the job that has succeeded.
+        for nodes in ([2], [0, 1]):
+            self.cluster.kill(*nodes)
+            self.assertEqual(self.code(check.replace("cron/", "cron/0")), 0)
+        failure, dead_node, outage = (body["text"] for body in webhook.bodies)
+        self.assertIn(f"no status from 127.0.0.1:{self.cluster.admin_ports[2]}", dead_node)
         self.assertRegex(failure, "(?s)cron/3report.*exit 3")
         self.assertIn(str(self.cluster.admin_ports[0]), outage)
 

@@ -75,8 +75,8 @@ impl CallTiming {
         let late = |seconds| {
             format!(
                 "this call came {} after its run's tick, and is skipped because that run has a \
-                 record. If cron made the call, its fields differ from the schedule. To run the \
-                 job again, first use `ticketing once --forget`",
+                 record. If cron made the call, its time zone or its fields differ from the \
+                 schedule's. To run the job again, first use `ticketing once --forget`",
                 span(seconds)
             )
         };

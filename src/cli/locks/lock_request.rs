@@ -157,12 +157,22 @@ pub(super) enum Renewal {
 
 /// How a wait is counted and reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WaitStyle {
+pub(super) enum WaitStyle<'a> {
     /// It starts once a server is reached, and a long one is reported.
     Interactive,
     /// It starts at once, because a longer wait than asked for could outlast the record of the run.
     /// Waiting for a holder is normal for a scheduled job, and is reported only on a terminal.
-    Scheduled,
+    Scheduled { record: &'a str },
+}
+
+impl WaitStyle<'_> {
+    /// Adds the run's name to an error, so that cron's mail tells which run is affected.
+    fn name_run(self, error: CliError) -> CliError {
+        match self {
+            Self::Interactive => error,
+            Self::Scheduled { record } => error.context(&format!("{record:?}")),
+        }
+    }
 }
 
 /// One request for one or several locks.
@@ -178,7 +188,7 @@ pub(super) struct LockRequest<'a> {
     pub(super) max_hold: Option<Duration>,
     /// A key that an enclosing `lock` holds. Waiting for it is useless, so there is one try.
     pub(super) held_by_parent: Option<&'a Key>,
-    pub(super) style: WaitStyle,
+    pub(super) style: WaitStyle<'a>,
 }
 
 impl LockRequest<'_> {
@@ -246,7 +256,7 @@ impl LockRequest<'_> {
                 match self.ask(send).await {
                     Ok(tickets) => Ok(tickets),
                     // Printed now, because withdrawing the request below may take a while.
-                    Err(error) => Err(self.refused(&error).await.report()),
+                    Err(error) => Err(self.style.name_run(self.refused(&error).await).report()),
                 }
             } => outcome,
         };
@@ -332,7 +342,7 @@ impl LockRequest<'_> {
         Ok(match self.style {
             _ if self.held_by_parent.is_some() => Duration::ZERO,
             WaitStyle::Interactive => wait,
-            WaitStyle::Scheduled => wait.saturating_sub(started.elapsed()),
+            WaitStyle::Scheduled { .. } => wait.saturating_sub(started.elapsed()),
         })
     }
 

@@ -9,6 +9,7 @@ mod examples;
 mod failing_examples;
 mod failovers;
 mod grants;
+mod job_mails;
 mod job_order;
 mod lease_end;
 mod lock;

@@ -108,6 +108,7 @@ pub(super) fn files(nodes: &[Node], shared: &SharedFiles, absolute: &Path) -> Ve
         addresses,
         token_file,
         &absolute.join(operator),
+        "/etc/ticketing-operator",
     );
     vec![
         NewFile::public(operator.join("env.sh"), script),

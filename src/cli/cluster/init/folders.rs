@@ -250,6 +250,7 @@ pub(super) fn client_files(
         addresses,
         token_file,
         absolute,
+        "/etc/ticketing-client",
     );
     let file = |name, content, access| NewFile {
         path: Path::new(CLIENTS).join(name),
@@ -264,18 +265,23 @@ pub(super) fn client_files(
 }
 
 /// Returns the `env.sh` of the folder at `absolute`, with these two variables and the CA.
+///
+/// A POSIX shell does not tell a sourced file its path. So the script also tries `absolute`, and
+/// then `installed`, where the manual puts a copy.
 pub(super) fn env_script(
     purpose: &str,
     (addresses_variable, addresses): (&str, &str),
     (token_variable, token_file): (&str, &str),
     absolute: &Path,
+    installed: &str,
 ) -> String {
     let (addresses, absolute) = (quoted(addresses), quoted_path(absolute));
     format!(
         "# Source this file to set up {purpose}. In bash and zsh\n\
-         # the folder may be anywhere. For other shells, correct its path below after a move.\n\
+         # the folder may be anywhere. Other shells try the two paths below.\n\
          ticketing_folder=$(CDPATH= cd -- \"$(dirname -- \"${{BASH_SOURCE:-$0}}\")\" && pwd)\n\
          grep -qs ticketing_folder \"$ticketing_folder/env.sh\" || ticketing_folder={absolute}\n\
+         [ -r \"$ticketing_folder/ca.pem\" ] || ticketing_folder={installed}\n\
          export {addresses_variable}={addresses}\n\
          export TICKETING_CA=\"$ticketing_folder/ca.pem\"\n\
          export {token_variable}=\"$ticketing_folder/{token_file}\"\n\

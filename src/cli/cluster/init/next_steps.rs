@@ -251,14 +251,14 @@ pub(super) fn join(root: &Path, cluster: &Cluster<'_>, added: &[Node], replaced:
         "\n3. Update these lines for the next start. Nothing needs a restart now.\n   \
          In the other nodes' ticketing.env, with CLUSTER_BOOTSTRAP=never:\n     \
          CLUSTER_PEERS={}\n   \
-         In the clients' env.sh:\n     \
+         In the clients' env.sh, and without `export` in their crontabs and units:\n     \
          export TICKETING_ADDRS={}",
         peer_list(all),
         quoted(&client_list(all))
     );
     if cluster.opens_admin {
         say!(
-            "   In the operators' env.sh:\n     \
+            "   In the operators' env.sh, and without `export` in a monitor's crontab:\n     \
              export TICKETING_ADMIN_ADDRS={}\n   \
              In prometheus.yml:\n     \
              - targets: {}",

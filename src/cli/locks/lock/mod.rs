@@ -262,7 +262,7 @@ impl<'a> LockedJob<'a> {
     }
 
     /// Waits for the locks.
-    pub(super) async fn acquire(&mut self, style: WaitStyle) -> Result<TicketSet, CliError> {
+    pub(super) async fn acquire(&mut self, style: WaitStyle<'_>) -> Result<TicketSet, CliError> {
         let args = self.args;
         let request = LockRequest {
             flags: &args.request,

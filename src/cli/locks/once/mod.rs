@@ -221,14 +221,15 @@ async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), C
         notices::early(record, run.early, request.is_quiet());
         unless_signalled(&mut job, tokio::time::sleep(run.early)).await?;
     }
-    let tickets = job.acquire(WaitStyle::Scheduled).await?;
+    let tickets = job.acquire(WaitStyle::Scheduled { record }).await?;
     let mut ticket = tickets.into_iter().next().expect("there is one key");
     let once = args.describe(run, &request.label(std::process::id(), None));
     let is_too_late = || called.elapsed() >= run.remember;
     let begun = ticket.begin_run_in_time(once, is_too_late);
     let decision = begin(args, &mut job, begun).await.map(|begun| {
         if let Some(warning) = begun.warning.filter(|_| !request.is_quiet()) {
-            complain!("warning: {record:?}: {warning}");
+            let zones = args.naming.zone_hint(&warning).unwrap_or_default();
+            complain!("warning: {record:?}: {warning}{zones}");
         }
         begun.decision
     });
@@ -257,7 +258,7 @@ async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), C
             }
             Err(waited_too_long(record, run.remember))
         }
-        Err(error) => Err(error),
+        Err(error) => Err(error.context(&format!("{record:?}"))),
     };
     // If the release fails, the lease ends the grant.
     let _ = ticket.release().await;

@@ -43,6 +43,19 @@ impl NamingArgs {
         }
         Ok(self.id.clone().map(NamedRun::of_id))
     }
+
+    /// Returns a sentence to add to the leader's warning about a late call, if `--tz` is not this
+    /// host's zone. The leader knows neither of the two.
+    pub(super) fn zone_hint(&self, warning: &str) -> Option<String> {
+        let given = self
+            .tz
+            .as_ref()
+            .filter(|_| warning.contains("If cron made the call"))?;
+        let (host, given) = (zone::of_host_unless(given)?, given.iana_name()?);
+        Some(format!(
+            ". This host's time zone is {host}, but --tz is {given}"
+        ))
+    }
 }
 
 /// Parses a period. A month or a year would be an average, and drift against the calendar.

@@ -1,4 +1,4 @@
-//! Finds the time zone of a schedule without `--tz`.
+//! Finds this host's time zone: as the default of `--tz`, and to compare it with that flag.
 
 use std::io::ErrorKind;
 
@@ -28,22 +28,34 @@ pub(super) fn default() -> Result<TimeZone, CliError> {
     )))
 }
 
-/// Returns true if a value of `TZ` (a name, a rule or a path) means UTC all year.
-fn is_utc(value: &str) -> bool {
-    let zone = match value.trim_start_matches(':') {
-        "" => return true,
+/// Returns the abbreviation of this host's zone, unless it now has the same time as `given`.
+pub(super) fn of_host_unless(given: &TimeZone) -> Option<String> {
+    let zone = read(std::env::var("TZ").as_deref().unwrap_or(HOST_ZONE_FILE))?;
+    let now = Timestamp::now();
+    let host = zone.to_offset_info(now);
+    (host.offset() != given.to_offset(now)).then(|| host.abbreviation().to_owned())
+}
+
+/// Reads a value of `TZ`: a name, a rule or a path.
+fn read(value: &str) -> Option<TimeZone> {
+    match value.trim_start_matches(':') {
+        "" => Some(TimeZone::UTC),
         path if path.starts_with('/') => match std::fs::read(path) {
             Ok(bytes) => TimeZone::tzif(path, &bytes).ok(),
             // The C library also takes a missing file for UTC.
-            Err(error) => return error.kind() == ErrorKind::NotFound,
+            Err(error) => (error.kind() == ErrorKind::NotFound).then_some(TimeZone::UTC),
         },
         name => schedule::zone(name)
             .ok()
             .or_else(|| TimeZone::posix(name).ok()),
-    };
+    }
+}
+
+/// Returns true if a value of `TZ` means UTC all year.
+fn is_utc(value: &str) -> bool {
     let now = Timestamp::now();
     // London has the offset of UTC only until its next change of the clocks.
-    zone.is_some_and(|zone| {
+    read(value).is_some_and(|zone| {
         let next = zone.following(now).next();
         zone.to_offset(now) == Offset::UTC && next.is_none_or(|next| next.offset() == Offset::UTC)
     })
