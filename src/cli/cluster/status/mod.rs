@@ -113,13 +113,15 @@ async fn check(
     is_default: bool,
     output: OutputFormat,
 ) -> Result<(), CliError> {
-    let deadline = Instant::now() + CHECK_PATIENCE;
+    let mut first_seen: Option<Instant> = None;
     let (nodes, all, mut found) = loop {
         let nodes = ask(client, is_default).await;
         let all = with_leader(client, &nodes).await;
         let mut found = problems::find(&all);
         found.extend(problems::of_older_servers(client, &nodes).await);
-        if found.is_empty() || Instant::now() >= deadline {
+        // Counted from the end of the first round, so that a slow one is repeated too.
+        let lasted = first_seen.get_or_insert_with(Instant::now).elapsed();
+        if found.is_empty() || lasted >= CHECK_PATIENCE {
             break (nodes, all, found);
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
