@@ -18,7 +18,7 @@ type unitWarnings chan string
 func (w unitWarnings) Debug(string, ...any) {}
 
 func (w unitWarnings) Warn(message string, details ...any) {
-	if strings.Contains(fmt.Sprint(details), "Remember") {
+	if strings.Contains(fmt.Sprint(details...), "Remember") {
 		w <- message
 	}
 }
