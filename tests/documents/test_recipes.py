@@ -229,6 +229,14 @@ class Recipes(ServerTest):
         self.assertEqual((self.code(line), self.code("ticketing jobs --check")), (0, 1))
         self.assertEqual(self.jobs(), [("background", "failed")])
 
+    def test_a_job_under_setsid_may_leave_a_process_behind(self) -> None:
+        self.script("make-report", "timeout 60 sh -c 'until [ -e ended ]; do sleep 0.1; done; : >survived' >/dev/null 2>&1 &")
+        line = self.wrapped("helper", block("guide/RECIPES.md", "Wrapping an existing line", 2))
+        self.use_admin_ports()
+        self.assertEqual((self.code(line), self.jobs()), (0, [("helper", "ok")]))
+        (self.folder / "ended").touch()
+        await_that("the helper continues", (self.folder / "survived").exists)
+
     def test_retries_sleep_longer_each_time_and_end_with_the_third(self) -> None:
         line = due_at(command_of("Spacing out retries"), hours_ago=0)
         self.script("sleep", 'echo "$1" >>runs')

@@ -201,6 +201,11 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
+        "sudo --preserve-env",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
         "docker exec app",
         Trial::Elsewhere("tests/documents"),
     ),

@@ -17,6 +17,7 @@ mod messages;
 mod names;
 mod once;
 mod operate;
+mod other_sessions;
 mod outages;
 mod outliving;
 mod reference;

@@ -82,6 +82,33 @@ fn a_line_does_what_it_does_in_its_own_shell_whatever_the_users_is() {
 }
 
 #[test]
+fn a_line_that_may_rely_on_bash_gets_a_warning_where_dash_runs_it() {
+    let server = Server::single(&[]);
+    let is_dash = std::fs::canonicalize("/bin/sh").unwrap().ends_with("dash");
+    let path = format!("{}:~/bin", std::env::var("PATH").unwrap());
+    let (bash, dot) = (("SHELL", "/bin/bash"), ". /dev/null");
+    for (id, variable, words, warns) in [
+        ("dot", bash, &["-c", dot][..], true),
+        // This host skips the run.
+        ("dot", bash, &["-c", dot], false),
+        ("env", ("BASH_ENV", "/dev/null"), &["-c", "true"], true),
+        ("path", ("PATH", &path), &["-c", "true"], true),
+        ("plain", bash, &["-c", "true ."], false),
+        ("cron", ("SHELL", "/bin/sh"), &["-c", dot], false),
+        ("syntax", bash, &["-c", ". /dev/null &>/dev/null"], false),
+        ("bash", bash, &["--", "bash", "-c", dot], false),
+        ("sh", bash, &["--", "sh", "-c", dot], false),
+    ] {
+        let mut once = client("once", &server.address, &["--id", id, "job"]);
+        once.args(words).envs([bash, variable]);
+        let (exit, _, error) = result_of(once);
+        let edits = ["`-- bash -c`", "`-- sh -c`"].map(|edit| error.matches(edit).count());
+        let expected = [usize::from(warns && is_dash); 2];
+        assert_eq!((exit, edits), (0, expected), "{id}: {error}");
+    }
+}
+
+#[test]
 fn the_flag_is_read_only_before_a_command() {
     let server = Server::single(&[]);
     for (words, exit, said) in [

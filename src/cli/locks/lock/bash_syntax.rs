@@ -66,14 +66,13 @@ pub(super) trait Host {
 
 /// Returns true if `line` has syntax that only bash has.
 pub(super) fn needs_bash(line: &str, host: &dyn Host) -> bool {
-    let mut scanner = Scanner {
-        rest: line,
-        host,
-        depth: 0,
-        defined: Vec::new(),
-        here_documents: Vec::new(),
-    };
-    scanner.commands() == Break(Stop::Found)
+    Scanner::new(line, host).commands() == Break(Stop::Found)
+}
+
+/// Returns true if `line`, which does not need bash, reads a file with the command `.`.
+pub(super) fn sources_file(line: &str, host: &dyn Host) -> bool {
+    let mut scanner = Scanner::new(line, host);
+    scanner.commands().is_continue() && scanner.sources_file
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,9 +99,22 @@ struct Scanner<'a> {
     defined: Vec<&'a str>,
     /// The delimiters of the here-documents that begin on the next line.
     here_documents: Vec<String>,
+    /// True if one of the commands so far is `.`.
+    sources_file: bool,
 }
 
 impl<'a> Scanner<'a> {
+    fn new(line: &'a str, host: &'a dyn Host) -> Self {
+        Self {
+            rest: line,
+            host,
+            depth: 0,
+            defined: Vec::new(),
+            here_documents: Vec::new(),
+            sources_file: false,
+        }
+    }
+
     /// Reads commands up to the end, or past the `)` that closes them.
     fn commands(&mut self) -> Scan {
         // The words of the current command so far, as they are written.
@@ -149,6 +161,8 @@ impl<'a> Scanner<'a> {
             // dash has ten descriptors, and takes a larger number for a word.
             return found_if(word.len() > 1 && matches!(words[..], [] | ["exec"] | ["}"]));
         }
+        // nvm's instructions write it with a backslash.
+        self.sources_file |= words.is_empty() && matches!(word, "." | r"\.");
         match words[..] {
             [] if KEYWORDS.contains(&word) => return Continue(()),
             [] if !name.is_empty() && after_name.starts_with('=') => {
@@ -502,6 +516,16 @@ mod tests {
             for line in lines.trim().lines() {
                 assert_eq!(needs_bash(line, &Sample), expected, "{line}");
             }
+        }
+    }
+
+    #[test]
+    fn a_dot_reads_a_file_only_in_the_place_of_a_command() {
+        for line in [". ./env; job", r"[ -s a ] && \. a", "(if a; then . b; fi)"] {
+            assert!(sources_file(line, &Sample), "{line}");
+        }
+        for line in ["./job .", "ssh host '. ./env; job'", "job # ; . ./env"] {
+            assert!(!sources_file(line, &Sample), "{line}");
         }
     }
 

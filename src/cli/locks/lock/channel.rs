@@ -1,5 +1,5 @@
 //! The channel between `ticketing lock` and its supervisor, and that between the supervisor and the
-//! process that becomes the command. New ends of the lease go down, and a [`Report`] comes up.
+//! process that becomes the command. Each [`Update`] goes down, and a [`Report`] comes up.
 //!
 //! Fault answered: a command that keeps running because its supervisor believes in a renewal that
 //! did not happen. The supervisor only acts on the last deadline that it received. A message is
@@ -22,9 +22,43 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
+use rustix::process::Signal;
 
-/// More than the text of an instant has.
-const MESSAGE_BYTES_MAX: usize = 64;
+use super::clock::SharedInstant;
+use super::leftovers::Leftovers;
+use super::stop_signal;
+
+/// More than the longest report has.
+const MESSAGE_BYTES_MAX: usize = 2048;
+
+/// A message to the supervisor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Update {
+    /// The lease now ends then.
+    LeaseEnd(SharedInstant),
+    /// The terminal has sent this signal to its foreground group.
+    Typed(Signal),
+}
+
+impl Display for Update {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LeaseEnd(instant) => write!(f, "{instant}"),
+            Self::Typed(signal) => write!(f, "typed {}", signal.as_raw()),
+        }
+    }
+}
+
+impl FromStr for Update {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.strip_prefix("typed ") {
+            Some(signal) => stop_signal::parse(signal).map(Self::Typed),
+            None => text.parse().map(Self::LeaseEnd),
+        }
+    }
+}
 
 /// How a command came to its exit code. The code alone cannot tell, because a command may use any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,16 +74,18 @@ pub(in crate::cli::locks) enum Ending {
 }
 
 /// The supervisor's last message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) ending: Ending,
-    /// The number of processes that outlasted the command and were killed.
-    pub(super) leftovers: usize,
+    /// The processes that outlasted the command and were killed.
+    pub(super) killed: Leftovers,
+    /// Those that could not be killed.
+    pub(super) survivors: Leftovers,
 }
 
 impl Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} {}", self.ending, self.leftovers)
+        write!(f, "{:?}\t{}\t{}", self.ending, self.killed, self.survivors)
     }
 }
 
@@ -58,11 +94,14 @@ impl FromStr for Report {
 
     fn from_str(text: &str) -> Result<Self, ()> {
         use Ending::{Exited, NotStarted, Signalled, Stopped};
-        let (ending, leftovers) = text.split_once(' ').ok_or(())?;
+        let [ending, killed, survivors] = text.split('\t').collect::<Vec<_>>()[..] else {
+            return Err(());
+        };
         let mut all = [NotStarted, Exited, Signalled, Stopped].into_iter();
         Ok(Self {
             ending: all.find(|one| format!("{one:?}") == ending).ok_or(())?,
-            leftovers: leftovers.parse().map_err(drop)?,
+            killed: killed.parse()?,
+            survivors: survivors.parse()?,
         })
     }
 }
@@ -128,28 +167,53 @@ impl Channel {
 
     /// Returns the newest message, if any has arrived since the last call.
     pub(super) fn newest<T: FromStr>(&self) -> Option<T> {
-        let (mut buffer, mut newest) = ([0; MESSAGE_BYTES_MAX], None);
+        self.receive().pop()
+    }
+
+    /// Returns the messages that have arrived since the last call, oldest first.
+    pub(super) fn receive<T: FromStr>(&self) -> Vec<T> {
+        let (mut buffer, mut messages) = ([0; MESSAGE_BYTES_MAX], Vec::new());
         while let Ok(length @ 1..) = self.socket.recv(&mut buffer) {
             let text = std::str::from_utf8(&buffer[..length]).ok();
-            newest = text.and_then(|text| text.parse().ok()).or(newest);
+            messages.extend(text.and_then(|text| text.parse::<T>().ok()));
         }
-        newest
+        messages
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::process_table::Process;
     use super::*;
+
+    #[test]
+    fn a_report_fits_into_a_message_whatever_the_programs_are_called() {
+        let process = |id: u8| Process {
+            name: format!("\t{}{}", "\x1b".repeat(13), char::from(id)),
+            ..Process::sample(id.into(), 1, 1)
+        };
+        let leftovers = Leftovers::new(&(1..100).map(process).collect::<Vec<_>>());
+        let report = Report {
+            ending: Ending::Signalled,
+            killed: leftovers.clone(),
+            survivors: leftovers,
+        };
+        let text = report.to_string();
+        assert!(text.len() < MESSAGE_BYTES_MAX && !text.contains(['\x1b', '\n']));
+        assert_eq!(text.parse(), Ok(report));
+    }
 
     #[test]
     fn a_report_survives_a_renewal_that_is_sent_after_the_child_has_ended() {
         let (channel, stdin) = Channel::open(io::stdin()).unwrap();
         let mut child = std::process::Command::new("sh");
-        child.args(["-c", "printf 'Exited 2' >&0"]).stdin(stdin);
+        child
+            .args(["-c", "printf 'Exited\\t2 sh\\t0 ' >&0"])
+            .stdin(stdin);
         assert!(child.status().unwrap().success());
         drop(child);
         channel.send("a renewal");
         let report: Report = channel.newest().unwrap();
-        assert_eq!((report.ending, report.leftovers), (Ending::Exited, 2));
+        assert_eq!((report.ending, report.killed.count), (Ending::Exited, 2));
     }
 }

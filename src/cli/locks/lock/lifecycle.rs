@@ -8,9 +8,10 @@
 //! - a renewal moves those times, but only until the command has got TERM or has ended;
 //! - when the process that holds the lock is gone, everything is killed at once: no process is left
 //!   to release the lock after the command, or to end the command before the lease;
-//! - the command has ended when its first process has *and* no other one runs in its session. The
-//!   others have the time from TERM to KILL to finish, with the lock still held, and are killed
-//!   then. A lock that is released while a part of the work goes on protects nothing.
+//! - the command has ended when its first process has *and* no other one runs in its session, or
+//!   in one that [a stop has added](super::sessions). The others have the time from TERM to KILL to
+//!   finish, with the lock still held, and are killed then. A lock that is released while a part of
+//!   the work goes on protects nothing.
 //!
 //! Times are counted from the start of the supervision.
 
@@ -45,7 +46,7 @@ pub(super) enum CommandEffect {
     Terminate,
     /// Kills all descendants of the command, waits for them, and ends with this code.
     KillAll(u8),
-    /// Kills the processes left in the command's session, waits for them, and ends with this code.
+    /// Kills the processes left in the command's sessions, waits for them, and ends with this code.
     KillOthers(u8),
     /// Ends with this code.
     Exit(u8),

@@ -12,7 +12,7 @@
 //! reaches all of the group in one step. With a controlling terminal it stays in the group of this
 //! process, as if it had been typed itself: it may read from the terminal, Ctrl-C, Ctrl-Z, `fg` and
 //! `bg` work as usual, for the command and for the script around it. The terminal's signals then
-//! reach the command directly and are not passed on again.
+//! reach the command directly and are not passed on again, unless it has left the group.
 //!
 //! **The exit code** is the command's, as shells report it, or one of [`exit`](crate::cli::exit);
 //! `exit_code` decides which, from the answer to the release.
@@ -23,10 +23,12 @@ mod clock;
 mod end_policy;
 mod exit_code;
 pub(in crate::cli) mod launch;
+mod leftovers;
 mod lifecycle;
 mod nesting;
 mod process_table;
 mod process_tree;
+mod sessions;
 mod shell;
 mod stop_signal;
 mod supervised;

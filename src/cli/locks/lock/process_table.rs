@@ -3,13 +3,19 @@
 //! A reading is not of one moment: a process may begin or end meanwhile. To be sure that none is
 //! left, [`process_tree`](super::process_tree) reads again until the kernel has no child to report.
 
+use std::collections::HashMap;
+use std::ffi::CStr;
 use std::fs;
 use std::io;
+use std::os::unix::fs::DirEntryExt as _;
 
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal, getpid};
+
+/// The name that a supervisor gives its process. `pkill ticketing` must not match it.
+pub(super) const SUPERVISOR_NAME: &CStr = c"lease-reaper";
 
 /// One process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) pid: Pid,
     pub(super) parent: Option<Pid>,
@@ -20,22 +26,60 @@ pub(super) struct Process {
     pub(super) session: Option<Pid>,
     /// Ended, and not waited for by its parent yet.
     pub(super) is_zombie: bool,
+    /// The name of its program, which the kernel cuts to 15 bytes.
+    pub(super) name: String,
+    /// True if it ignores INT and QUIT, as it does if a script started it with `&`.
+    pub(super) ignores_keys: bool,
+    /// True if it is the supervisor of a `lock` or `once`.
+    pub(super) is_supervisor: bool,
 }
 
 /// Reads all visible processes.
 pub(super) fn read() -> io::Result<Vec<Process>> {
-    let mut all = Vec::new();
-    for entry in fs::read_dir("/proc")? {
-        let name = entry?.file_name();
-        if name.as_encoded_bytes().iter().all(u8::is_ascii_digit)
-            // One that ended since the folder was read is left out.
-            && let Ok(stat) = fs::read(std::path::Path::new("/proc").join(name).join("stat"))
-            && let Some(process) = parse(&stat)
-        {
-            all.push(process);
+    Ok(list()?.filter_map(|(pid, _)| read_process(pid)).collect())
+}
+
+/// Reads the table repeatedly. To keep that quick on a large host, it skips the processes that it
+/// knows not to descend from this one.
+#[derive(Default)]
+pub(super) struct Poller {
+    /// Their ids and inodes. A process that reuses an id has a new inode in `/proc`.
+    unrelated: HashMap<Pid, u64>,
+}
+
+impl Poller {
+    /// Reads this process, its descendants, and maybe others.
+    pub(super) fn read(&mut self) -> io::Result<Vec<Process>> {
+        let (known, me) = (std::mem::take(&mut self.unrelated), getpid());
+        let mut found = Vec::new();
+        for (pid, inode) in list()? {
+            if known.get(&pid) == Some(&inode) {
+                self.unrelated.insert(pid, inode);
+            } else if let Some(process) = read_process(pid) {
+                let is_unrelated = |parent| self.unrelated.contains_key(&parent);
+                if pid != me && process.parent.is_none_or(is_unrelated) {
+                    self.unrelated.insert(pid, inode);
+                } else {
+                    found.push(process);
+                }
+            }
         }
+        Ok(found)
     }
-    Ok(all)
+}
+
+/// Lists the ids and inodes lazily, so that a process which starts during a reading is still found.
+fn list() -> io::Result<impl Iterator<Item = (Pid, u64)>> {
+    let entries = fs::read_dir("/proc")?.map_while(Result::ok);
+    Ok(entries.filter_map(|entry| {
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        Some((pid, entry.ino()))
+    }))
+}
+
+/// Returns `None` if the process has ended.
+fn read_process(pid: Pid) -> Option<Process> {
+    parse(&fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?)
 }
 
 /// Reads `/proc/PID/stat`: the id, the name in brackets, the state, then numbers.
@@ -49,14 +93,24 @@ fn parse(stat: &[u8]) -> Option<Process> {
         let raw = text.parse().ok().filter(|raw: &i32| *raw > 0);
         raw.and_then(Pid::from_raw)
     };
-    let mut fields = rest.split_ascii_whitespace();
-    let state = fields.next()?;
+    let name = stat.get(id_end + 2..name_end)?;
+    let fields: Vec<_> = rest.split_ascii_whitespace().collect();
+    let [state, parent, group, session, ..] = fields[..] else {
+        return None;
+    };
+    // In proc(5), the state is field 3, and the mask of ignored signals is field 33.
+    let ignored = fields.get(33 - 3).and_then(|mask| mask.parse::<u64>().ok());
+    let ignored = ignored.unwrap_or_default();
+    let is_ignored = |signal: Signal| (ignored >> (signal.as_raw() - 1)) & 1 == 1;
     Some(Process {
         pid: pid(std::str::from_utf8(&stat[..id_end]).ok()?)?,
-        parent: pid(fields.next()?),
-        group: pid(fields.next()?),
-        session: pid(fields.next()?),
+        parent: pid(parent),
+        group: pid(group),
+        session: pid(session),
         is_zombie: state == "Z" || state == "X",
+        name: String::from_utf8_lossy(name).into_owned(),
+        ignores_keys: is_ignored(Signal::INT) && is_ignored(Signal::QUIT),
+        is_supervisor: name == SUPERVISOR_NAME.to_bytes(),
     })
 }
 
@@ -71,11 +125,18 @@ pub(super) fn descendants(all: &[Process], ancestor: Pid) -> Vec<Process> {
                 .parent
                 .is_some_and(|parent| parents.contains(&parent))
         };
-        let children: Vec<Process> = all.iter().filter(is_child).copied().collect();
+        let children: Vec<Process> = all.iter().filter(is_child).cloned().collect();
         parents = children.iter().map(|child| child.pid).collect();
         found.extend(children);
     }
     found
+}
+
+#[cfg(test)]
+impl Process {
+    pub(super) fn sample(id: i32, parent: i32, session: i32) -> Self {
+        parse(format!("{id} (sh) S {parent} {id} {session}").as_bytes()).expect("it is a process")
+    }
 }
 
 #[cfg(test)]
@@ -87,25 +148,25 @@ mod tests {
     }
 
     fn process(id: i32, parent: i32) -> Process {
-        Process {
-            pid: pid(id),
-            parent: Pid::from_raw(parent),
-            group: Some(pid(id)),
-            session: Some(pid(1)),
-            is_zombie: false,
-        }
+        Process::sample(id, parent, 1)
     }
 
     #[test]
     fn a_line_is_read_whatever_the_name_of_the_process() {
         for name in ["sh", "a b", ") R 1 (", "(", "a\nb"] {
-            let line = format!("42 ({name}) S 7 40 30 34817 42 4194304 100\n");
+            let line = format!(
+                "42 ({name}) S 7 40 30 34817 42 4194304 100 0 0 0 0 0 0 0 20 0 1 0 555 \
+                 0 0 0 0 0 0 0 0 0 0 6 0\n"
+            );
             let expected = Process {
                 pid: pid(42),
                 parent: Some(pid(7)),
                 group: Some(pid(40)),
                 session: Some(pid(30)),
                 is_zombie: false,
+                name: name.to_owned(),
+                ignores_keys: true,
+                is_supervisor: false,
             };
             assert_eq!(parse(line.as_bytes()), Some(expected), "{name:?}");
         }
@@ -152,6 +213,15 @@ mod tests {
     fn a_circle_comes_to_an_end() {
         let all = [process(10, 20), process(20, 10)];
         assert!(descendants(&all, pid(10)).len() <= 4);
+    }
+
+    #[test]
+    fn a_poller_does_not_skip_a_process_that_has_reused_an_id() {
+        let mut poller = Poller::default();
+        poller.unrelated.insert(getpid(), u64::MAX);
+        for _ in 0..2 {
+            assert!(poller.read().unwrap().iter().any(|it| it.pid == getpid()));
+        }
     }
 
     #[test]

@@ -12,11 +12,13 @@
 //! ends. There is no bound on the rounds in which a process was killed: to give up would be to
 //! report an end that has not come.
 //!
+//! [`sessions`](super::sessions) decides which descendants are *members*, and which are daemons.
+//!
 //! Limits: a process that changed its user (sudo) can't be signalled by ours unless we
-//! are root; it is left out, and has to end by itself. One that is stuck in the kernel (a dead
+//! are root; it is reported, and has to end by itself. One that is stuck in the kernel (a dead
 //! network file system) ends when the kernel lets it, and is waited for.
 
-use std::collections::HashSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::process::Command;
 use std::thread;
@@ -28,7 +30,10 @@ use rustix::process::{
     kill_process_group, set_child_subreaper, wait, waitid,
 };
 
-use super::process_table::{self, Process};
+use super::clock::SharedInstant;
+use super::leftovers::Leftovers;
+use super::process_table::{self, Poller, Process};
+use super::sessions::Sessions;
 use crate::cli::exit::{EXIT_FAILURE, signal_code};
 
 /// Pause between two readings while children are being killed.
@@ -37,6 +42,9 @@ const READ_INTERVAL: Duration = Duration::from_millis(5);
 /// How many readings of the table in a row must show no process: one whose parent ends while the
 /// table is read has no parent of ours in that reading.
 const EMPTY_READINGS: usize = 2;
+
+/// Programs that pass TERM on to their child. A second TERM could cut the child's cleanup short.
+const RELAYS: [&str; 3] = ["su", "runuser", "sudo"];
 
 /// Makes this process the new parent of descendants that lose theirs.
 pub(super) fn adopt_descendants() -> io::Result<()> {
@@ -56,12 +64,13 @@ pub(super) struct ProcessTree {
     root: Pid,
     /// True if it leads a process group of its own.
     leads_group: bool,
-    /// True until it was waited for; its id is not used again before.
-    root_runs: bool,
+    /// Its exit code, once it was waited for; its id is not used again before.
+    code: Option<u8>,
     /// True if a signal ended it.
     was_signalled: bool,
-    /// `None` if it was begun outside this PID namespace, from where its id can't be seen.
-    session: Option<Pid>,
+    started: SharedInstant,
+    table: Poller,
+    sessions: Sessions,
 }
 
 impl ProcessTree {
@@ -73,18 +82,21 @@ impl ProcessTree {
         // An unreadable table is an error now and not at the end of the lease. It has our session
         // even where its id is 0, which `getsid` takes for an error.
         let me = getpid();
-        let all = process_table::read()?;
-        let own = all.iter().find(|process| process.pid == me);
-        let session = own.ok_or(io::ErrorKind::NotFound)?.session;
+        let mut table = Poller::default();
+        let all = table.read()?;
+        let own = all.into_iter().find(|process| process.pid == me);
+        let own = own.ok_or(io::ErrorKind::NotFound)?;
         if leads_group {
             command.process_group(0);
         }
         Ok(Self {
             root: Pid::from_child(&command.spawn()?),
             leads_group,
-            root_runs: true,
+            code: None,
             was_signalled: false,
-            session,
+            started: SharedInstant::now(),
+            table,
+            sessions: Sessions::new(own, !leads_group),
         })
     }
 
@@ -93,11 +105,15 @@ impl ProcessTree {
     pub(super) fn reap(&mut self) -> Option<u8> {
         let mut code = None;
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
-            if pid == self.root && self.root_runs {
-                self.root_runs = false;
+            if Some(pid) == self.running_root() {
                 self.was_signalled = status.signaled();
                 code = Some(exit_code(status));
+                self.code = code;
             }
+        }
+        // `sudo` and `script` pass Ctrl-C to a terminal of their own, so only the code shows it.
+        if !self.leads_group && code == Some(signal_code(Signal::INT.as_raw())) {
+            self.note_signal(Signal::INT);
         }
         code
     }
@@ -107,61 +123,141 @@ impl ProcessTree {
         self.was_signalled
     }
 
-    /// Sends a signal to the command's processes in its session: to its group in one step, so that
-    /// no process that is just being started escapes, and to the others one by one.
+    /// Keeps track of the command's sessions, if that is needed.
+    pub(super) fn poll(&mut self) {
+        if self.sessions.needs_polling() {
+            self.read();
+        }
+    }
+
+    /// Notes what the command is waiting for, before it gets a signal that may end it.
+    pub(super) fn note_signal(&mut self, signal: Signal) {
+        let now = self.started.elapsed();
+        self.read();
+        self.sessions.note_signal(now, signal);
+    }
+
+    /// Makes the work that the command is waiting for a member, in whatever session it runs.
+    pub(super) fn include_work(&mut self) {
+        self.read();
+        self.sessions.stop(self.started.elapsed());
+    }
+
+    /// Sends `signal` to the work that the command has left behind because of another signal.
+    pub(super) fn stop_abandoned_work(&mut self, signal: Signal) {
+        let now = self.started.elapsed();
+        if self.sessions.has_abandoned_work(now, self.code != Some(0)) {
+            let work = self.sessions.stop(now);
+            self.send(&work, None, signal);
+            self.send(&work, None, Signal::CONT);
+        }
+    }
+
+    /// Sends a signal to the members of the last reading: to the command's group in one step, so
+    /// that no process that is just being started escapes, and to the others one by one.
     pub(super) fn signal(&self, signal: Signal) {
-        let group = (self.leads_group && self.root_runs).then_some(self.root);
+        self.send(&self.sessions.members(), self.own_group(), signal);
+    }
+
+    /// Sends a signal of the terminal to a command that has left the terminal's foreground group,
+    /// as `timeout` and `setsid` do.
+    pub(super) fn signal_if_missed(&self, signal: Signal) {
+        self.send(&[], self.own_group(), signal);
+    }
+
+    /// True while a member runs, or a process that may yet turn out to be one.
+    pub(super) fn has_members(&mut self) -> bool {
+        // Mostly there is no child, and the table is not read.
+        has_children()
+            && (0..EMPTY_READINGS).any(|_| {
+                let now = self.started.elapsed();
+                self.read();
+                self.sessions.is_undecided(now) || !self.sessions.members().is_empty()
+            })
+    }
+
+    /// Kills the members and waits for them.
+    pub(super) fn kill_members(&mut self) -> Leftovers {
+        if self.sessions.is_stopping() {
+            // A cleanup may have started more work.
+            self.include_work();
+        }
+        let is_member = |process: &Process| self.sessions.is_member(process);
+        Leftovers::new(&kill_children(&mut self.table, is_member))
+    }
+
+    /// Returns the members that are still running after they were to be killed.
+    pub(super) fn survivors(&mut self) -> Leftovers {
+        self.read();
+        Leftovers::new(&self.sessions.members())
+    }
+
+    fn send(&self, processes: &[Process], group: Option<Pid>, signal: Signal) {
         if let Some(group) = group {
             // An error means that the group has ended.
             let _ = kill_process_group(group, signal);
         }
-        for process in self.members() {
-            if group.is_none() || process.group != group {
+        let relays = (processes.iter())
+            .filter(|it| signal == Signal::TERM && RELAYS.contains(&it.name.as_str()));
+        let relays: Vec<_> = relays.map(|relay| Some(relay.pid)).collect();
+        for process in processes {
+            let is_relayed =
+                relays.contains(&process.parent) && !self.sessions.is_in_first_session(process);
+            if !is_relayed && (group.is_none() || process.group != group) {
                 let _ = kill_process(process.pid, signal);
             }
         }
     }
 
-    /// True while a process of the command runs in its session.
-    pub(super) fn has_members(&self) -> bool {
-        // Mostly there is no child, and the table is not read.
-        has_children() && (0..EMPTY_READINGS).any(|_| !self.members().is_empty())
+    fn running_root(&self) -> Option<Pid> {
+        self.code.is_none().then_some(self.root)
     }
 
-    /// Kills the processes in the command's session and waits for them. Returns their number.
-    pub(super) fn kill_members(&self) -> usize {
-        let session = self.session;
-        kill_children(|process| process.session == session)
+    /// Returns the group that the command's first process leads, if it does.
+    fn own_group(&self) -> Option<Pid> {
+        let root = self.running_root()?;
+        let group = self.sessions.find(root).and_then(|process| process.group);
+        (self.leads_group || group == Some(root)).then_some(root)
     }
 
-    fn members(&self) -> Vec<Process> {
-        let mut members =
-            process_table::descendants(&process_table::read().unwrap_or_default(), getpid());
-        members.retain(|process| process.session == self.session && !process.is_zombie);
-        members
+    fn read(&mut self) {
+        // A failed reading must not look as if all work had ended.
+        if let Ok(all) = self.table.read() {
+            let (now, root) = (self.started.elapsed(), self.running_root());
+            self.sessions.observe(now, &all, root);
+        }
     }
 }
 
 /// Kills all descendants of this process and waits for them.
 pub(super) fn kill_descendants() {
-    kill_children(|_| true);
+    kill_children(&mut Poller::default(), |_| true);
+}
+
+/// Returns the descendants of this process that are still running.
+pub(super) fn surviving_descendants() -> Leftovers {
+    let all = process_table::read().unwrap_or_default();
+    let mut left = process_table::descendants(&all, getpid());
+    left.retain(|process| !process.is_zombie);
+    Leftovers::new(&left)
 }
 
 /// Kills the children that `is_chosen`, and those that become children by that, until none is left.
-/// Returns how many of them were still running.
-fn kill_children(is_chosen: impl Fn(&Process) -> bool) -> usize {
+/// Returns those that were still running.
+fn kill_children(table: &mut Poller, is_chosen: impl Fn(&Process) -> bool) -> Vec<Process> {
     // A process that is slow to end is in several readings.
-    let mut running = HashSet::new();
+    let mut running = BTreeMap::new();
     let mut empty_readings = 0;
     while has_children() && empty_readings < EMPTY_READINGS {
         let me = Some(getpid());
-        let all = process_table::read().unwrap_or_default();
+        let all = table.read().unwrap_or_default();
         let chosen = all
             .iter()
             .filter(|process| process.parent == me && is_chosen(process));
         let killed = chosen.filter(|process| kill_process(process.pid, Signal::KILL).is_ok());
         let killed: Vec<_> = killed.collect();
-        running.extend(killed.iter().filter(|it| !it.is_zombie).map(|it| it.pid));
+        let alive = killed.iter().filter(|it| !it.is_zombie);
+        running.extend(alive.map(|&it| (it.pid.as_raw_nonzero(), it.clone())));
         empty_readings = match killed.len() {
             0 => empty_readings + 1,
             _ => 0,
@@ -169,7 +265,7 @@ fn kill_children(is_chosen: impl Fn(&Process) -> bool) -> usize {
         thread::sleep(READ_INTERVAL);
         while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
     }
-    running.len()
+    running.into_values().collect()
 }
 
 fn has_children() -> bool {

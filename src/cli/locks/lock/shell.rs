@@ -1,6 +1,7 @@
 //! Chooses the shell for the line of `-c`.
 //!
 //! It is not `$SHELL`, which may be `nologin`, and would change the result of lines for `/bin/sh`.
+//! Where a line may rely on `SHELL=/bin/bash` without showing it, the user is asked to choose.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -8,7 +9,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use super::bash_syntax::{Host, needs_bash};
+use super::bash_syntax::{Host, needs_bash, sources_file};
 
 const SH: &str = "/bin/sh";
 
@@ -23,14 +24,40 @@ pub(super) fn words(line: &OsStr) -> Vec<OsString> {
             return vec![bash.into(), "--norc".into(), "-c".into(), line.into()];
         }
         // Other shells, such as BusyBox's, understand most of it.
-        if fs::canonicalize(SH).is_ok_and(|shell| shell.ends_with("dash")) {
+        if sh_is_dash() {
             complain!(
                 "warning: the line has syntax that only bash has, and bash is not installed. It \
                  runs with {SH}, which may misread it"
             );
         }
+    } else if env::var_os("SHELL").is_some_and(|shell| Path::new(&shell).ends_with("bash"))
+        && sh_is_dash()
+        && let Some(difference) = difference_in_dash(line)
+    {
+        complain!(
+            "warning: SHELL is bash, but -c runs this line with dash, which {difference}. Replace \
+             -c with `-- bash -c`, or with `-- sh -c` to keep dash"
+        );
     }
     vec![SH.into(), "-c".into(), line.into()]
+}
+
+fn sh_is_dash() -> bool {
+    fs::canonicalize(SH).is_ok_and(|shell| shell.ends_with("dash"))
+}
+
+/// Returns what dash would silently do differently from bash, although it can parse `line`.
+fn difference_in_dash(line: &OsStr) -> Option<&'static str> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    if sources_file(&line.to_string_lossy(), &ThisHost) {
+        Some("may misread the file after `.`")
+    } else if env::var_os("BASH_ENV").is_some_and(|file| !file.is_empty()) {
+        Some("ignores BASH_ENV")
+    } else if env::split_paths(&path).any(|entry| entry.to_string_lossy().starts_with('~')) {
+        Some("does not expand the ~ in PATH")
+    } else {
+        None
+    }
 }
 
 struct ThisHost;

@@ -11,10 +11,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 use tokio::time::sleep;
 
-use super::channel::{Channel, Ending, Report};
+use super::channel::{Channel, Ending, Report, Update};
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd};
 use super::launch::CommandArgs;
+use super::leftovers::Leftovers;
 use super::process_tree;
 use super::supervisor::SupervisorArgs;
 use crate::cli::exit::{EXIT_FAILURE, EXIT_LEASE_OVER, signal_code};
@@ -72,7 +73,7 @@ impl<'a> SupervisedCommand<'a> {
     /// Runs the command and waits until none of its processes is left.
     pub(super) async fn run(self, key: &str, signals: &mut Signals) -> io::Result<SupervisedEnd> {
         let (tickets, policy, mut lease_end) = (self.tickets, self.policy, self.lease_end);
-        let announce = |lease_end: SharedInstant| self.channel.send(lease_end);
+        let announce = |lease_end: SharedInstant| self.channel.send(Update::LeaseEnd(lease_end));
         stop_ignoring_children()?;
         let mut supervisor = tokio::process::Command::from(self.process).spawn()?;
         let (mut renewed, mut lost) = (Box::pin(tickets.renewed()), Box::pin(tickets.lost()));
@@ -85,24 +86,32 @@ impl<'a> SupervisedCommand<'a> {
                 biased;
                 status = supervisor.wait() => {
                     let code = ended(status?, is_lost);
-                    // A supervisor that was killed has reported nothing.
-                    let report = self.channel.newest().inspect(report_leftovers);
-                    let ending = report.map_or(Ending::Stopped, |report| report.ending);
                     // Ctrl-C reaches the command directly, which may end before the signal is read.
                     while let Some(signal) = signals.pending() {
                         is_stopping |= asks_to_stop(&signal);
                     }
+                    // A supervisor that was killed has reported nothing.
+                    let report = self.channel.newest().unwrap_or_else(|| Report {
+                        ending: Ending::Stopped,
+                        killed: Leftovers::default(),
+                        survivors: process_tree::surviving_descendants(),
+                    });
+                    report_leftovers(&report, is_stopping);
                     return Ok(SupervisedEnd {
                         code,
-                        ending,
+                        ending: report.ending,
                         is_stopping,
-                        has_killed_leftovers: report.is_some_and(|report| report.leftovers > 0),
+                        has_killed_leftovers: report.killed.count > 0,
                         lease_end,
                     });
                 }
                 signal = signals.next() => {
                     is_stopping |= asks_to_stop(&signal);
-                    if !(self.in_job && reached_job(&signal)) {
+                    if self.in_job && reached_job(&signal) {
+                        self.channel.send(Update::Typed(signal.signal));
+                        // This one only wakes the supervisor.
+                        send(&supervisor, Signal::CHILD);
+                    } else {
                         send(&supervisor, signal.signal);
                     }
                 }
@@ -159,16 +168,12 @@ impl<'a> SupervisedCommand<'a> {
     }
 }
 
-fn report_leftovers(report: &Report) {
+fn report_leftovers(report: &Report, is_stopping: bool) {
     // A command that was stopped gets a line and an exit code of its own.
-    if report.leftovers > 0 && report.ending != Ending::Stopped {
-        let plural = if report.leftovers > 1 { "es" } else { "" };
-        complain!(
-            "killed {} process{plural} that the command left running, so its work may be \
-             incomplete: let it wait for its children, or raise --kill-after",
-            report.leftovers
-        );
+    if report.ending != Ending::Stopped {
+        report.killed.report_killed(is_stopping);
     }
+    report.survivors.report_surviving();
 }
 
 fn lease_end(tickets: &TicketSet) -> SharedInstant {

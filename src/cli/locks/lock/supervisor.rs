@@ -26,11 +26,13 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal, setpgid};
 
-use super::channel::{Channel, Ending, Report};
+use super::channel::{Channel, Ending, Report, Update};
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd, parse_seconds};
 use super::launch::{CommandArgs, LaunchArgs, own_binary};
+use super::leftovers::Leftovers;
 use super::lifecycle::{CommandEffect, CommandEvent, Lifecycle};
+use super::process_table::SUPERVISOR_NAME;
 use super::process_tree::{self, ProcessTree};
 use super::stop_signal;
 use crate::cli::error::{CliError, exit_with};
@@ -127,7 +129,8 @@ pub(crate) fn run(args: &SupervisorArgs) -> Result<(), CliError> {
     let code = supervisor.supervise();
     supervisor.to_parent.send(Report {
         ending: supervisor.ending(),
-        leftovers: supervisor.leftovers,
+        killed: supervisor.killed,
+        survivors: supervisor.survivors,
     });
     exit_with(code)
 }
@@ -141,7 +144,8 @@ struct Supervisor {
     signals: Receiver<Received>,
     to_parent: Channel,
     to_launch: Channel,
-    leftovers: usize,
+    killed: Leftovers,
+    survivors: Leftovers,
 }
 
 impl Supervisor {
@@ -149,6 +153,8 @@ impl Supervisor {
         // The signal only wakes this process, which then checks its parent itself. It is the one
         // that children send, since a parent can't pass on that it is ignored.
         set_parent_process_death_signal(Some(Signal::CHILD))?;
+        // Only an enclosing `lock` needs the name, so a failure is no reason not to start.
+        let _ = rustix::thread::set_name(SUPERVISOR_NAME);
         stop_signal::stop_ignoring(args.signal)?;
         let (received, signals) = sync_channel(QUEUED_MAX);
         // A Ctrl-Z that comes before this process has a group of its own would stop it, and with it
@@ -179,7 +185,8 @@ impl Supervisor {
             signals,
             to_parent,
             to_launch,
-            leftovers: 0,
+            killed: Leftovers::default(),
+            survivors: Leftovers::default(),
         })
     }
 
@@ -227,15 +234,25 @@ impl Supervisor {
         {
             return Some(code);
         }
-        if let Some(lease_end) = self.to_parent.newest::<SharedInstant>() {
-            // In this order, so that the time in between makes the lease look shorter.
-            let now = self.started.elapsed();
-            self.lifecycle.set_lease_end(now + lease_end.remaining());
+        for update in self.to_parent.receive() {
+            match update {
+                Update::LeaseEnd(lease_end) => {
+                    // In this order, so that the time in between makes the lease look shorter.
+                    let now = self.started.elapsed();
+                    self.lifecycle.set_lease_end(now + lease_end.remaining());
+                }
+                Update::Typed(signal) => {
+                    self.processes.note_signal(signal);
+                    self.processes.signal_if_missed(signal);
+                }
+            }
         }
         if let Some(code) = self.processes.reap() {
             self.handle(CommandEvent::Ended(code));
         }
+        self.processes.poll();
         if self.lifecycle.has_ended() {
+            self.processes.stop_abandoned_work(self.stop_signal);
             let others = CommandEvent::OthersRun(self.processes.has_members());
             if let Some(code) = self.handle(others) {
                 return Some(code);
@@ -248,14 +265,17 @@ impl Supervisor {
     fn handle(&mut self, event: CommandEvent) -> Option<u8> {
         match self.lifecycle.step(self.started.elapsed(), event)? {
             CommandEffect::PassOn(signal) => {
-                self.processes.signal(if signal == Signal::TERM {
-                    self.stop_signal
+                self.processes.note_signal(signal);
+                if signal == Signal::TERM {
+                    self.processes.include_work();
+                    self.processes.signal(self.stop_signal);
                 } else {
-                    signal
-                });
+                    self.processes.signal(signal);
+                }
                 None
             }
             CommandEffect::Terminate => {
+                self.processes.include_work();
                 self.processes.signal(self.stop_signal);
                 // A stopped process can't act on it.
                 self.processes.signal(Signal::CONT);
@@ -263,10 +283,12 @@ impl Supervisor {
             }
             CommandEffect::KillAll(code) => {
                 process_tree::kill_descendants();
+                self.survivors = self.processes.survivors();
                 Some(code)
             }
             CommandEffect::KillOthers(code) => {
-                self.leftovers = self.processes.kill_members();
+                self.killed = self.processes.kill_members();
+                self.survivors = self.processes.survivors();
                 Some(code)
             }
             CommandEffect::Exit(code) => Some(code),
