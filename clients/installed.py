@@ -23,6 +23,9 @@ LICENCES = ("LICENSE-APACHE", "LICENSE-MIT")
 #: Seconds that a command, or one test of a suite, may take: the machine may be busy.
 COMMAND_TIMEOUT = 300
 
+#: Seconds for a whole suite. This ends a hang outside any test, as during collection or the exit.
+SUITE_TIMEOUT = 1800
+
 #: The runtimes in which the Python client is tested.
 FRAMEWORKS = ["celery==5.7.0", "gunicorn==27.0.1", "pytest==9.2.0", "uvicorn==0.58.0", "uvloop==0.24.0"]
 FRAMEWORKS += ["apscheduler==3.11.4", "django==5.2.20", "gevent==26.9.0", "eventlet==0.41.4", "freezegun==1.5.5"]
@@ -48,10 +51,11 @@ class Project:
         subprocess.run(command, cwd=self.folder, env={**os.environ, **variables}, check=True, timeout=COMMAND_TIMEOUT)
 
     def run_suite(self, *pytest: str) -> None:
-        """Limits each test instead of the whole suite, whose time grows with every test. A hang prints all stacks."""
+        """Limits each test as well as the whole suite. A test that hangs prints all stacks."""
         limit = ["-o", f"faulthandler_timeout={COMMAND_TIMEOUT}", "-o", "faulthandler_exit_on_timeout=true"]
         print("==>", *pytest, flush=True)
-        subprocess.run([*pytest, *limit, "--strict-config", "--durations=5"], cwd=self.folder, check=True)
+        command = [*pytest, *limit, "--strict-config", "--durations=5"]
+        subprocess.run(command, cwd=self.folder, check=True, timeout=SUITE_TIMEOUT)
 
     def pack(self, *options: str) -> Path:
         self.run(CLIENTS / "pack", self.language, "package", *options)
