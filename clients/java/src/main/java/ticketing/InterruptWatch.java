@@ -8,7 +8,8 @@ import java.nio.channels.spi.AbstractInterruptibleChannel;
  *
  * <p>The work must stay in its caller's thread, whose transactions and locks it may use. The JDK reports that thread's
  * interrupts only to the channel or selector on which it last began an operation, so this is a channel. It misses interrupts
- * after the work has used a blocking channel or a selector of its own.
+ * after the work has used a blocking channel or a selector of its own. Newer JDKs than 17 wake the thread before they tell the
+ * channel, so there it also misses an interrupt if the work returns first.
  */
 final class InterruptWatch extends AbstractInterruptibleChannel {
     private boolean sawInterrupt;

@@ -9,6 +9,7 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Semaphore;
 import ticketing.StickyTest.Node;
 import ticketing.StickyTest.Started;
 
@@ -70,11 +71,25 @@ public class OnceTest {
         });
     }
 
+    /** A run whose work swallows an interrupt. After Java 17, that is surely seen only if the work outlasts {@code interrupt()}. */
+    private static final class Swallowing {
+        private final Semaphore mayReturn = new Semaphore(Runtime.version().feature() == 17 ? 1 : 0);
+        private final Started<OnceResult<Object>> call;
+
+        Swallowing(Client client) throws InterruptedException {
+            call = working(client, "k", RUN, mayReturn::acquireUninterruptibly);
+        }
+
+        Started<OnceResult<Object>> interrupt() {
+            call.thread().interrupt();
+            mayReturn.release();
+            return call;
+        }
+    }
+
     public void testWorkThatClearsAnInterruptIsRecordedWithAWarning() throws Exception {
         try (Client client = new MemoryClient(); Log log = new Log()) {
-            var call = working(client, "k", RUN, () -> {});
-            call.thread().interrupt();
-            Check.equal(call.get().label(), "me ok");
+            Check.equal(new Swallowing(client).interrupt().get().label(), "me ok");
             Check.equal(log.count("WARNING the run k@v1 was interrupted"), 1L);
         }
     }
@@ -82,10 +97,9 @@ public class OnceTest {
     /** A program whose shutdown hook interrupts one run, and completes another. */
     public static void main(String[] arguments) throws Exception {
         Client client = new MemoryClient();
-        var call = working(client, "k", RUN, () -> {});
+        Swallowing run = new Swallowing(client);
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
-            call.thread().interrupt();
-            Check.thrown(InterruptedException.class, call::get);
+            Check.thrown(InterruptedException.class, run.interrupt()::get);
             try {
                 System.out.print(client.once("k", RUN.withLabel("next"), Ticket::key).label());
             } catch (InterruptedException unexpected) {
