@@ -22,10 +22,14 @@ type claim struct {
 	// isAbandoned is true once the call has ended without a ticket.
 	isAbandoned   bool
 	isWithdrawing bool
+	// hasBacklog is true if a release or withdrawal that gets no answer continues in the backlog.
+	hasBacklog    bool
+	wasBacklogged bool
 }
 
 func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
-	claim := &claim{key: r.key}
+	// Only sticky locks and runs need level 3.
+	claim := &claim{key: r.key, hasBacklog: r.retries && r.level < 3}
 	if _, err := rand.Read(claim.id[:]); err != nil {
 		return grant{}, fmt.Errorf("no random bytes for a claim: %w", err)
 	}

@@ -24,6 +24,8 @@ type question struct {
 	key string
 	// token is that of a release by token alone, whose answer has no owner.
 	token uint64
+	// claim is that of a withdrawal, or of a release by token and claim.
+	claim *claim
 	// answerOp is the op of its answer, unless that is a 'b' or an 'N'.
 	answerOp byte
 	frame    func(out []byte, owner uint64) []byte
@@ -49,6 +51,7 @@ func withdrawalQuestion(claim *claim, token uint64) question {
 	return question{
 		need: need{level: 2, isEnding: true, isLasting: true}, key: claim.key, answerOp: 'd', patience: releaseAnswerTimeout,
 		frame: func(out []byte, owner uint64) []byte { return appendWithdraw(out, owner, token, claim.id, claim.key) },
+		claim: claim,
 	}
 }
 
@@ -288,6 +291,10 @@ func (c *connections) release(g grant, isLost bool) (ReleaseOutcome, error) {
 		// As for a release by token alone.
 		return NotCurrent, nil
 	}
+	if outcome == NotCurrent && !isLost && c.wasBacklogged(g.claim) {
+		// The caller has repeated a release that failed, and must not conclude that it had lost the lock.
+		return Over, nil
+	}
 	return outcome, err
 }
 
@@ -354,13 +361,17 @@ func (c *connections) end(q question) (ReleaseOutcome, error) {
 		err = &causedError{ErrIndeterminate, err}
 	case err != nil:
 	case answer.op == 'b':
-		err = refusal(refusalCause(answer.detail))
+		return 0, c.releaseFailed(q.key, refusal(refusalCause(answer.detail)))
 	case answer.op == 'R' || answer.op == 'd' && answer.detail == 1:
 		return Released, nil
 	case answer.wasSent:
 		return Over, nil
 	default:
 		return NotCurrent, nil
+	}
+	if c.addToBacklog(q) {
+		c.config.Logger.Warn("ticketing: a release failed; retrying while the client is open", "key", q.key, "error", err)
+		return 0, err
 	}
 	return 0, c.releaseFailed(q.key, err)
 }

@@ -29,7 +29,7 @@ type connections struct {
 	closing chan struct{}
 	running context.Context
 	stop    context.CancelFunc
-	// tasks are the goroutines that keep the connections.
+	// tasks are the goroutines that keep the connections, and those that drain the backlog.
 	tasks sync.WaitGroup
 
 	// mu guards all below, and the sessions.
@@ -52,6 +52,7 @@ type connections struct {
 	wasAccepted bool
 	// unfollowed is the leader's address that was last logged as outside the list.
 	unfollowed string
+	backlog    backlog
 }
 
 // A need is what a request needs of its route.

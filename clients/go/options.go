@@ -41,7 +41,7 @@ type Options struct {
 	// Permits makes this one of so many holders of a semaphore: up to 1,024. 0 and 1 are an exclusive lock.
 	Permits int
 	// Retry repeats the request within Wait after a failover, and while the server is busy. That never makes two
-	// holders.
+	// holders. It also lets a release or withdrawal that gets no answer continue in the background, for up to ten minutes.
 	Retry bool
 }
 

@@ -84,8 +84,8 @@ func (t *holding) Context(parent context.Context) context.Context {
 }
 
 // Release releases the lock. It is tried for 5 s, in the background if ctx ends earlier or has ended, so
-// `defer ticket.Release(ctx)` works with a cancelled context. After an error the lock ends with its lease. After a loss
-// the outcome is NotCurrent.
+// `defer ticket.Release(ctx)` works with a cancelled context. After an error the lock ends with its lease at the latest;
+// with Options.Retry the release continues in the background. After a loss the outcome is NotCurrent.
 func (t *Ticket) Release(ctx context.Context) (ReleaseOutcome, error) {
 	defer runtime.KeepAlive(t)
 	release, isFirst := t.releaseOnce()

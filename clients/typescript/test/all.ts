@@ -1,6 +1,7 @@
 /** Runs all tests: `node dist/test/all.js`. */
 
 import "./acquire-state.test.js";
+import "./backlog.test.js";
 import "./by-name.test.js";
 import "./client.test.js";
 import "./dead-connection.test.js";

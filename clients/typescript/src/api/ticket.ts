@@ -109,8 +109,8 @@ export class Hold {
 
   /**
    * Releases the lock. This is tried for 5 s, over new connections if necessary. If it fails, the lease
-   * ends the grant. A lock that was already lost is `not_current`, whatever the server replies. Further
-   * calls return the same promise.
+   * ends the grant, or with `retry` the release continues in the background. A lock that was already lost is
+   * `not_current`, whatever the server replies. Further calls return the same promise.
    */
   release(): Promise<ReleaseOutcome> {
     const { backend } = this;

@@ -41,7 +41,9 @@ export class Acquisition {
     private readonly attempts: Attempts,
     private readonly time: Time,
   ) {
-    this.claim = new Claim(request.key, (claim) => attempts.withdraw(claim));
+    // Only sticky locks and runs ask for a level.
+    const hasBacklog = request.retries && request.level === undefined;
+    this.claim = new Claim(request.key, (claim) => attempts.withdraw(claim), hasBacklog);
   }
 
   /** Starts the next attempt. */

@@ -84,6 +84,8 @@ export interface Query {
   readonly isLasting: boolean;
   /** True for a withdrawal or a step of a release. It outlasts any outage, and closing the client waits for it. */
   readonly isRelease?: boolean;
+  /** True if it comes from the backlog. It outlasts any outage too, but closing the client ends it. */
+  readonly isBacklogged?: boolean;
   /** True if it changes nothing, so that its outcome is never unknown. */
   readonly isReadOnly?: boolean;
   /** It fails if no leader has had it for `ms`, or if the answer, due after `dueMs`, is that late. */

@@ -27,6 +27,8 @@ export class Claim {
   constructor(
     readonly key: string,
     private readonly withdraw: (claim: Claim) => void,
+    /** True if a release or withdrawal that gets no answer continues in the backlog. */
+    readonly hasBacklog: boolean = false,
   ) {}
 
   get secret(): Uint8Array {

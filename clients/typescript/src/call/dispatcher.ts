@@ -10,6 +10,7 @@
 import { type AcquireEvent, react } from "./acquire-state.js";
 import { Acquisition, type Attempts } from "./acquisition.js";
 import type { AcquireRequest, Answer, Cancel, ReleaseOutcome } from "../backend.js";
+import { Backlog, failureText } from "./backlog.js";
 import { AcquireCall, type Call, type Query, QueryCall, ReleaseCall, levelOf } from "./calls.js";
 import { type DisconnectReason, TicketingError, isDistrust, unsentError } from "../errors.js";
 import type { QueryReply } from "../connection/frames.js";
@@ -65,6 +66,7 @@ export class Dispatcher implements SessionEvents, Attempts {
   private readonly queries = new Set<QueryCall>();
   private readonly acquires = new Set<AcquireCall>();
   private readonly releases = new Set<ReleaseCall>();
+  private readonly backlog: Backlog;
   private nextOwner = 1n;
   private routeTimer: Timer | undefined;
   /** True once a node has accepted the credentials. From then on a refusal may be part of a rotation. */
@@ -86,6 +88,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     private readonly options: DispatcherOptions = {},
   ) {
     this.routes = new Routes(addresses, (former) => this.superseded(former), options.followedMax);
+    this.backlog = new Backlog((query, timeoutMs) => this.ask(query, timeoutMs), time, options.logger);
     this.closed = new Promise((resolve) => (this.resolveClosed = resolve));
   }
 
@@ -119,7 +122,7 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   withdraw(claim: Claim): void {
-    this.ask(withdrawal(claim, this.options.logger), RELEASE_TIMEOUT_MS);
+    this.ask(withdrawal(claim, this.backlog, this.options.logger), RELEASE_TIMEOUT_MS);
   }
 
   /** Sends a query to one leader after another, until it is answered. `timeoutMs` may be infinite. */
@@ -189,6 +192,7 @@ export class Dispatcher implements SessionEvents, Attempts {
   close(): Promise<void> {
     if (!this.isClosing) {
       this.isClosing = true;
+      this.backlog.close();
       for (const acquisition of [...this.acquisitions]) acquisition.abandon();
       // Calls that were abandoned earlier get less time now.
       for (const call of [...this.acquires]) this.abandonAttempt(call);
@@ -437,7 +441,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     if (!this.wasAccepted) return false;
     if (call instanceof ReleaseCall) return call.token !== 0n;
     if (call instanceof AcquireCall) return call.request.retries && isDistrust(failure);
-    return call.query.isRelease || (call.query.isLasting && isDistrust(failure));
+    return call.query.isRelease || call.query.isBacklogged || (call.query.isLasting && isDistrust(failure));
   }
 
   /** Gives the queued calls to the node that leads, if there is one and it takes them. `added` is a new one. */
@@ -520,7 +524,8 @@ export class Dispatcher implements SessionEvents, Attempts {
     const failure = call.wasTried ? new TicketingError("indeterminate") : error;
     call.answer(failure);
     const release = `releasing ${JSON.stringify(call.key)} with token ${call.token}`;
-    this.options.logger?.warn(`ticketing: ${release} failed; its lease will end it: ${failure.message}`);
+    const continues = this.backlog.add(call.grant?.claim, call.token);
+    this.options.logger?.warn(failureText(release, failure, continues));
   }
 
   private endAcquire(call: AcquireCall): void {

@@ -1,6 +1,7 @@
 /** Renewals, withdrawals, polls, look-ups and commands: their frames, and what their answers mean. */
 
 import type { Answer, Command, Holders, PollLimits } from "../backend.js";
+import { type Backlog, failureText } from "./backlog.js";
 import type { Query } from "./calls.js";
 import { ForbiddenError, TicketingError, endedError, namedRefusal, refusalError, reworded } from "../errors.js";
 import {
@@ -35,7 +36,7 @@ export function renewal(grant: Grant, answer: Answer<undefined>): Query {
   };
 }
 
-export function withdrawal(claim: Claim, logger: Logger | undefined): Query {
+export function withdrawal(claim: Claim, backlog: Backlog, logger: Logger | undefined): Query {
   const { key } = claim;
   return {
     key,
@@ -47,8 +48,8 @@ export function withdrawal(claim: Claim, logger: Logger | undefined): Query {
       claim.isWithdrawing = false;
       const error = errorOf(reply);
       if (!error) return;
-      const withdrawing = `withdrawing from ${JSON.stringify(key)}`;
-      logger?.warn(`ticketing: ${withdrawing} failed; its lease will end it: ${error.message}`);
+      const continues = reply instanceof TicketingError && backlog.add(claim, 0n);
+      logger?.warn(failureText(`withdrawing from ${JSON.stringify(key)}`, error, continues));
     },
   };
 }

@@ -101,7 +101,8 @@ class Hold:
 
     async def release(self) -> ReleaseOutcome:
         """Releases the lock. It is tried for 5 s, even if the caller is cancelled. After an error the lock ends
-        with its lease. A lock that was already lost is ``NOT_CURRENT``, whatever the server replies."""
+        with its lease, or with ``retry`` the release continues in the background. A lock that was already lost is
+        ``NOT_CURRENT``, whatever the server replies."""
         try:
             outcome = await (self._release_now() if self._release is None else asyncio.shield(self._release_all()))
         except Error:

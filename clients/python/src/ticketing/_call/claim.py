@@ -14,6 +14,9 @@ class Claim:
     #: True if the server stores the claim, and so replaces, renews and releases by it.
     is_stored = True
 
+    #: True if a release or withdrawal that gets no answer continues in the backlog.
+    has_backlog = False
+
     def __init__(self, key: bytes, withdraw: Callable[[Claim], None]) -> None:
         self.key = key
         #: From the system, so a forked child never repeats a claim of its parent. It must not be logged.

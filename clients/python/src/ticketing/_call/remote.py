@@ -40,6 +40,7 @@ from .._errors import (
 )
 from .._lease import clock
 from .._lease.grant import Grant
+from .backlog import Backlog
 from .claim import Claim
 from .request import Request
 
@@ -87,6 +88,7 @@ class Remote:
         self._connections = Connections(settings, self.release, self._is_in_demand)
         #: The releases and withdrawals in progress.
         self._cleanups: set[asyncio.Future[Any]] = set()
+        self._backlog = Backlog(self._send_withdrawal)
         self._acquires = 0
         self._queries = 0
         self._is_durable = True
@@ -113,6 +115,8 @@ class Remote:
 
     async def acquire(self, key: bytes, request: Request) -> Grant:
         call = _Call(Claim(key, self._withdraw_in_background))
+        # Only sticky locks and runs ask for a level.
+        call.claim.has_backlog = request.retry and not request.level
         with self.acquiring():
             try:
                 return await self._acquire(call, request)
@@ -192,7 +196,8 @@ class Remote:
     ) -> asyncio.Future[ReleaseOutcome]:
         steps = self._release(key, token, grant, self._loop.time() + RELEASE_TIMEOUT)
         task = _eager.Flow(steps, self._loop) if is_awaited else self._loop.create_task(steps)
-        self._track(task, lambda: f"releasing {key.decode(errors='replace')!r} with token {token}")
+        claim = None if grant is None else grant.claim
+        self._track(task, claim, token, lambda: f"releasing {key.decode(errors='replace')!r} with token {token}")
         return task
 
     async def _release(self, key: bytes, token: int, grant: Grant | None, deadline: float) -> ReleaseOutcome:
@@ -237,26 +242,35 @@ class Remote:
         # loop closes before the answers, which asyncio would report as a bug in the program.
         with contextlib.suppress(AttributeError):
             task._log_destroy_pending = False  # type: ignore[attr-defined]
-        self._track(task, lambda: f"withdrawing from {claim.key.decode()!r}")
+        self._track(task, claim, 0, lambda: f"withdrawing from {claim.key.decode()!r}")
 
     async def _withdraw(self, claim: Claim) -> None:
         deadline = self._loop.time() + RELEASE_TIMEOUT
         try:
-            reply = await self._ask(lambda at: at.queries.withdraw(claim), deadline, is_cleanup=True)
+            reply = await self._send_withdrawal(claim, 0, deadline)
         except Error:
             claim.is_withdrawing = False
             raise
         if reply.op == "b":
             raise refusal(reply.numbers[1])
 
-    def _track(self, task: asyncio.Future[Any], what: Callable[[], str]) -> None:
-        self._cleanups.add(task)
-        _eager.when_done(task, functools.partial(self._cleanup_ended, what))
+    async def _send_withdrawal(self, claim: Claim, token: int, deadline: float) -> wire.Reply:
+        return await self._ask(lambda at: at.queries.withdraw(claim, token), deadline, is_cleanup=True)
 
-    def _cleanup_ended(self, what: Callable[[], str], task: asyncio.Future[Any]) -> None:
+    def _track(self, task: asyncio.Future[Any], claim: Claim | None, token: int, what: Callable[[], str]) -> None:
+        self._cleanups.add(task)
+        _eager.when_done(task, functools.partial(self._cleanup_ended, claim, token, what))
+
+    def _cleanup_ended(
+        self, claim: Claim | None, token: int, what: Callable[[], str], task: asyncio.Future[Any]
+    ) -> None:
         self._cleanups.remove(task)
-        if not task.cancelled() and task.exception() is not None:
-            _log.warning("%s failed; its lease will end it: %s", what(), task.exception())
+        if not task.cancelled() and (error := task.exception()) is not None:
+            # A refusal is an answer.
+            if claim is not None and not isinstance(error, Busy) and self._backlog.add(claim, token):
+                _log.warning("%s failed; retrying while the client is open: %s", what(), error)
+            else:
+                _log.warning("%s failed; its lease will end it: %s", what(), error)
         if not self._cleanups:
             self._connections.notify()
 
@@ -426,12 +440,13 @@ class Remote:
         await asyncio.shield(self._closing)
 
     async def _close(self) -> None:
+        cancelled = self._backlog.close()
         try:
             self._connections.end_calls()
             await self.drain()
         finally:
             await self._connections.close()
-            await asyncio.gather(*self._cleanups, return_exceptions=True)
+            await asyncio.gather(*self._cleanups, *cancelled, return_exceptions=True)
 
     def abandon(self) -> None:
         self._connections.abandon()

@@ -143,7 +143,11 @@ abstract sealed class Call {
             waitEnd = now + wait * 1_000_000_000L;
             isClaimed = !session.legacy.put(out, this, wait);
             if (!isClaimed) return;
-            if (claim == null) claim = new Claim();
+            if (claim == null) {
+                claim = new Claim();
+                // Only sticky locks and runs need level 3.
+                claim.hasBacklog = request.options().retry() && request.level() < 3;
+            }
             openAttempts++;
             if (session.level >= 4) out.put(attributes.bytes());
             Frames.putAcquire(out, wait, owner, request, claim, ++attempts);
@@ -156,6 +160,8 @@ abstract sealed class Call {
             RENEWAL(Reply.Renewed.class),
             /** A release by token and claim, or of all that a claim has. */
             WITHDRAWAL(Reply.Withdrawn.class),
+            /** The same from the {@link Backlog}. */
+            BACKLOGGED(Reply.Withdrawn.class),
             /** The first step of a release by name, which changes nothing. */
             NAME_LOOKUP(Reply.Stuck.class),
             NAME_RELEASE(Reply.Withdrawn.class),
@@ -179,6 +185,10 @@ abstract sealed class Call {
 
             Kind(Class<? extends Reply> answerType) {
                 this.answerType = answerType;
+            }
+
+            boolean isWithdrawal() {
+                return this == WITHDRAWAL || this == BACKLOGGED;
             }
 
             boolean isWatch() {
@@ -205,6 +215,9 @@ abstract sealed class Call {
         /** That of a release by token alone, whose answer has no owner. */
         long token;
 
+        /** That of a {@link Kind#WITHDRAWAL}, or null. */
+        Claim claim;
+
         /** True if a try without an answer may have been executed. */
         boolean wasTried;
 
@@ -228,7 +241,12 @@ abstract sealed class Call {
 
         /** Returns whether it is still sent while the client closes. */
         boolean isEnding() {
-            return mayEndGrant() || kind == Kind.RELEASE || kind == Kind.NAME_LOOKUP;
+            return delaysExit() || kind == Kind.RELEASE || kind == Kind.NAME_LOOKUP;
+        }
+
+        /** Returns whether the JVM's exit waits for it. */
+        boolean delaysExit() {
+            return mayEndGrant() && kind != Kind.BACKLOGGED;
         }
 
         /** Returns whether its outcome is unknown if it was sent and has no answer. */
@@ -245,7 +263,7 @@ abstract sealed class Call {
         int level() {
             return switch (kind) {
                 case RELEASE, CHECK -> 1;
-                case RENEWAL, WITHDRAWAL, LOOKUP, WATCH, TICKET_WATCH -> 2;
+                case RENEWAL, WITHDRAWAL, BACKLOGGED, LOOKUP, WATCH, TICKET_WATCH -> 2;
                 case NAME_LOOKUP, NAME_RELEASE, STICK, BEGIN, FINISH -> 3;
                 case NAME_RUN, RETRY -> 4;
             };

@@ -11,6 +11,9 @@ final class Claim {
 
     private final byte[] bytes;
 
+    /** True if a release or withdrawal that gets no answer continues in the {@link Backlog}. */
+    boolean hasBacklog;
+
     Claim() {
         this(new byte[16]);
         RANDOM.nextBytes(bytes);

@@ -50,6 +50,7 @@ final class Dispatcher implements Backend, Session.Events {
     private final Set<Call> renewals = new LinkedHashSet<>();
 
     private final Acquires acquires;
+    private final Backlog backlog;
     private final Set<Call.Query> queries = new HashSet<>();
 
     /** The releases by name in progress. Closing and the JVM's exit must not stop between their two queries. */
@@ -79,6 +80,7 @@ final class Dispatcher implements Backend, Session.Events {
         this.routes = new Routes<>(addresses, followedMax, this::superseded);
         this.dialNow = dialNow;
         this.acquires = new Acquires(this, this.time);
+        this.backlog = new Backlog(this.time, (query, timeout) -> ask(query, timeout, Function.identity()));
     }
 
     @Override
@@ -143,6 +145,7 @@ final class Dispatcher implements Backend, Session.Events {
         byte[] keyBytes = Frames.keyBytes(key);
         ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putWithdraw(out, owner, token, claim, keyBytes);
         Call.Query query = new Call.Query(Call.Query.Kind.WITHDRAWAL, key, Session.RELEASE_ANSWER_TIMEOUT, frame);
+        query.claim = claim;
         return askToEnd(query, RELEASE_TIMEOUT);
     }
 
@@ -212,9 +215,15 @@ final class Dispatcher implements Backend, Session.Events {
         outcome.whenComplete(
                 (ended, failure) -> {
                     releases--;
-                    if (failure != null && query.mayEndGrant()) warnOfFailedRelease(query.key, failure);
+                    if (failure != null && query.mayEndGrant()) releaseFailed(query, failure);
                 });
         return outcome;
+    }
+
+    private void releaseFailed(Call.Query query, Throwable failure) {
+        boolean isRefusal = failure instanceof TicketingException known && known.reason() == TicketingException.Reason.BUSY;
+        if (isRefusal || !backlog.add(query)) warnOfFailedRelease(query.key, failure);
+        else Threads.warn("releasing " + query.key + " failed; retrying while the client is open: " + failure.getMessage());
     }
 
     static void warnOfFailedRelease(String key, Throwable failure) {
@@ -263,7 +272,7 @@ final class Dispatcher implements Backend, Session.Events {
 
     /** Returns the end of the releases and withdrawals that are in progress. It has no failure. */
     synchronized CompletableFuture<?> releasesEnded() {
-        var answers = queries.stream().filter(Call.Query::mayEndGrant).map(call -> call.answer);
+        var answers = queries.stream().filter(Call.Query::delaysExit).map(call -> call.answer);
         var all = Stream.concat(answers, nameReleases.stream()).toArray(CompletableFuture<?>[]::new);
         return CompletableFuture.allOf(all).exceptionally(failure -> null);
     }
@@ -316,6 +325,7 @@ final class Dispatcher implements Backend, Session.Events {
     public synchronized CompletableFuture<Void> close() {
         if (!isClosing) {
             isClosing = true;
+            backlog.close();
             acquires.close();
             for (Call.Query query : List.copyOf(queries)) {
                 if (!query.isEnding()) fail(query, new TicketingException(TicketingException.Reason.CLOSED));
@@ -474,7 +484,7 @@ final class Dispatcher implements Backend, Session.Events {
             List<Call> failed = new ArrayList<>(renewals);
             failed.addAll(queue);
             // The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
-            failed.removeIf(call -> call instanceof Call.Query query && query.kind == Call.Query.Kind.WITHDRAWAL);
+            failed.removeIf(call -> call instanceof Call.Query query && query.kind.isWithdrawal());
             if (wasAccepted && route.failure().isCredentialFault()) failed.removeIf(Call::isLasting);
             for (Call call : failed) queueOf(call).remove(call);
             for (Call call : failed) fail(call, route.failure().unsentException());

@@ -106,7 +106,8 @@ public final class Ticket implements AutoCloseable {
      * Releases the lock and waits for the answer. This is tried for 5 s, over new connections if necessary.
      * Further calls return the same outcome. After a loss that is {@code NOT_CURRENT}.
      *
-     * @throws TicketingException if it failed; the lease ends the grant then
+     * @throws TicketingException if it failed. With {@link AcquireOptions#withRetry} the release continues in the
+     *     background, and otherwise the lease ends the grant
      * @throws InterruptedException if the thread was interrupted; the release goes on
      */
     public ReleaseOutcome release() throws InterruptedException {

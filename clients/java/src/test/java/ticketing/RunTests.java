@@ -15,6 +15,7 @@ public final class RunTests {
                     AcquireStateTest.class,
                     DispatcherTest.class,
                     ClaimTest.class,
+                    BacklogTest.class,
                     RenewalTest.class,
                     HeartbeatTest.class,
                     RemedyTest.class,

@@ -1,0 +1,67 @@
+"""The releases and withdrawals of calls with ``retry`` that got no answer in their 5 s.
+
+Handles: a key that stays locked for the rest of its lease, because its holder finished during an outage. The request is
+repeated until a leader answers. It names the call's claim, so however late it arrives, it cannot end another call's
+grant.
+
+Sticky locks and runs stay out: a late release could overtake a finish, and cost the record. Neither closing nor the
+program's exit waits for the backlog. A forked child starts with an empty one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Awaitable, Callable
+
+from .._errors import Error
+from .claim import Claim
+
+#: Seconds for which a request continues. Well above the longest lease, which does not count the time without a leader.
+BACKLOG_TIMEOUT = 600.0
+
+#: The maximum number of waiting requests: as many as the locks that a cluster can hold.
+BACKLOG_MAX = 65_536
+
+#: The maximum number in flight. Renewals share the server's 512 places with them.
+IN_FLIGHT_MAX = 64
+
+_log = logging.getLogger("ticketing")
+
+
+class Backlog:
+    """``send`` gets a claim, a token and a deadline, and repeats that request until it is answered."""
+
+    def __init__(self, send: Callable[[Claim, int, float], Awaitable[object]]) -> None:
+        self._send = send
+        self._loop = asyncio.get_running_loop()
+        self._waiting: deque[tuple[Claim, int, float]] = deque()
+        self._senders: set[asyncio.Task[None]] = set()
+        self._is_closed = False
+
+    def add(self, claim: Claim, token: int) -> bool:
+        """Takes a release that has failed, or with token 0 a withdrawal. Returns whether it continues."""
+        if not claim.has_backlog or self._is_closed or len(self._waiting) >= BACKLOG_MAX:
+            return False
+        self._waiting.append((claim, token, self._loop.time() + BACKLOG_TIMEOUT))
+        self._senders = {sender for sender in self._senders if not sender.done()}
+        if len(self._senders) < IN_FLIGHT_MAX:
+            self._senders.add(self._loop.create_task(self._drain()))
+        return True
+
+    async def _drain(self) -> None:
+        while self._waiting:
+            claim, token, deadline = self._waiting.popleft()
+            try:
+                await self._send(claim, token, deadline)
+            except Error as error:
+                _log.warning("gave up releasing %r; its lease will end it: %s", claim.key.decode(), error)
+
+    def close(self) -> set[asyncio.Task[None]]:
+        """Drops all requests, and returns the tasks that it has cancelled."""
+        self._is_closed = True
+        self._waiting.clear()
+        for sender in self._senders:
+            sender.cancel()
+        return self._senders
