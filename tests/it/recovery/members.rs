@@ -157,8 +157,9 @@ fn a_removal_that_was_reported_survives_a_crash_of_all_nodes() {
     let (follower, removed) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.nodes[removed].kill();
     // A write that has not begun is lost with its process, as one without a sync is in a power cut.
-    let slow =
-        |node: usize| disks::inject(&cluster.nodes[node], "pwrite64", "delay_enter=1500000", &[]);
+    // Only the first of each thread is slow, so that an election can still succeed.
+    let delay = "delay_enter=3000000:when=1";
+    let slow = |node: usize| disks::inject(&cluster.nodes[node], "pwrite64", delay, &[]);
     let straces = [leader, follower].map(slow);
     eventually("strace is attached", SETTLE, || {
         let is_attached = straces.iter().all(|one| one.log().contains("attached"));
