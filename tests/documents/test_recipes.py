@@ -299,18 +299,23 @@ class Recipes(ServerTest):
         webhook = self.enterContext(Webhook())
         self.use_admin_ports()
         self.environment["WEBHOOK_URL"] = f"http://127.0.0.1:{webhook.server_port}/"
-        await_that("all nodes are ready", lambda: self.code("ticketing status") == 0)
-        for code in (0, 3):
-            self.script("make-report", f"exit {code}")
-            self.assertEqual((self.code(line.replace("cron/", f"cron/{code}")), self.code(check)), (code, 0))
-        # Only the job that has succeeded.
-        for nodes in ([2], [0, 1]):
-            self.cluster.kill(*nodes)
-            self.assertEqual(self.code(check.replace("cron/", "cron/0")), 0)
-        failure, dead_node, outage = (body["text"] for body in webhook.bodies)
-        self.assertIn(f"no status from 127.0.0.1:{self.cluster.admin_ports[2]}", dead_node)
-        self.assertRegex(failure, "(?s)cron/3report.*exit 3")
-        self.assertIn(str(self.cluster.admin_ports[0]), outage)
+
+        def posted() -> str:
+            webhook.bodies.clear()
+            self.assertEqual(self.code(check), 0)
+            return "".join(body["text"] or "an empty text" for body in webhook.bodies)
+
+        self.script("make-report", "exit 0")
+        self.assertEqual(self.code(line), 0)
+        # A busy machine can give the cluster problems of its own for a while.
+        await_that("nothing is posted", lambda: not posted())
+        self.script("make-report", "exit 3")
+        self.assertEqual(self.code(line.replace("cron/", "cron/3")), 3)
+        await_that("the failure is posted", lambda: re.search("(?s)cron/3report.*exit 3", posted()))
+        self.cluster.kill(2)
+        self.assertIn(f"no status from 127.0.0.1:{self.cluster.admin_ports[2]}", posted())
+        self.cluster.kill(0, 1)
+        self.assertIn(f"no node responded: 127.0.0.1:{self.cluster.admin_ports[0]}", posted())
 
     def test_curl_runs_a_job_once_and_reports_a_failure(self) -> None:
         require("curl or jq", shutil.which("curl") and shutil.which("jq"))
