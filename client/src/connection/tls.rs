@@ -59,6 +59,7 @@ impl Tls {
             )));
         }
         let roots = Arc::new(roots);
+        #[allow(deprecated, reason = "only for its lack of post-quantum key exchange")]
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| invalid(&error))?
