@@ -4,8 +4,8 @@
 //! that nothing here shares a codec with the server. [`protocol`] walks the tables of PROTOCOL.md;
 //! [`faults`] kills, pauses, wipes and floods; [`cli`] looks at the command line as a person or a
 //! script does; [`admin`] at what a server tells its operators; [`timing`] holds the tests whose
-//! result is a time: they run alone (see [`harness::gate`]), and their name lets the test runner
-//! start them last. [`security`] changes secrets and certificates, and tries what strangers would.
+//! result is a time: they run alone (see [`harness::gate`]), and only in the gate. [`security`]
+//! changes secrets and certificates, and tries what strangers would.
 
 mod admin;
 mod cli;

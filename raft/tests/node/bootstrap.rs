@@ -210,7 +210,7 @@ async fn of_two_initiators_with_crossed_promises_only_one_succeeds() {
     let peers = cluster.peers();
     let double = cluster.add_impostor(0);
     let both = [cluster.listens(0), cluster.listens(double)];
-    let half_a_second = cluster.settings.election_timeout();
+    let half_a_second = Duration::from_millis(500);
     let mut initiators = Vec::new();
     for (initiator, asked, other) in [(0, 1, 2), (double, 2, 1)] {
         let target = cluster.listens(initiator);

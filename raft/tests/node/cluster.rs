@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use engine::lock_table::{Applied, Attempt, Batch, Command, Grant, Outcome, Stamp};
 use engine::{Activation, Feed, LeaderEpoch};
 use raft::Status;
-use raft::node::{Bootstrap, Config, Error, Node, Overview};
+use raft::node::{Bootstrap, Config, ELECTION_TIMEOUT_MS, Error, HEARTBEAT_MS, Node, Overview};
 use raft::transport::PeerCredentials;
 use raft::type_config::Peer;
 use storage::{Options, Storage};
@@ -26,7 +26,7 @@ use testkit::wait::until;
 use tokio::sync::mpsc;
 use wire::{Key, Lease};
 
-use self::test_config::{ELECTION_TIMEOUT_MS, HEARTBEAT_MS, SNAPSHOT_ENTRIES, config};
+use self::test_config::{SNAPSHOT_ENTRIES, config};
 use crate::link::Link;
 
 /// How long anything may take before a test gives up. Generous: the machine may be busy.
@@ -77,6 +77,15 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// For tests in which the leader must stay. A stall of a whole timeout rightly ends its term.
+    pub(crate) fn steady() -> Self {
+        Self {
+            heartbeat_ms: 500,
+            election_timeout_ms: 5_000,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn election_timeout(&self) -> Duration {
         Duration::from_millis(self.election_timeout_ms)
     }

@@ -6,25 +6,9 @@ use engine::LeaderEpoch;
 
 use crate::cluster::{Cluster, Settings};
 
-fn defaults() -> Settings {
-    Settings {
-        heartbeat_ms: 100,
-        election_timeout_ms: 1000,
-        ..Settings::default()
-    }
-}
-
-/// For tests in which the leader must stay. A stall of a whole timeout rightly ends its term.
-fn steady() -> Settings {
-    Settings {
-        election_timeout_ms: 5_000,
-        ..defaults()
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_restarts_at_once_costs_no_grant() {
-    let mut cluster = Cluster::started(3, defaults()).await;
+    let mut cluster = Cluster::started(3, Settings::default()).await;
     let mut last = 0;
     for round in 0..5 {
         let token = cluster.acquire(&format!("k{round}")).await.token.get();
@@ -40,7 +24,7 @@ async fn a_leader_that_restarts_at_once_costs_no_grant() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_comes_and_goes_does_not_move_the_leader() {
-    let mut cluster = Cluster::started(3, steady()).await;
+    let mut cluster = Cluster::started(3, Settings::steady()).await;
     cluster.acquire("a").await;
     cluster.until_equal().await;
     let (leader, epoch) = cluster.until_serving().await;
@@ -85,7 +69,7 @@ fn leads_on(cluster: &Cluster, leader: usize, epoch: LeaderEpoch, term: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_alone_loses_the_leader_does_not_depose_it() {
-    let mut cluster = Cluster::started_with_links(3, steady()).await;
+    let mut cluster = Cluster::started_with_links(3, Settings::steady()).await;
     cluster.acquire("a").await;
     cluster.until_equal().await;
     let (leader, epoch) = cluster.until_serving().await;
@@ -98,7 +82,7 @@ async fn a_follower_that_alone_loses_the_leader_does_not_depose_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn false_alarms_of_two_followers_in_turn_do_not_depose_the_leader() {
-    let mut cluster = Cluster::started_with_links(3, steady()).await;
+    let mut cluster = Cluster::started_with_links(3, Settings::steady()).await;
     cluster.acquire("a").await;
     cluster.until_equal().await;
     let (leader, epoch) = cluster.until_serving().await;
@@ -114,7 +98,7 @@ async fn false_alarms_of_two_followers_in_turn_do_not_depose_the_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_reaches_one_of_four_followers_lets_the_connected_three_elect() {
-    let mut cluster = Cluster::started_with_links(5, defaults()).await;
+    let mut cluster = Cluster::started_with_links(5, Settings::default()).await;
     cluster.acquire("before").await;
     cluster.until_equal().await;
     let (leader, _) = cluster.until_serving().await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::{Activation, Consensus, Feed, LeaderEpoch, Leadership, Status};
-use raft::node::{Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS};
+use raft::node::Config;
 use raft::type_config::Peer;
 use raft::{Node, Replica};
 use storage::{Options, Storage};
@@ -24,8 +24,6 @@ async fn alone(data: &std::path::Path) -> (Arc<Node>, Replica) {
     };
     let storage = Storage::open(data, Options::default()).unwrap();
     let (node, feed) = Node::start(Config {
-        heartbeat_ms: HEARTBEAT_MS,
-        election_timeout_ms: ELECTION_TIMEOUT_MS,
         downgrade_period: Duration::from_secs(3600),
         ..config(own.clone(), vec![own], listener, storage)
     })

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, Settings, acquire_command};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_survive_a_restart_of_all_nodes_at_once() {
-    let mut cluster = Cluster::started(3, Settings::default()).await;
+    let mut cluster = Cluster::started(3, Settings::steady()).await;
     for number in 0..10 {
         cluster.acquire(&format!("k{number}")).await;
     }
@@ -36,7 +36,7 @@ async fn grants_survive_a_restart_of_all_nodes_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_name_the_leader_and_the_leader_names_itself() {
-    let cluster = Cluster::started(3, Settings::default()).await;
+    let cluster = Cluster::started(3, Settings::steady()).await;
     let (number, _) = cluster.until_serving().await;
     let client = cluster.hosts[number].peer.client.clone();
     cluster
@@ -55,7 +55,7 @@ async fn followers_name_the_leader_and_the_leader_names_itself() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lone_follower_stops_naming_the_dead_leader_within_two_election_timeouts() {
-    let mut cluster = Cluster::started(3, Settings::default()).await;
+    let mut cluster = Cluster::started(3, Settings::steady()).await;
     let (leader, _) = cluster.until_serving().await;
     let follower = (leader + 1) % 3;
     let other = (leader + 2) % 3;
@@ -81,7 +81,7 @@ async fn a_lone_follower_stops_naming_the_dead_leader_within_two_election_timeou
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_quorum_stops_serving_and_serves_again_in_the_same_term() {
-    let mut cluster = Cluster::started(3, Settings::default()).await;
+    let mut cluster = Cluster::started(3, Settings::steady()).await;
     // On a busy machine the epoch may end before the leader's log is the longest. An election can
     // interfere then, so it may take a few rounds.
     for round in 1.. {
@@ -129,7 +129,7 @@ async fn a_leader_without_a_quorum_stops_serving_and_serves_again_in_the_same_te
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn epochs_of_a_node_only_grow_and_are_fed_in_order() {
-    let mut cluster = Cluster::started(3, Settings::default()).await;
+    let mut cluster = Cluster::started(3, Settings::steady()).await;
     for _ in 0..3 {
         let (leader, _) = cluster.until_serving().await;
         assert!(
@@ -152,11 +152,7 @@ async fn epochs_of_a_node_only_grow_and_are_fed_in_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_hands_over_in_less_than_an_election_timeout() {
     // So long that a busy machine cannot be mistaken for a wait for the timers.
-    let settings = Settings {
-        election_timeout_ms: 5_000,
-        ..Settings::default()
-    };
-    let cluster = Cluster::started(3, settings).await;
+    let cluster = Cluster::started(3, Settings::steady()).await;
     cluster.acquire("a").await;
     let (leader, epoch) = cluster.until_serving().await;
     let before = Instant::now();
@@ -180,7 +176,7 @@ async fn a_leader_hands_over_in_less_than_an_election_timeout() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_ends_its_epoch_for_a_transfer_while_it_still_leads() {
-    let cluster = Cluster::started(3, Settings::default()).await;
+    let cluster = Cluster::started(3, Settings::steady()).await;
     // On a busy machine a transfer may be refused, or be over before this task runs again.
     for _ in 0..10 {
         let (leader, epoch) = cluster.until_serving().await;
@@ -238,7 +234,7 @@ async fn a_lead_whose_successor_is_dead_is_taken_by_another_and_nothing_begins_m
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_does_not_lead_hands_over_at_once_and_a_lone_leader_cannot() {
-    let cluster = Cluster::started(3, Settings::default()).await;
+    let cluster = Cluster::started(3, Settings::steady()).await;
     let (leader, _) = cluster.until_serving().await;
     assert!(cluster.node((leader + 1) % 3).node.hand_over().await);
 

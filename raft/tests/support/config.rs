@@ -8,17 +8,16 @@ use std::time::Duration;
 use storage::Storage;
 use support::clock::MonotonicClock;
 
-use super::{Bootstrap, Config, Peer, PeerCredentials};
+use super::{Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, Peer, PeerCredentials};
 
-pub(crate) const HEARTBEAT_MS: u64 = 50;
-pub(crate) const ELECTION_TIMEOUT_MS: u64 = 500;
 pub(crate) const SNAPSHOT_ENTRIES: u64 = 10_000;
 
 pub(crate) fn credentials() -> PeerCredentials {
     PeerCredentials::of_secrets(&["for tests"])
 }
 
-/// Returns settings with short timers, in which replacements and format switches do not wait.
+/// Returns settings with a server's default timers, in which replacements and format switches do
+/// not wait.
 pub(crate) fn config(
     own: Peer,
     peers: Vec<Peer>,

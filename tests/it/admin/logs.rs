@@ -1,6 +1,6 @@
 //! The log: a line for what matters, none for a request, few for what strangers do, no secrets.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -48,16 +48,13 @@ fn a_flood_of_failed_handshakes_is_a_line_a_second_with_a_count() {
     );
     let series = "ticketing_handshakes_failed_total{reason=\"auth\"}";
     assert_eq!(Page::of(&server.admin).get(series), FLOOD as f64);
-    // Sooner or later every one of them is in a line, or in the count of one.
-    let mut failures = FLOOD as u64;
+    // Sooner or later every one of them is in a line, or in the count of one. After a quiet second,
+    // the next failure gets a line.
+    std::thread::sleep(Duration::from_millis(1_100));
+    fail(&server);
     eventually("the next line tells of the others", SETTLE, || {
         let lines = told(&server);
-        if lines.iter().sum::<u64>() + lines.len() as u64 == failures {
-            return Some(());
-        }
-        fail(&server);
-        failures += 1;
-        None
+        (lines.iter().sum::<u64>() + lines.len() as u64 == FLOOD as u64 + 1).then_some(())
     });
 }
 
@@ -107,10 +104,7 @@ fn the_log_is_json_on_request_and_silent_about_requests() {
     let mut session = Raw::connect(&server.address);
     let lines = |server: &Server| server.log().lines().count();
     get(&server.admin, "/v1/status");
-    let before = eventually("it has said that it serves", SETTLE, || {
-        let serves = server.log().contains("serving clients");
-        serves.then(|| lines(&server))
-    });
+    let before = lines(&server);
     for owner in 0..200 {
         let token = session.ask(acquire("job", 0, 30, owner)).token();
         session.ask(release("job", token));

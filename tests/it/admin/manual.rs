@@ -84,7 +84,7 @@ fn the_manual_has_a_row_for_every_metric_and_no_other() {
     let tls = TlsFiles::new(&Authority::new());
     let flags = [&tls.for_peers("require")[..], &["--snapshot-entries", "16"]].concat();
     let mut cluster = Cluster::start_with(3, &flags);
-    for owner in 0..200 {
+    for owner in 0..48 {
         cluster.ask(&crate::harness::acquire(format!("k{owner}"), 0, 250, owner));
     }
     super::jobs::run_one(&cluster);

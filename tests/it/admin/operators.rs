@@ -4,12 +4,9 @@ use serde_json::Value;
 
 use crate::harness::http::{Answer, get, request, try_get};
 use crate::harness::metrics::Page;
-use crate::harness::{Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, release};
+use crate::harness::{Cluster, Frame, Raw, SETTLE, STEADY, Server, acquire, eventually, release};
 
 const TOKEN: &str = "operator";
-
-/// The default election timeout.
-const ELECTION_MS: u64 = 1000;
 
 fn start() -> Cluster {
     Cluster::start_with(3, &["--admin-token", TOKEN])
@@ -115,7 +112,9 @@ fn a_lead_is_not_given_up_when_nobody_is_there_to_take_it() {
         let status = status(leading)?;
         let others = status["members"].as_array().expect("a list").iter();
         let mut silences = others.filter_map(|member| member["last_contact_ms"].as_u64());
-        silences.all(|silence| silence > ELECTION_MS).then_some(())
+        silences
+            .all(|silence| u128::from(silence) > STEADY.as_millis())
+            .then_some(())
     });
     let answer = post(leading, "/v1/leader/transfer");
     assert_eq!(

@@ -8,7 +8,7 @@ use super::holders::blocking_client;
 use super::identities::IdentitiesFile;
 use super::jobs::{hourly, run};
 use crate::harness::http::{send, try_get};
-use crate::harness::{Cluster, Raw, SETTLE, STEADY, Server, acquire, eventually, gate};
+use crate::harness::{Cluster, Raw, SETTLE, Server, acquire, eventually, gate};
 
 pub(super) const ALL: &str = "the-token-for-all-keys";
 pub(super) const PAY: &str = "the-token-of-payments";
@@ -25,7 +25,7 @@ pub(super) fn identities(name: &str) -> String {
 
 /// Starts a cluster, and returns it with the position of its leader.
 fn start(file: &IdentitiesFile) -> (Cluster, usize) {
-    let mut cluster = Cluster::prepare(gate::shared(), 3, &[&file.flags(), STEADY].concat());
+    let mut cluster = Cluster::prepare(gate::shared(), 3, &file.flags());
     cluster.nodes.iter_mut().for_each(Server::spawn);
     let leader = eventually("a leader, and the state of jobs", SETTLE, || {
         cluster.nodes.iter().position(|node| {

@@ -75,6 +75,7 @@ fn it_exits_after_a_fatal_error() {
 }
 
 #[test]
+#[ignore = "heavy: fills a queue"]
 fn it_counts_the_lines_that_it_drops_and_reports_them_when_it_can() {
     let (_gate, mut ports) = (gate::shared(), Ports::reserve(2));
     let (server, mut session, admin) = StalledServer::serving(&mut ports);

@@ -107,7 +107,7 @@ fn a_server_says_at_its_start_what_it_is() {
     assert!(log.contains("nothing is kept"), "{log}");
 
     let mut cluster = Cluster::prepare(gate::shared(), 1, &[]);
-    cluster.start_all();
+    cluster.nodes[0].start();
     let node = &cluster.nodes[0];
     let log = node.log();
     let first = log.lines().next().expect("a line");

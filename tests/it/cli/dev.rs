@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::harness::ports::Ports;
 use crate::harness::process::{
-    Process, binary_path, children, detached, detached_shell, is_alive, output, show,
+    Process, children, detached, detached_shell, is_alive, output, show,
 };
 use crate::harness::{PATIENCE, SETTLE, eventually, gate};
 
@@ -111,11 +111,7 @@ fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
         shown.contains(&format!("127.0.0.1:{}", dev.port)),
         "{shown}"
     );
-    let mut shell = std::process::Command::new("sh");
-    let line = shown
-        .trim()
-        .replacen("ticketing", &binary_path().display().to_string(), 1);
-    shell.args(["-c", &line]);
+    let shell = detached_shell(&shown.replacen("ticketing", "\"$0\"", 1));
     let said = output(shell, SETTLE);
     assert!(said.status.success(), "{said:?}");
     assert_eq!(String::from_utf8_lossy(&said.stdout), "token 1\n");

@@ -10,7 +10,7 @@
 use std::process::Command;
 
 use super::code;
-use crate::harness::process::{binary, output};
+use crate::harness::process::{binary, clean, output};
 use crate::harness::{Cluster, Frame, PATIENCE, SETTLE, acquire, release};
 
 /// The two names of the program in the documents; both are the binary under test.
@@ -445,7 +445,7 @@ impl Setting {
     }
 
     fn shell(&self, script: &str) -> Command {
-        let mut shell = Command::new("sh");
+        let mut shell = clean(Command::new("sh"));
         let wait_for = "wait_for() { until grep -q \"$1\" \"$OUTPUT\"; do sleep 0.05; done; }";
         let script = format!("{PRELUDE}{wait_for}\nexec > \"$OUTPUT\"\n{script}");
         let binary = binary();

@@ -8,8 +8,8 @@ use tempfile::TempDir;
 
 use super::examples::blocks;
 use super::{code, result_of};
-use crate::harness::Server;
 use crate::harness::process::detached_shell;
+use crate::harness::{Server, avoid_ticks};
 
 const HELP: &str = include_str!("../../../src/cli/tools/reference/examples.txt");
 const CLI: &str = include_str!("../../../docs/reference/CLI.md");
@@ -86,6 +86,7 @@ fn work_that_fails_is_reported_and_leaves_the_last_result() {
 
 #[test]
 fn without_a_server_no_work_starts_and_the_failure_names_the_address() {
+    avoid_ticks();
     let check = |example: String| {
         // By default a scheduled job waits until its next tick, and cron sends no mail before.
         let is_bounded = !example.contains("--schedule") || example.contains("--wait 3h");

@@ -11,7 +11,7 @@ use super::outages::finish;
 use super::skewed_hosts::with_clock;
 use super::{Running, client, code, ran, result_of};
 use crate::harness::http::get;
-use crate::harness::{SETTLE, Server, eventually};
+use crate::harness::{SETTLE, Server, avoid_ticks, eventually};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -174,6 +174,7 @@ fn a_tick_in_the_future_hides_no_exit_code_and_the_warning_says_that_work_is_rep
 
 #[tokio::test]
 async fn tasks_of_a_backlog_hide_neither_a_failure_nor_that_the_job_has_stopped() {
+    avoid_ticks();
     let now = SystemTime::now();
     for once in [Once::per(HOUR), Once::schedule("@hourly", "UTC")] {
         let server = Server::single(&[]);

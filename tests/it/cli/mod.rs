@@ -66,11 +66,11 @@ fn client(subcommand: &str, addresses: &str, rest: &[&str]) -> Command {
     command
 }
 
-fn lock(addresses: &str, rest: &[&str]) -> Command {
+pub(crate) fn lock(addresses: &str, rest: &[&str]) -> Command {
     client("lock", addresses, rest)
 }
 
-fn code_of(command: Command) -> i32 {
+pub(crate) fn code_of(command: Command) -> i32 {
     let output = output(command, 2 * PATIENCE);
     output
         .status
@@ -92,7 +92,7 @@ fn result_of(command: Command) -> (i32, String, String) {
 }
 
 /// The addresses of all nodes, as one types them.
-fn addresses_of(cluster: &Cluster) -> String {
+pub(crate) fn addresses_of(cluster: &Cluster) -> String {
     let addresses: Vec<_> = cluster
         .nodes
         .iter()

@@ -9,7 +9,7 @@ use super::outages::finish;
 use super::{Running, client, code, gone, ran, result_of, stubborn};
 use crate::harness::http::get;
 use crate::harness::process::{older_format, on_terminal};
-use crate::harness::{SETTLE, Server, eventually};
+use crate::harness::{SETTLE, Server, avoid_ticks, eventually};
 
 /// `once` for the job `job`. A single server's warning is turned off.
 fn once(server: &Server, flags: &str, script: &str) -> Command {
@@ -212,6 +212,7 @@ fn attempts_are_counted_reported_and_limited() {
 
 #[test]
 fn the_next_run_is_due_at_the_next_tick_or_the_end_of_the_next_period() {
+    avoid_ticks();
     let server = Server::single(&[]);
     let id = |flags| result_of(once(&server, flags, "printf $TICKETING_RUN")).1;
     let due = || ["due_unix_ms", "grace_seconds"].map(|name| job(&server)[name].take());
@@ -229,6 +230,7 @@ fn the_next_run_is_due_at_the_next_tick_or_the_end_of_the_next_period() {
 #[test]
 #[ignore = "needs the next version"]
 fn a_cluster_of_an_older_format_runs_jobs_without_attempts_and_slots() {
+    avoid_ticks();
     let mut cluster = crate::recovery::prepare(1, &[]);
     cluster.nodes[0].set_binary(Some(&older_format(3)));
     cluster.start_all();

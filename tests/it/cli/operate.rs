@@ -3,7 +3,6 @@
 use serde_json::Value;
 
 use super::{addresses_of, code, lock};
-use crate::harness::http::try_get;
 use crate::harness::process::{binary, output};
 use crate::harness::{Cluster, Frame, SETTLE, acquire, eventually, release};
 
@@ -144,9 +143,6 @@ fn without_a_quorum_no_key_is_said_to_be_free() {
     cluster.ask(&acquire("job", 0, 250, 1));
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.nodes[0].start();
-    eventually("its admin endpoint", SETTLE, || {
-        try_get(&cluster.nodes[0].admin, "/livez")
-    });
     let cluster = &cluster;
     std::thread::scope(|scope| {
         for arguments in [&["locks"][..], &["locks", "--json"], &["inspect", "job"]] {

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::harness::PATIENCE;
-use crate::harness::process::{binary, output};
+use crate::harness::process::{binary, clean, output};
 
 fn said(arguments: &[&str]) -> String {
     let mut command = binary();
@@ -40,7 +40,7 @@ fn bash_completes_with_them() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("completions");
     std::fs::write(&file, script).expect("the file can be written");
-    let mut bash = Command::new("bash");
+    let mut bash = clean(Command::new("bash"));
     bash.args(["-c", line])
         .stdin(std::fs::File::open(&file).expect("it is there"));
     let output = output(bash, PATIENCE);

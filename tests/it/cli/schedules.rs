@@ -9,7 +9,7 @@ use ticketing::schedule::Schedule;
 
 use super::skewed_hosts::with_clock;
 use super::{client, code, ran, result_of};
-use crate::harness::Server;
+use crate::harness::{Server, avoid_ticks};
 
 fn scheduled(address: &str, schedule: &str, words: &str) -> Command {
     let mut command = client("once", address, &["--quiet", "--schedule", schedule]);
@@ -97,6 +97,7 @@ fn a_wrong_schedule_or_zone_is_refused_before_a_server_is_asked() {
 
 #[test]
 fn months_for_minutes_and_a_zone_without_summer_time_get_a_warning() {
+    avoid_ticks();
     let server = Server::single(&[]);
     for (job, (flags, warned)) in [
         (

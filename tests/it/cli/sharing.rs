@@ -139,16 +139,19 @@ fn a_nested_lock_fails_at_once_unless_it_can_be_granted() {
     };
     let mut same = nested(
         &["a", "--also", "b"],
-        "$BINARY $LOCK c -- $BINARY $LOCK b -- true",
+        "\"$BINARY\" $LOCK c -- \"$BINARY\" $LOCK b -- true",
     );
     assert_eq!(same.code(), code::NOT_ACQUIRED);
     same.said("ticketing: the lock \"b\" is held by the `ticketing lock` that runs this command");
     assert_eq!(
-        nested(&["--shared", "a"], "$BINARY $LOCK --shared a -- true").code(),
+        nested(&["--shared", "a"], "\"$BINARY\" $LOCK --shared a -- true").code(),
         0
     );
     // No one waits for a daemon, so it can wait for its parent.
-    let daemon = nested(&["a"], "setsid $BINARY $LOCK a -- echo inherited & sleep 3");
+    let daemon = nested(
+        &["a"],
+        "setsid \"$BINARY\" $LOCK a -- echo inherited & sleep 3",
+    );
     daemon.said("inherited");
 }
 

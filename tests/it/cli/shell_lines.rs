@@ -12,8 +12,11 @@ use crate::harness::process::{clean, is_alive, on_terminal};
 /// Two processes that print their ids and the signal that ends them, and a step that must not run.
 const PIPELINE: &str = r#"sh -c "$STAGE" left | sh -c "$STAGE" right; echo next step"#;
 
+/// A stage dies of its signal. After one that only exits, bash takes Ctrl-C as handled.
 const STAGE: &str = r#"
-    for name in TERM INT; do trap "echo >&2; echo $0 got $name >&2; exit" $name; done
+    for name in TERM INT; do
+        trap "echo >&2; echo $0 got $name >&2; trap - $name; kill -s $name $$" $name
+    done
     echo $0 is $$ >&2; while :; do sleep 0.05; done"#;
 
 #[test]

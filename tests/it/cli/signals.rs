@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, getpgid};
 
 use super::{A_MOMENT, Running, client, code, lock, send};
 use crate::harness::process::detached_shell;
-use crate::harness::{Frame, PATIENCE, Raw, Server, acquire, release};
+use crate::harness::{Frame, PATIENCE, Raw, Server, acquire, eventually, release};
 
 /// Another client's acquire of `job`.
 const ACQUIRE: &[u8] = b"AWLOOOOOOOOjob\n";
@@ -130,10 +130,14 @@ fn a_command_without_a_terminal_leads_a_group_of_its_own() {
 fn a_command_that_a_signal_ends_is_reported_as_shells_do() {
     let server = Server::single(&[]);
     for (signal, _) in ALL {
-        let script = "echo ready; while :; do sleep 0.05; done";
+        // bash ignores QUIT, so the command is no shell. It leaves no core file either.
+        let script = "ulimit -c 0; echo pid $$; exec sleep 600";
         let rest = ["--lease", "250", "job", "--", "sh", "-c", script];
         let mut running = Running::start(lock(&server.address, &rest));
-        running.said("ready");
+        let name = format!("/proc/{}/comm", running.pid("pid "));
+        eventually("the shell is replaced", PATIENCE, || {
+            (std::fs::read_to_string(&name).ok()? != "sh\n").then_some(())
+        });
         running.process.signal(signal);
         assert_eq!(running.code(), 128 + signal.as_raw(), "{signal:?}");
     }
@@ -153,7 +157,8 @@ impl Silent {
 
     /// Waits for a client and its proof of the token, and answers its hello.
     fn accept(&self) -> TcpStream {
-        let (mut stream, _) = self.0.accept().expect("a client comes");
+        self.0.set_nonblocking(true).expect("it is open");
+        let (mut stream, _) = eventually("a client comes", 2 * PATIENCE, || self.0.accept().ok());
         stream
             .set_read_timeout(Some(PATIENCE))
             .expect("it can be set");

@@ -139,7 +139,7 @@ fn a_caller_that_is_stopped_in_the_queue_never_gets_the_lock() {
 
 #[test]
 fn a_release_by_name_without_an_answer_says_to_repeat_it_before_the_next_acquire() {
-    let mut cluster = Cluster::start_with(3, &["--cluster-election-timeout-ms", "3000"]);
+    let mut cluster = Cluster::start(3);
     let leader = cluster.settle();
     let address = cluster.nodes[leader].address.clone();
     grant("acquire", &address, "-q --holder a --lease 1d job");

@@ -10,16 +10,22 @@ use crate::harness::ports::Ports;
 use crate::harness::process::{Process, binary_path, detached_shell, is_alive};
 use crate::harness::{PATIENCE, Raw, SETTLE, Server, acquire, eventually, release};
 
+/// Runs the rest of a line with SIGCHLD ignored.
+const IGNORING_CHILDREN: &str = r#"exec bash -c 'trap "" CHLD; exec "$@"' bash"#;
+
 /// `ticketing lock` of `job` with this command, started by a process that ignores its children.
 fn childless(server: &Server, command: &str) -> Command {
     detached_shell(&format!(
-        "exec env --ignore-signal=CHLD \"$0\" lock --addrs {} --lease 250 job -- {command}",
+        "{IGNORING_CHILDREN} \"$0\" lock --addrs {} --lease 250 job -- {command}",
         server.address
     ))
 }
 
 #[test]
 fn how_a_command_ends_is_seen_although_children_were_ignored() {
+    // Signal 17 is the lowest bit of the fifth digit from the right.
+    let line = format!("{IGNORING_CHILDREN} grep 'SigIgn:.*1....$' /proc/self/status");
+    assert_eq!(code_of(detached_shell(&line)), 0, "bash passes it on");
     let server = Server::single(&[]);
     assert_eq!(code_of(childless(&server, "sh -c 'exit 4'")), 4);
     assert_eq!(code_of(childless(&server, "no-such-command")), 127);
@@ -91,7 +97,7 @@ fn a_program_that_was_replaced_during_the_wait_still_runs_its_command() {
     let mut holder = Raw::connect(&server.address);
     let token = holder.ask(acquire("job", 0, 250, 1)).token();
     let line = format!(
-        "exec {} lock --addrs {} --wait 200 job -- sh -c 'exit 4'",
+        "exec '{}' lock --addrs {} --wait 200 job -- sh -c 'exit 4'",
         program.display(),
         server.address
     );

@@ -76,7 +76,7 @@ fn ctrl_c_ends_a_command_that_does_not_mind_it() {
 fn a_command_that_was_stopped_on_the_terminal_goes_on_with_it() {
     let server = Server::single(&[]);
     let line = "lock --lease 250 job -- sh -c 'echo ready; read x; echo got $x; exit 3'; \
-                echo stopped; fg; exit";
+                echo; echo stopped; fg; exit";
     let mut running = typed(&server, line);
     running.said("ready");
     running.process.type_in(CTRL_Z);
@@ -90,7 +90,7 @@ fn a_command_that_was_stopped_on_the_terminal_goes_on_with_it() {
 fn time_goes_on_for_a_command_that_was_stopped_on_the_terminal() {
     let server = Server::single(&[]);
     let line = "lock --lease 2 --kill-after 0.5 job -- sh -c 'echo pid $$; sleep 600'; \
-                echo stopped; read x; fg; exit";
+                echo; echo stopped; read x; fg; exit";
     let mut running = typed(&server, line);
     let pid = running.pid("pid ");
     running.process.type_in(CTRL_Z);

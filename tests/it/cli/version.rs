@@ -87,6 +87,8 @@ fn inside(root: &Path, program: impl AsRef<OsStr>) -> Command {
 
 fn git(root: &Path, arguments: &[&str]) -> String {
     let mut git = inside(root, "git");
+    // The user's settings may sign commits, or have hooks for every repository.
+    git.env("GIT_CONFIG_GLOBAL", "/dev/null");
     git.args(["-c", "user.name=a", "-c", "user.email=a@example.com"])
         .args(["-c", "commit.gpgsign=false"])
         .args(arguments);

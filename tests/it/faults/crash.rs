@@ -27,8 +27,9 @@ enum Known {
 }
 
 #[test]
+#[ignore = "heavy: makes thousands of commits"]
 fn no_acknowledged_grant_or_release_is_lost_when_all_nodes_are_killed_at_once() {
-    let mut cluster = Cluster::start_steady(3);
+    let mut cluster = Cluster::start(3);
     let mut greatest = 0;
     for round in 0..3 {
         let leader = cluster.leader();

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit};
 use socket2::{Domain, Socket, Type};
 
 use crate::harness::raw::Received;
@@ -15,55 +15,10 @@ use crate::harness::{
 };
 
 /// Sockets that connect and say nothing.
-const SILENT: usize = 2_000;
+pub(crate) const SILENT: usize = 2_000;
 
 /// The time limit of the handshake, from accept.
-const HANDSHAKE: Duration = Duration::from_secs(10);
-
-/// This process holds the other ends of all the sockets.
-pub(super) fn raise_file_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
-    setrlimit(Resource::Nofile, raised).expect("up to the hard limit is allowed");
-}
-
-#[test]
-#[ignore = "heavy: floods a port"]
-fn two_thousand_silent_sockets_delay_nobody_and_are_gone_after_ten_seconds() {
-    raise_file_limit();
-    let server = Server::single(&["--max-connections", "4096"]);
-    let mut silent: Vec<_> = (0..SILENT)
-        .map(|_| Raw::open(&server.address).expect("the server listens"))
-        .collect();
-    let opened = Instant::now();
-    for number in 0..10 {
-        let asked = Instant::now();
-        let mut session = Raw::connect(&server.address);
-        let key = format!("k{number}");
-        let token = session.ask(acquire(&key, 0, 30, 1)).token();
-        assert_eq!(
-            session.ask(release(&key, token)),
-            Frame::released(token, &key)
-        );
-        assert!(
-            asked.elapsed() < Duration::from_secs(1),
-            "{:?}",
-            asked.elapsed()
-        );
-    }
-    for socket in &mut silent {
-        socket.nonce();
-        let left = (HANDSHAKE + Duration::from_secs(3)).saturating_sub(opened.elapsed());
-        assert_eq!(socket.receive(left), Received::End);
-    }
-    assert_eq!(
-        Raw::connect(&server.address).ask(release("k", 0)),
-        Frame::not_released(0, "k")
-    );
-}
+pub(crate) const HANDSHAKE: Duration = Duration::from_secs(10);
 
 /// Opens connections to `address` from `source`, one after each `pause`, sends `bytes` on each and
 /// then nothing, and keeps the newest [`SILENT`] of them open. `opened` counts them.
@@ -108,7 +63,6 @@ const FAST: Duration = Duration::from_millis(1);
 #[test]
 #[ignore = "heavy: floods a port"]
 fn a_leader_is_replaced_while_strangers_flood_the_peer_ports() {
-    raise_file_limit();
     let mut cluster = Cluster::start(3);
     let leader = cluster.settle();
     let survivors: Vec<_> = cluster.others(leader);
@@ -145,7 +99,6 @@ fn a_leader_is_replaced_while_strangers_flood_the_peer_ports() {
 
 #[test]
 fn clients_come_in_while_strangers_hold_every_slot() {
-    raise_file_limit();
     let server = Server::single(&["--max-connections", "64"]);
     let mut before = Raw::connect(&server.address);
     let token = before.ask(acquire("before", 0, 60, 1)).token();
@@ -182,7 +135,6 @@ fn clients_come_in_while_strangers_hold_every_slot() {
 #[test]
 #[ignore = "heavy: floods a port"]
 fn health_answers_while_half_requests_flood_the_admin_port() {
-    raise_file_limit();
     let server = Server::single(&[]);
     let (opened, ended) = (AtomicUsize::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
@@ -269,10 +221,6 @@ fn silent_peers_are_closed_and_use_no_time() {
 #[test]
 fn a_server_out_of_file_descriptors_waits_and_recovers() {
     let server = Server::single(&["--max-connections", "8192"]);
-    // The admin endpoint starts last, and needs file descriptors for that.
-    eventually("the start is complete", SETTLE, || {
-        http::try_get(&server.admin, "/livez")
-    });
     let limit = Rlimit {
         current: Some(64),
         maximum: Some(64),

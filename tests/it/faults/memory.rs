@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use super::flood::raise_file_limit;
 use crate::harness::claims::{Claiming, Session, renew, run_step, watch, withdraw};
 use crate::harness::container::Containers;
 use crate::harness::http::{get, send};
@@ -40,7 +39,7 @@ const RENEWAL_PAUSE: Duration = Duration::from_millis(50);
 #[test]
 #[ignore = "needs a container engine"]
 fn containers_stay_within_their_memory_at_all_limits_while_a_holder_renews() {
-    raise_file_limit();
+    testkit::open_files::raise_limit();
     // The leader stays on a busy machine, and snapshots are taken under the load.
     let flags = [
         "--cluster-election-timeout-ms",

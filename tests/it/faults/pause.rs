@@ -3,9 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::harness::raw::Received;
-use crate::harness::{Cluster, Frame, Raw, SETTLE, acquire, eventually, release};
-
-use super::ELECTION_TIMEOUT;
+use crate::harness::{Cluster, Frame, Raw, SETTLE, STEADY, acquire, eventually, release};
 
 /// How long a request may take on a busy machine, beside what is measured.
 const SLACK: Duration = Duration::from_secs(1);
@@ -47,12 +45,8 @@ fn a_leader_without_a_quorum_stops_serving_and_resumes_by_itself() {
         cluster.nodes[follower].pause();
     }
     undecided.send(acquire("undecided", 60, 60, 3));
-    refused(
-        &address,
-        &["not_active", "no_leader"],
-        2 * ELECTION_TIMEOUT + SLACK,
-    );
-    assert!(paused.elapsed() < 2 * ELECTION_TIMEOUT + SLACK);
+    refused(&address, &["not_active", "no_leader"], 2 * STEADY + SLACK);
+    assert!(paused.elapsed() < 2 * STEADY + SLACK);
     // The waiter was never proposed: refused. The acquire was: closed, without a word.
     assert!(matches!(waiter.reply(), Frame::Error(_) | Frame::Moved(_)));
     undecided.expect_end();
@@ -86,7 +80,7 @@ fn a_follower_without_leader_and_quorum_knows_none_and_finds_back() {
     cluster.nodes[leader].pause();
     cluster.nodes[other].pause();
     let address = cluster.nodes[third].address.clone();
-    refused(&address, &["no_leader"], 2 * ELECTION_TIMEOUT + SLACK);
+    refused(&address, &["no_leader"], 2 * STEADY + SLACK);
     cluster.nodes[leader].resume();
     cluster.nodes[other].resume();
     assert_eq!(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::harness::{Cluster, Frame, SETTLE, STEADY, acquire, eventually, gate};
+use crate::harness::{Cluster, Frame, SETTLE, acquire, eventually, gate};
 
 const SILENT: &str = "the leader is silent";
 const PROBED: &str = "the leader replied to a probe";
@@ -12,8 +12,8 @@ const NAP: Duration = Duration::from_millis(2500);
 
 /// Returns a cluster and its leader, once both followers have measured their distance to it.
 fn watched_cluster() -> (Cluster, usize) {
-    // The timers then need 6 to 8 s, and silence 1.8 s.
-    let mut cluster = Cluster::prepare(gate::shared(), 3, STEADY);
+    // The timers need 6 to 8 s, and silence 1.8 s.
+    let mut cluster = Cluster::prepare(gate::shared(), 3, &[]);
     for node in &mut cluster.nodes {
         node.set_variable("RUST_LOG", "info,raft::node::leadership::silence=debug");
     }

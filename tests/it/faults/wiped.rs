@@ -5,13 +5,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::harness::raw::Received;
-use crate::harness::{Cluster, Frame, Raw, acquire, eventually, release};
-
-use super::ELECTION_TIMEOUT;
+use crate::harness::{Cluster, Frame, Raw, STEADY, acquire, eventually, release};
 
 /// The old id must be silent for ten election timeouts before it is replaced, and then there is a
 /// catch-up and a membership change.
-const REPLACED: Duration = Duration::from_secs(40);
+const REPLACED: Duration = STEADY.saturating_mul(40);
 
 /// A copy of a data directory, to be put back later.
 pub(crate) fn copy(from: &Path, to: &Path) {
@@ -35,7 +33,7 @@ fn grants_without(cluster: &mut Cluster, absent: usize, attempt: u64) -> bool {
     let mut question = 0;
     let killed = Instant::now();
     let mut granted = false;
-    while killed.elapsed() < 3 * ELECTION_TIMEOUT && !granted {
+    while killed.elapsed() < 3 * STEADY && !granted {
         granted = cluster.others(absent).into_iter().any(|index| {
             let Ok(mut session) = Raw::try_connect(&cluster.nodes[index].address, b"") else {
                 return false;
@@ -54,6 +52,7 @@ fn grants_without(cluster: &mut Cluster, absent: usize, attempt: u64) -> bool {
 }
 
 #[test]
+#[ignore = "heavy: waits for many election timeouts"]
 fn a_wiped_node_becomes_a_voter_again_while_the_cluster_serves_and_its_old_id_never_does() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.settle();
@@ -87,7 +86,7 @@ fn a_wiped_node_becomes_a_voter_again_while_the_cluster_serves_and_its_old_id_ne
         session.ask(release(&key, granted));
         // Before the newcomer is ready, this would take away the quorum that its promotion needs.
         let is_ready = crate::recovery::status(&cluster.nodes[wiped])["ready"] == true;
-        if is_ready && start.elapsed() > 10 * ELECTION_TIMEOUT {
+        if is_ready && start.elapsed() > 10 * STEADY {
             voter = grants_without(&mut cluster, third, greatest);
             cluster.settle();
             session = cluster.leader_session();
@@ -123,7 +122,7 @@ fn a_wiped_node_becomes_a_voter_again_while_the_cluster_serves_and_its_old_id_ne
     cluster.nodes[wiped].spawn();
     let mut session = cluster.session(leader);
     let start = Instant::now();
-    while start.elapsed() < 4 * ELECTION_TIMEOUT {
+    while start.elapsed() < 4 * STEADY {
         let key = format!("after{greatest}");
         greatest = session.ask(acquire(&key, 0, 1, 1)).token();
         let address = &cluster.nodes[wiped].address;
@@ -142,7 +141,7 @@ fn a_wiped_node_becomes_a_voter_again_while_the_cluster_serves_and_its_old_id_ne
         session.ask(release("released", granted)),
         Frame::released(granted, "released")
     );
-    let _ = eventually("the session is undisturbed", ELECTION_TIMEOUT, || {
+    let _ = eventually("the session is undisturbed", STEADY, || {
         Some(session.ask(acquire("last", 0, 30, 1)).token())
     });
 }

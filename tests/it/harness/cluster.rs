@@ -13,10 +13,10 @@ use super::http::get;
 use super::ports::Ports;
 use super::process::{self, Process, binary, clean};
 use super::raw::{Frame, Raw, Received, acquire};
-use super::{PATIENCE, SETTLE, STEADY, eventually};
+use super::{DEFAULT_TIMERS, PATIENCE, SETTLE, STEADY, eventually};
 
 /// How long one node may take to say whom it follows, while all are being asked in turn.
-const GLANCE: Duration = Duration::from_millis(200);
+const GLANCE: Duration = Duration::from_secs(1);
 
 /// One server process and what it takes to start it again.
 #[derive(Debug)]
@@ -75,18 +75,19 @@ impl Server {
             _single: Some((dir, ports, gate)),
         };
         server.start();
-        // The admin port is bound after the one for clients.
-        server.logs(&["serving clients"]);
         server
     }
 
-    /// Starts the process and waits until it accepts connections.
+    /// Starts the process and waits until it listens on all of its ports, and has logged its start.
     pub(crate) fn start(&mut self) {
+        let before = self.log().len();
         self.spawn();
-        let what = format!("{} accepts connections", self.name);
+        let what = format!("{} has started", self.name);
         eventually(&what, SETTLE, || {
             self.assert_running();
-            Raw::open(&self.address).ok()
+            self.log()[before..]
+                .contains("serving clients")
+                .then_some(())
         });
     }
 
@@ -243,7 +244,18 @@ fn admin_bind(address: &str) -> Vec<(String, String)> {
     vec![("ADMIN_BIND".to_owned(), address.to_owned())]
 }
 
-/// A cluster of server processes with default settings, except that replacements do not wait.
+/// The variables that give a node the election timeout [`STEADY`]. The heartbeat grows too, because
+/// it limits how late a follower's reply may be.
+pub(crate) fn steady_timers() -> [(String, String); 2] {
+    let timers = [
+        ("CLUSTER_ELECTION_TIMEOUT_MS", STEADY),
+        ("CLUSTER_HEARTBEAT_MS", STEADY / 8),
+    ];
+    timers.map(|(name, time)| (name.to_owned(), time.as_millis().to_string()))
+}
+
+/// A cluster of server processes with default settings, except that replacements do not wait, and
+/// that the election timeout is [`STEADY`] unless a flag sets it.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     /// Its nodes, in the order of the peer list.
@@ -259,11 +271,6 @@ impl Cluster {
         Self::start_with(size, &[])
     }
 
-    /// Likewise, for a test that needs the leader to stay although the machine is busy.
-    pub(crate) fn start_steady(size: u16) -> Self {
-        Self::start_with(size, STEADY)
-    }
-
     /// Starts `size` nodes with more flags for each.
     pub(crate) fn start_with(size: u16, flags: &[&str]) -> Self {
         let mut cluster = Self::prepare(gate::shared(), size, flags);
@@ -271,7 +278,7 @@ impl Cluster {
         cluster
     }
 
-    /// Likewise, with the machine for this test alone.
+    /// Likewise, with the machine for this test alone, and so with the default timers.
     pub(crate) fn start_alone(size: u16) -> Self {
         Self::start_alone_with(size, &[])
     }
@@ -279,6 +286,10 @@ impl Cluster {
     /// Likewise, with more flags for each node.
     pub(crate) fn start_alone_with(size: u16, flags: &[&str]) -> Self {
         let mut cluster = Self::prepare(gate::alone(), size, flags);
+        for node in &mut cluster.nodes {
+            node.environment
+                .retain(|variable| !steady_timers().contains(variable));
+        }
         cluster.start_all();
         cluster
     }
@@ -299,6 +310,9 @@ impl Cluster {
             let data_dir = dir.path().join(&name);
             let address = format!("127.0.0.1:{client}");
             let mut environment = admin_bind(&admin);
+            if !flags.contains(&DEFAULT_TIMERS[0]) {
+                environment.extend(steady_timers());
+            }
             environment.push(("CLUSTER_REPLACE_AFTER".to_owned(), "0".to_owned()));
             // A node that rebuilt itself would hide that a crash had damaged its data.
             environment.push(("CLUSTER_REBUILD".to_owned(), "never".to_owned()));

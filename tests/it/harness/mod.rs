@@ -12,10 +12,11 @@ pub(crate) mod loop_disk;
 pub(crate) mod metrics;
 pub(crate) mod own_machine;
 pub(crate) mod process;
+pub(crate) mod programs;
 pub(crate) mod raw;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 pub(crate) use cluster::{Cluster, Server};
 pub(crate) use raw::{Frame, Raw, acquire, release};
@@ -29,8 +30,20 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// syncs its first log segments, which takes long on a disk that others use as well.
 pub(crate) const SETTLE: Duration = Duration::from_secs(60);
 
-/// Flags with which a cluster keeps its leader although the machine is busy.
-pub(crate) const STEADY: &[&str] = &["--cluster-election-timeout-ms", "4000"];
+/// The election timeout of the tests' clusters. Their leader stays although the machine stalls.
+pub(crate) const STEADY: Duration = Duration::from_secs(4);
+
+/// Flags for a test that waits for many election timeouts. It must allow for a change of leader.
+pub(crate) const DEFAULT_TIMERS: &[&str] = &["--cluster-election-timeout-ms", "1000"];
+
+/// Waits out the last minute before a full or half hour, where the tests' schedules have their
+/// ticks. A call that comes up to 30 s before a tick belongs to it, and sleeps until then.
+pub(crate) fn avoid_ticks() {
+    eventually("the tick has passed", 2 * SETTLE, || {
+        let minute = UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs() / 60;
+        (minute % 30 != 29).then_some(())
+    });
+}
 
 /// Tells the threads of a scope that it ends, also when it ends by a panic: else they would go on
 /// and be waited for.

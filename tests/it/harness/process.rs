@@ -1,14 +1,17 @@
 //! One process of the binary under test: started, signalled, and gone when it is dropped.
 
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2};
 
-use super::{PATIENCE, eventually};
+use super::{PATIENCE, eventually, programs};
 
 /// Lines of a log that are shown when a test fails.
 const LAST_LINES: usize = 80;
@@ -72,6 +75,7 @@ pub(crate) fn detached_shell(line: &str) -> Command {
 /// A line typed to a shell with job control, on a terminal of its own; `$0` is the binary under
 /// test. What is written to the standard input is what a person types.
 pub(crate) fn on_terminal(line: &str) -> Command {
+    programs::require(&["script"]);
     let mut command = heeding("script");
     command
         .args(["--quiet", "--return", "--flush", "--command"])
@@ -101,9 +105,30 @@ pub(crate) fn contained() -> Command {
 /// job in a script's background): what is ignored at the start stays so, and is not what is tested
 /// here.
 fn heeding(program: &str) -> Command {
-    let mut command = clean(Command::new("env"));
-    command.args(["--default-signal", program]);
-    command
+    static CAUGHT: Once = Once::new();
+    CAUGHT.call_once(catch_ignored_signals);
+    programs::require(&programs::OF_SHELL_LINES);
+    clean(Command::new(program))
+}
+
+/// Gives the ignored signals a handler that does nothing. That is the same to this process, but
+/// `exec` resets a handler to the default. Only GNU's `env` has an option for this.
+fn catch_ignored_signals() {
+    let mask = u64::from_str_radix(&status_field("self", "SigIgn:"), 16);
+    let ignored = mask.expect("the mask is hexadecimal");
+    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2] {
+        if ignored & (1 << (signal - 1)) != 0 {
+            signal_hook::flag::register(signal, Arc::default()).expect("it can be caught");
+        }
+    }
+}
+
+/// Returns the first word after `name` in the status of a process.
+fn status_field(pid: impl Display, name: &str) -> String {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is there");
+    let rest = status.lines().find_map(|line| line.strip_prefix(name));
+    let value = rest.and_then(|rest| rest.split_whitespace().next());
+    value.expect("the kernel reports it").to_owned()
 }
 
 /// Takes the caller's settings out of a command's environment, switches the admin endpoint off, and
@@ -129,28 +154,22 @@ pub(crate) fn clean(mut command: Command) -> Command {
 
 /// Runs a command to its end and gives back what it said; kills it when it takes too long.
 pub(crate) fn output(mut command: Command, within: Duration) -> Output {
-    let said = format!("{command:?}");
-    let child = command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the binary starts");
+    let child = spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
     let pid = Pid::from_child(&child);
     let (done, finished) = std::sync::mpsc::channel();
     // A thread of its own reads both pipes, so that a talkative command is not blocked on them.
-    let reader = std::thread::spawn(move || {
-        let output = child.wait_with_output().expect("a child can be awaited");
-        // The receiver is gone only when the deadline has passed.
-        let _ = done.send(());
-        output
-    });
-    let late = finished.recv_timeout(within).is_err();
-    if late {
+    std::thread::spawn(move || done.send(child.wait_with_output().expect("it can be awaited")));
+    finished.recv_timeout(within).unwrap_or_else(|_| {
         let _ = kill_process(pid, Signal::KILL);
-    }
-    let output = reader.join().expect("the reader does not panic");
-    assert!(!late, "{said} did not end within {within:?}: {output:?}");
-    output
+        // A process that it has started may keep the pipes open.
+        let output = finished.recv_timeout(PATIENCE);
+        panic!("{command:?} did not end within {within:?}: {output:?}")
+    })
+}
+
+fn spawn(command: &mut Command) -> Child {
+    let child = command.spawn();
+    child.unwrap_or_else(|error| panic!("cannot start {:?}: {error}", command.get_program()))
 }
 
 /// A process in the background, with everything it says in a file.
@@ -169,11 +188,8 @@ impl Process {
             .append(true)
             .open(log)
             .expect("the log file can be written");
-        let child = command
-            .stdout(file.try_clone().expect("a file handle can be copied"))
-            .stderr(file)
-            .spawn()
-            .expect("the binary starts");
+        let copy = file.try_clone().expect("a file handle can be copied");
+        let child = spawn(command.stdout(copy).stderr(file));
         Self {
             child,
             log: log.to_owned(),
@@ -241,12 +257,8 @@ impl Process {
 
     /// Resident memory in KiB.
     pub(crate) fn resident_kib(&self) -> u64 {
-        let path = format!("/proc/{}/status", self.pid());
-        let status = fs::read_to_string(path).expect("the process is there");
-        let line = status.lines().find(|line| line.starts_with("VmRSS:"));
-        let value = line.and_then(|line| line.split_whitespace().nth(1));
-        value
-            .and_then(|value| value.parse().ok())
+        status_field(self.pid(), "VmRSS:")
+            .parse()
             .expect("the kernel says VmRSS in KiB")
     }
 

@@ -1,21 +1,20 @@
 //! Requests while nodes stop, die or change roles.
 
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 
 use super::{
     attempt, await_waiters, cluster, ok, prepare_cluster, problem, single, token, waiting,
+    with_apis,
 };
 use crate::harness::process::older_format;
-use crate::harness::{SETTLE, eventually};
+use crate::harness::{Cluster, DEFAULT_TIMERS, SETTLE, eventually, gate};
 
 #[test]
 fn a_request_waits_for_the_first_leader_and_counts_that_time() {
     let mut with = prepare_cluster();
-    with.servers.nodes[0].spawn();
-    with.servers.nodes[0].logs(&["serving clients"]);
+    with.servers.nodes[0].start();
     let (mut patient, sent) = (with.caller(0), Instant::now());
     patient.send("acquire", waiting("k"));
     // This takes 2 s, so the other request has waited for longer than the minimum.
@@ -57,8 +56,10 @@ fn a_dead_leader_gives_unknown_and_a_retry_resolves_it() {
 }
 
 #[test]
+#[ignore = "heavy: needs the machine alone"]
 fn renewals_and_releases_move_from_a_silent_leader_to_the_next() {
-    let mut with = prepare_cluster();
+    // A request waits 2 s for the next leader.
+    let mut with = with_apis(Cluster::prepare(gate::alone(), 3, DEFAULT_TIMERS));
     for node in &mut with.servers.nodes {
         node.set_variable("RUST_LOG", "info,raft::node::leadership::silence=debug");
     }
@@ -196,9 +197,6 @@ fn a_handle_from_before_a_restart_does_not_release_the_next_grant_with_its_token
     let lost = with.caller(0).hold("k");
     with.servers.kill();
     with.servers.start();
-    eventually("the API listens", SETTLE, || {
-        TcpStream::connect(&with.apis[0]).ok()
-    });
     let mut caller = with.caller(0);
     let next = caller.hold("k");
     assert_eq!(token(&next), token(&lost));

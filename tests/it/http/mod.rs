@@ -60,9 +60,11 @@ fn single(flags: &[&str]) -> With<Server> {
 
 /// Three nodes. Their leader stays although the machine is busy, unless it is killed.
 fn prepare_cluster() -> With<Cluster> {
+    with_apis(Cluster::prepare(gate::shared(), 3, &[]))
+}
+
+fn with_apis(mut cluster: Cluster) -> With<Cluster> {
     With::start(3, |apis| {
-        let flags = ["--cluster-election-timeout-ms", "3000"];
-        let mut cluster = Cluster::prepare(gate::shared(), 3, &flags);
         for (node, api) in cluster.nodes.iter_mut().zip(apis) {
             node.set_variable("HTTP_BIND", api);
         }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::harness::clients::Clients;
 use crate::harness::http::try_get;
 use crate::harness::process::next_version;
-use crate::harness::{Cluster, SETTLE, Server, eventually};
+use crate::harness::{Cluster, SETTLE, Server, eventually, programs};
 
 /// The flag that says how long an update can be taken back.
 const DOWNGRADE_MINUTES: &str = "--cluster-downgrade-minutes";
@@ -25,6 +25,7 @@ fn root() -> &'static Path {
 
 #[test]
 fn the_patch_of_the_next_version_applies() {
+    programs::require(&["git"]);
     let output = Command::new("git")
         .args([
             "apply",

@@ -1,7 +1,5 @@
 //! Section 6: who is told to go where.
 
-use std::time::Duration;
-
 use crate::harness::raw::Received;
 use crate::harness::{Cluster, Frame, PATIENCE, Raw, SETTLE, Server, acquire, gate, release};
 
@@ -153,7 +151,7 @@ fn a_waiter_of_a_leader_that_steps_down_is_refused_and_a_holder_keeps_its_lock()
     cluster.nodes[old].ask_to_stop();
     // Nothing of the waiter's was proposed, so it is told that it is refused. The last word is the
     // same for every session; it may be the refusal.
-    let refusal = waiter.reply_within(Duration::from_secs(5));
+    let refusal = waiter.reply();
     assert!(
         matches!(refusal, Frame::Moved(_) | Frame::Error(_)),
         "{refusal:?}"

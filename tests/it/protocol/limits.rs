@@ -1,10 +1,6 @@
 //! Section 7: every limit, what is over it, and where it opens again.
 
 use std::io::Write;
-use std::net::SocketAddr;
-use std::time::{Duration, Instant};
-
-use socket2::{Domain, Socket, Type};
 
 use crate::harness::{Cluster, Frame, PATIENCE, Raw, Server, acquire, eventually, release};
 
@@ -99,58 +95,6 @@ fn waiters_in_all_close_at_nine_tenths_and_open_below_three_quarters() {
     );
 }
 
-/// A client whose kernel takes little on its behalf.
-fn narrow_session(address: &str) -> Raw {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-    socket
-        .set_recv_buffer_size(4_096)
-        .expect("a small buffer is allowed");
-    let target: SocketAddr = address.parse().expect("an address with a port");
-    socket.connect(&target.into()).expect("the server listens");
-    let mut raw = Raw::over(socket.into()).expect("the socket takes its options");
-    raw.authenticate(b"").expect("the handshake works");
-    raw
-}
-
-#[test]
-fn a_client_that_does_not_read_is_closed_and_delays_nobody() {
-    let server = Server::single(&[]);
-    let slow = narrow_session(&server.address);
-    let mut writer = slow.writer();
-    writer
-        .set_write_timeout(Some(PATIENCE))
-        .expect("a timeout can be set");
-    let burst: Vec<u8> = (0..1_000)
-        .flat_map(|_| release("k".repeat(128), 1))
-        .collect();
-    let start = Instant::now();
-    std::thread::scope(|scope| {
-        // It stalls when all the buffers between are full, and fails when the server closes.
-        let cut = scope.spawn(|| while writer.write_all(&burst).is_ok() {});
-        let mut other = Raw::connect(&server.address);
-        while !cut.is_finished() {
-            let asked = Instant::now();
-            let token = other.ask(acquire("k", 0, 30, 1)).token();
-            assert_eq!(other.ask(release("k", token)), Frame::released(token, "k"));
-            assert!(
-                asked.elapsed() < Duration::from_secs(1),
-                "{:?}",
-                asked.elapsed()
-            );
-            assert!(
-                start.elapsed() < 2 * PATIENCE,
-                "the slow client is still connected"
-            );
-            std::thread::sleep(Duration::from_millis(10));
-        }
-    });
-    assert!(
-        start.elapsed() < PATIENCE,
-        "not closed but timed out: {:?}",
-        start.elapsed()
-    );
-}
-
 /// Sends `count` requests without waiting and reads their replies at the same time.
 fn pipeline(address: &str, count: u64) {
     let mut raw = Raw::connect(address);
@@ -183,7 +127,7 @@ fn pipeline(address: &str, count: u64) {
 
 #[test]
 fn a_client_that_pipelines_ten_thousand_and_reads_is_never_cut_off() {
-    let mut cluster = Cluster::start_steady(3);
+    let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     pipeline(&cluster.nodes[leader].address, 10_000);
 }

@@ -119,7 +119,7 @@ fn unfinished_frames(address: &str) {
 fn malformed_frames_get_their_reason_and_the_end_on_any_node() {
     let server = Server::single(&[]);
     malformed_rows(&server.address);
-    let mut cluster = Cluster::start_steady(3);
+    let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     malformed_rows(&cluster.nodes[leader].address);
     let follower = cluster.others(leader)[0];

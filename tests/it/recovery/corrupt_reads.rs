@@ -81,7 +81,7 @@ fn a_lagging_follower_catches_up_although_its_next_entry_is_corrupt() {
 
 #[test]
 fn a_follower_rebuilds_from_a_leader_with_a_corrupt_entry() {
-    let mut cluster = start_with_real_files(&[]);
+    let mut cluster = start_with_real_files(DEFAULT_TIMERS);
     let (key, token) = grant(&mut cluster, "held");
     cluster.nodes.iter().for_each(await_ready);
     corrupt_the_others(&mut cluster, &key);
@@ -93,7 +93,8 @@ fn a_follower_rebuilds_from_a_leader_with_a_corrupt_entry() {
 
 #[test]
 fn an_empty_follower_joins_a_leader_with_a_corrupt_snapshot() {
-    let mut cluster = start_with_real_files(&["--snapshot-entries", "100"]);
+    let mut cluster =
+        start_with_real_files(&[DEFAULT_TIMERS, &["--snapshot-entries", "100"]].concat());
     cluster.nodes.iter().for_each(await_ready);
     cluster.nodes[0].kill();
     cluster.nodes[0].wipe();

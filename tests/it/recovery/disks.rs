@@ -92,7 +92,7 @@ fn a_leader_whose_disk_fails_ends_with_one_line_and_comes_back_while_the_others_
 #[test]
 #[ignore = "needs strace"]
 fn a_leader_whose_syncs_take_200_ms_gives_the_lead_away() {
-    let mut cluster = start_with_real_files(&[]);
+    let mut cluster = start_with_real_files(DEFAULT_TIMERS);
     let clients = start_clients(&cluster);
     let slow = cluster.settle();
     let node = &cluster.nodes[slow];
@@ -161,7 +161,8 @@ fn damage_on_all_nodes_is_repaired_before_they_restart() {
 
 #[test]
 fn a_node_that_finds_damage_at_its_start_fetches_everything_from_the_others() {
-    let mut cluster = start_with_real_files(&["--cluster-rebuild", "auto"]);
+    let mut cluster =
+        start_with_real_files(&[DEFAULT_TIMERS, &["--cluster-rebuild", "auto"]].concat());
     let (key, token) = grant(&mut cluster, "held");
     cluster.nodes.iter().for_each(await_ready);
     let node = &mut cluster.nodes[0];
@@ -183,7 +184,8 @@ fn a_node_that_finds_damage_at_its_start_fetches_everything_from_the_others() {
 #[test]
 fn damaged_data_stays_where_it_is_if_the_leader_has_no_quorum_without_it() {
     // The leader still counts on the follower when that one is back.
-    let mut cluster = start_with_real_files(&["--cluster-rebuild", "auto"]);
+    let mut cluster =
+        start_with_real_files(&[DEFAULT_TIMERS, &["--cluster-rebuild", "auto"]].concat());
     let leader = cluster.settle();
     cluster.nodes.iter().for_each(await_ready);
     cluster.nodes[(leader + 1) % 3].kill();

@@ -87,7 +87,10 @@ fn a_copy_of_a_running_node_on_xfs_leaves_it_its_reserve() {
 #[test]
 #[ignore = "needs root and xfsprogs"]
 fn a_node_rebuilds_on_xfs_without_free_space() {
-    let (mut cluster, disk) = start_on_xfs(3, &["--cluster-rebuild", "auto"]);
+    let (mut cluster, disk) = start_on_xfs(
+        3,
+        &[DEFAULT_TIMERS, &["--cluster-rebuild", "auto"]].concat(),
+    );
     let (key, _) = grant(&mut cluster, "held");
     let node = &mut cluster.nodes[0];
     node.kill();
@@ -98,7 +101,7 @@ fn a_node_rebuilds_on_xfs_without_free_space() {
     let node = &mut cluster.nodes[0];
     node.start();
     await_ready(node);
-    assert!(node.log().contains("deleted the data that was set aside"));
+    node.logs(&["deleted the data that was set aside"]);
     let rebuilt = node.address.clone();
     run_until_done(&cluster, &["leader", "transfer", "--to", &rebuilt, "--yes"]);
     assert_held(&mut cluster, &key);

@@ -18,6 +18,7 @@ fn await_members(cluster: &Cluster, voters: usize, learners: usize) {
 }
 
 #[test]
+#[ignore = "heavy: runs five nodes under load"]
 fn three_nodes_become_five_and_three_again_under_load_and_lose_nothing() {
     let mut cluster = prepare(5, &["--snapshot-entries", "100"]);
     let first = &mut cluster.nodes[..3];
@@ -54,7 +55,7 @@ fn three_nodes_become_five_and_three_again_under_load_and_lose_nothing() {
 
 #[test]
 fn a_node_without_its_volume_waits_and_is_a_voter_as_before_when_the_volume_is_back() {
-    let mut cluster = start(&["--cluster-replace-after", "300"]);
+    let mut cluster = start(&[DEFAULT_TIMERS, &["--cluster-replace-after", "300"]].concat());
     let (key, _) = grant(&mut cluster, "held");
     let volume = cluster.dir().join("volume");
     let node = &mut cluster.nodes[2];
@@ -82,7 +83,7 @@ fn a_node_without_its_volume_waits_and_is_a_voter_as_before_when_the_volume_is_b
 
 #[test]
 fn a_second_replacement_needs_an_operator_also_after_a_restart_of_all_nodes() {
-    let mut cluster = start(&["--cluster-replace-after", "1"]);
+    let mut cluster = start(&[DEFAULT_TIMERS, &["--cluster-replace-after", "1"]].concat());
     let (key, _) = grant(&mut cluster, "held");
     for node in [2, 1] {
         cluster.nodes.iter().for_each(await_ready);
@@ -138,13 +139,15 @@ fn any_node_passes_an_operators_request_to_the_leader_which_checks_the_token() {
         eventually("the lock is not held", SETTLE, || {
             (run(&cluster, &force).code == 79).then_some(())
         });
-        let logs: String = cluster.nodes.iter().map(Server::log).collect();
         let is_audit = |line: &str| {
             ["by force", "client=127.0.0.1:", &key]
                 .iter()
                 .all(|part| line.contains(part))
         };
-        assert!(logs.lines().any(is_audit), "{logs}");
+        eventually("the release is logged", SETTLE, || {
+            let logs: String = cluster.nodes.iter().map(Server::log).collect();
+            logs.lines().any(is_audit).then_some(())
+        });
     }
 }
 

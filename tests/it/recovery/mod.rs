@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::harness::clients::Clients;
 use crate::harness::http::try_get;
 use crate::harness::process::{binary, output};
-use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, gate};
+use crate::harness::{Cluster, DEFAULT_TIMERS, Frame, SETTLE, Server, acquire, eventually, gate};
 
 pub(crate) const TOKEN: &str = "operator";
 

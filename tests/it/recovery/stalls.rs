@@ -23,7 +23,7 @@ fn await_successor(cluster: &Cluster, stalled: usize) -> usize {
 #[test]
 #[ignore = "needs strace"]
 fn a_leader_whose_sync_never_returns_steps_down_and_declines_to_lead_again() {
-    let mut cluster = start(&[]);
+    let mut cluster = start(DEFAULT_TIMERS);
     let clients = start_clients(&cluster);
     let hung = cluster.settle();
     let strace = inject(&cluster.nodes[hung], "fdatasync", FOR_GOOD, &[]);
@@ -43,7 +43,7 @@ fn a_leader_whose_sync_never_returns_steps_down_and_declines_to_lead_again() {
 #[test]
 #[ignore = "needs strace"]
 fn a_leader_whose_thread_for_clients_is_blocked_steps_down_although_it_is_idle() {
-    let mut cluster = start(&[]);
+    let mut cluster = start(DEFAULT_TIMERS);
     let blocked = cluster.settle();
     let node = &cluster.nodes[blocked];
     // Without -f: only the first thread, which serves the clients.
@@ -99,7 +99,7 @@ fn start_without_room(node: &mut Server) {
 #[test]
 #[ignore = "needs strace"]
 fn a_node_without_room_that_wins_an_election_steps_down_when_another_voter_can_serve() {
-    let mut cluster = start(&[]);
+    let mut cluster = start(DEFAULT_TIMERS);
     cluster.nodes.iter().for_each(await_ready);
     cluster.nodes[0].kill();
     start_without_room(&mut cluster.nodes[0]);
@@ -115,7 +115,7 @@ fn a_node_without_room_that_wins_an_election_steps_down_when_another_voter_can_s
 #[test]
 #[ignore = "needs strace"]
 fn leadership_stays_where_it_is_while_no_voter_has_room() {
-    let mut cluster = start(&[]);
+    let mut cluster = start(DEFAULT_TIMERS);
     cluster.nodes.iter().for_each(await_ready);
     kill_all(&mut cluster);
     cluster.nodes.iter_mut().for_each(start_without_room);

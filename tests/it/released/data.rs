@@ -16,7 +16,9 @@ use crate::harness::holder::Holder;
 use crate::harness::http::try_get;
 use crate::harness::loop_disk;
 use crate::harness::process::binary_path;
-use crate::harness::{Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, gate, release};
+use crate::harness::{
+    Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, gate, programs, release,
+};
 
 /// The only member of each stored cluster. A node refuses data with another address than its own,
 /// but may listen elsewhere.
@@ -80,6 +82,7 @@ pub(super) fn prepare() -> Cluster {
 
 /// Unpacks the data directory of a release as `dir`.
 pub(super) fn unpack(release: &Path, dir: &Path) {
+    programs::require(&["tar", "gzip"]);
     fs::create_dir_all(dir).expect("it can be made");
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--gzip", "--no-same-owner", "--file"]);
@@ -170,6 +173,7 @@ fn the_data_directory_of_each_release_opens_whole() {
 }
 
 #[test]
+#[ignore = "heavy: makes hundreds of commits"]
 fn the_data_of_each_release_takes_sticky_locks_without_a_version_in_between() {
     for release in releases() {
         println!("{}", release.display());

@@ -15,7 +15,7 @@ use super::{ADMIN_TOKEN, fixtures, frames, http_api, run};
 use crate::harness::http::request;
 use crate::harness::ports::Ports;
 use crate::harness::process::binary_path;
-use crate::harness::{Cluster, SETTLE, STEADY, acquire, eventually, gate};
+use crate::harness::{Cluster, SETTLE, acquire, eventually, gate};
 use crate::recovery::await_ready;
 
 pub(super) type Facts = BTreeSet<String>;
@@ -181,7 +181,7 @@ fn probe(binary: &Path) -> Facts {
         }
     }
 
-    let mut cluster = Cluster::prepare(gate::shared(), 3, STEADY);
+    let mut cluster = Cluster::prepare(gate::shared(), 3, &[]);
     for node in &mut cluster.nodes {
         node.set_binary(Some(binary));
         node.set_variable("ADMIN_TOKEN", ADMIN_TOKEN);

@@ -98,7 +98,9 @@ fn a_run_inside_the_directory_of_a_cluster_gets_a_warning() {
     let site = Site::new();
     site.succeed("ticketing init a");
     let outer = site.path("").canonicalize().unwrap();
-    let advice = format!("pass --dir {}\n", outer.display());
+    let outer = outer.display().to_string();
+    let quote = if outer.contains(' ') { "'" } else { "" };
+    let advice = format!("pass --dir {quote}{outer}{quote}\n");
     for (folder, arguments, warns) in [
         ("", "--open-admin", true),
         ("", "--open-admin a", true),

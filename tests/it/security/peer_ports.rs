@@ -35,8 +35,9 @@ fn closed_peer_ports_are_named_at_the_first_start_whatever_the_bootstrap_setting
     for (number, [one, other]) in [(1, [2, 3]), (2, [1, 3]), (3, [1, 2])] {
         let closed = format!("peer port at {}, {}", site.peer(one), site.peer(other));
         await_notice(&site, number, &closed);
-        let log = nodes[usize::from(number - 1)].log();
-        assert!(log.contains(&closed) && !log.contains("old copy"), "{log}");
+        let node = &nodes[usize::from(number - 1)];
+        await_log(node, &closed);
+        assert!(!node.log().contains("old copy"));
     }
     let lock = ". ticketing-cluster/clients/env.sh; ticketing lock --wait 1 job true";
     site.await_output(lock, 69, |said| said.contains("peer ports"));

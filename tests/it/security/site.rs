@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
+use crate::harness::cluster::steady_timers;
 use crate::harness::ports::Ports;
 use crate::harness::process::{Process, binary, detached_shell, output, show};
 use crate::harness::{SETTLE, eventually};
@@ -116,6 +117,7 @@ impl Site {
             .arg("serve")
             .current_dir(self.folder(number))
             .envs(lines.filter_map(|line| line.split_once('=')))
+            .envs(steady_timers())
             .env("DATA_DIR", self.dir.path().join(format!("data-{number}")));
         let log = self.dir.path().join(format!("{number}.log"));
         Process::spawn(&self.host(number), command, &log)

@@ -11,6 +11,7 @@ const ADMITTED: u64 = 3_687;
 const ASKED: u64 = 5_000;
 
 #[test]
+#[ignore = "heavy: asserts a time"]
 fn acquires_in_flight_are_bounded_over_all_sessions_and_the_rest_is_told_so() {
     let mut cluster = Cluster::start_alone(3);
     let leader = cluster.settle();

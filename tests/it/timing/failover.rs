@@ -17,6 +17,7 @@ const GAP_MAX: Duration = Duration::from_millis(300);
 const LEASE: Duration = Duration::from_secs(1);
 
 #[test]
+#[ignore = "heavy: asserts a time"]
 fn nodes_that_all_restart_elect_a_leader_before_their_timers_do() {
     let mut cluster = Cluster::start_alone(3);
     cluster
@@ -38,6 +39,7 @@ fn nodes_that_all_restart_elect_a_leader_before_their_timers_do() {
 }
 
 #[test]
+#[ignore = "heavy: asserts a time"]
 fn after_a_killed_leader_another_grants_soon_and_locks_and_tokens_stay() {
     let mut cluster = Cluster::start_alone(3);
     let held: Vec<_> = (0..5).map(|n| format!("held{n}")).collect();

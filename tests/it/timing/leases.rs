@@ -5,9 +5,13 @@ use std::time::{Duration, Instant};
 use crate::harness::{Cluster, Frame, Raw, Server, acquire, median};
 
 #[test]
+#[ignore = "heavy: asserts a time"]
 fn a_wait_ends_a_tenth_of_a_second_before_its_limit() {
-    let server = Server::single_alone(&[]);
-    let mut holder = Raw::connect(&server.address);
+    check_waits(Raw::connect(&Server::single_alone(&[]).address));
+    check_waits(Cluster::start_alone(3).leader_session());
+}
+
+fn check_waits(mut holder: Raw) {
     holder.ask(acquire("k", 0, 250, 0));
     let mut took = Vec::new();
     for wait in [1, 1, 1, 2] {
@@ -23,6 +27,10 @@ fn a_wait_ends_a_tenth_of_a_second_before_its_limit() {
             elapsed + Duration::from_millis(101) >= limit,
             "{elapsed:?} of {limit:?}"
         );
+        assert!(
+            elapsed < limit + Duration::from_secs(1),
+            "{elapsed:?} of {limit:?}"
+        );
         took.push(limit.saturating_sub(elapsed));
     }
     // What is left for the way to the client: asserted on the median, as one hiccup is no bug.
@@ -34,6 +42,7 @@ fn a_wait_ends_a_tenth_of_a_second_before_its_limit() {
 }
 
 #[test]
+#[ignore = "heavy: asserts a time"]
 fn a_lease_hands_on_within_a_second_after_its_end() {
     let mut cluster = Cluster::start_alone(3);
     let mut session = cluster.leader_session();

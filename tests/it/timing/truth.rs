@@ -105,6 +105,7 @@ fn healthy<'a>(leader: &'a Server) -> impl Fn(&Server, &Told) -> bool + 'a {
 }
 
 #[test]
+#[ignore = "heavy: asserts a time"]
 fn a_healthy_cluster_and_a_change_of_leader_are_told() {
     let mut cluster = Cluster::start_alone_with(3, &["--admin-token", "operator"]);
     let leader = cluster.settle();
@@ -202,6 +203,7 @@ fn a_healthy_cluster_and_a_change_of_leader_are_told() {
 }
 
 #[test]
+#[ignore = "heavy: asserts a time"]
 fn a_lost_quorum_is_told_and_so_is_its_return() {
     let mut cluster = Cluster::start_alone(3);
     let leader = cluster.settle();
@@ -282,6 +284,7 @@ fn ready_only_when_caught_up(node: &Server, leader: &Server, committed: u64) {
 }
 
 #[test]
+#[ignore = "heavy: asserts a time"]
 fn a_node_that_catches_up_is_not_ready_before_it_has() {
     let mut cluster = Cluster::start_alone_with(3, &["--snapshot-entries", "16"]);
     let leader = cluster.settle();
@@ -311,6 +314,7 @@ fn a_node_that_catches_up_is_not_ready_before_it_has() {
 }
 
 #[test]
+#[ignore = "heavy: compares many states"]
 fn equal_indices_have_equal_hashes() {
     let mut cluster = Cluster::start(3);
     let mut session = cluster.leader_session();

@@ -4,5 +4,6 @@
 //! use it, because their tests are published with them.
 
 pub mod certificates;
+pub mod open_files;
 pub mod ports;
 pub mod wait;

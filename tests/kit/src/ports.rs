@@ -24,6 +24,7 @@ pub struct Ports {
 impl Ports {
     /// `count` neighbouring free ports, and as many at each of `offsets` above them.
     fn block(count: u16, offsets: &[u16]) -> Self {
+        crate::open_files::raise_limit();
         for _ in 0..COUNT {
             let first = candidate(count);
             let offsets = [0].iter().chain(offsets);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Shortest and longest pause between two checks in a thread.
 const THREAD_POLL_MIN: Duration = Duration::from_millis(5);
-const THREAD_POLL_MAX: Duration = Duration::from_millis(50);
+const THREAD_POLL_MAX: Duration = Duration::from_millis(500);
 
 /// Pause between two checks in a task.
 const TASK_POLL: Duration = Duration::from_millis(2);
@@ -19,7 +19,8 @@ pub fn eventually<T>(what: &str, within: Duration, mut check: impl FnMut() -> Op
         if let Some(value) = check() {
             return value;
         }
-        assert!(start.elapsed() < within, "not within {within:?}: {what}");
+        // From before the check, so that one more follows a stall of the machine.
+        assert!(checked - start < within, "not within {within:?}: {what}");
         // A check that starts a process must not take the CPU from the servers that it waits for.
         std::thread::sleep((4 * checked.elapsed()).clamp(THREAD_POLL_MIN, THREAD_POLL_MAX));
     }

@@ -314,6 +314,7 @@ async fn silent_connections_keep_no_peer_out() {
 
 /// Opens connections that send nothing, from another address than a peer's.
 async fn silent_connections(address: &str, count: usize) -> Vec<TcpStream> {
+    testkit::open_files::raise_limit();
     let address = address.parse().unwrap();
     let mut connections = Vec::new();
     for _ in 0..count {
