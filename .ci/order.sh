@@ -13,10 +13,12 @@ quick_gate() {
     # From here on a failure stops nothing, so that one run reports all of them.
     # The simulation uses all the CPU that it can get. It has virtual time, so it can yield to the others.
     side_by_side \
-        "tests heavy_tests checking_tools" \
+        "tests checking_tools" \
         "python_client go_client lint runbooks" \
-        "java_client typescript_client recipes proxies short_faults" \
+        "java_client typescript_client recipes short_faults" \
         "simulation"
+    # These assert times, or depend on a proxy's short timeouts, so no other part runs beside them.
+    in_turn heavy_tests proxies
 }
 
 rest_of_full_gate() {
@@ -34,5 +36,5 @@ rest_of_full_gate() {
         "documentation benchmarks macos fuzzing" \
         "aarch64 publishing"
     # Each of these needs the machine to itself.
-    in_turn timed_faults machines recipes_on_machines real_kubernetes release planted_bugs
+    in_turn timed_faults machines recipes_on_machines real_kubernetes newcomer release planted_bugs
 }

@@ -78,6 +78,8 @@ part_other_versions() {
 # The README's command, and one failure does not hide the next. The part `build` has checked the lock file.
 # Fewer threads than usual, because other parts keep the machine busy.
 part_tests() {
+    # The limit of most logins.
+    ulimit -Sn 1024
     run env RUST_TEST_THREADS=4 cargo test --no-fail-fast
 }
 
@@ -268,6 +270,18 @@ part_fuzzing() {
 
 has_namespaces() {
     [ "$(id -u)" = 0 ] && unshare --net --mount --pid --fork true 2>/dev/null
+}
+
+# The README's commands, as an ordinary user of a minimal Debian 13.
+part_newcomer() {
+    if ! has_namespaces; then
+        not_run "the newcomer's system needs root and namespaces"
+        return
+    fi
+    install debootstrap debootstrap
+    install /usr/share/keyrings/debian-archive-keyring.gpg debian-archive-keyring
+    install ip iproute2
+    run tests/newcomer/run "$target/tools/newcomer"
 }
 
 # What jepsen needs to give each node a network and a file system.
