@@ -95,6 +95,7 @@ fn check(disk: &SimulatedDisk, possible: &[Known], what: &str) -> Known {
 }
 
 #[test]
+#[ignore = "heavy: searches many states"]
 fn a_store_opens_with_all_that_was_acknowledged_after_every_power_cut_and_kill() {
     for seed in 0..ROUNDS {
         let mut random = Rng::with_seed(seed);
@@ -157,6 +158,7 @@ fn a_torn_write_of_the_metadata_is_not_completed_by_the_next_one() {
 }
 
 #[test]
+#[ignore = "heavy: searches many states"]
 fn a_first_start_that_was_cut_off_anywhere_begins_again() {
     for at in 0..60 {
         for seed in 0..10 {

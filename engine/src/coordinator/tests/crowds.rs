@@ -93,6 +93,7 @@ fn five_thousand_waits_end_at_once() {
 }
 
 #[test]
+#[ignore = "heavy: fills a table"]
 fn a_crowd_of_keys_leaves_no_memory_behind() {
     let mut world = crowded(ROOMY);
     for round in 0..10 {

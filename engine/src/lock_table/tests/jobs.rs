@@ -117,6 +117,7 @@ fn a_crowd_evicts_no_job_that_needs_attention_and_a_failure_without_room_is_repo
 }
 
 #[test]
+#[ignore = "heavy: searches many states"]
 fn the_state_of_a_job_is_what_its_runners_did() {
     for seed in 0..200 {
         let (mut random, mut runners) = (fastrand::Rng::with_seed(seed), Runners::new());

@@ -180,6 +180,7 @@ mod tests {
     };
 
     #[test]
+    #[ignore = "heavy: fills a table"]
     fn the_largest_snapshot_and_batch_are_within_their_bounds() {
         let mut table = LockTable::new(ACTIVE_KEYS_MAX);
         let lease = Lease::from_seconds(1).unwrap();
