@@ -116,8 +116,8 @@ impl Site {
         command
             .arg("serve")
             .current_dir(self.folder(number))
-            .envs(lines.filter_map(|line| line.split_once('=')))
             .envs(steady_timers())
+            .envs(lines.filter_map(|line| line.split_once('=')))
             .env("DATA_DIR", self.dir.path().join(format!("data-{number}")));
         let log = self.dir.path().join(format!("{number}.log"));
         Process::spawn(&self.host(number), command, &log)
