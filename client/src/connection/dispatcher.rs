@@ -468,6 +468,7 @@ impl Carrier for Dispatcher {
 
     fn next_owner(&self) -> Option<Owner> {
         let next = |owner: u64| owner.checked_add(1);
+        #[allow(deprecated, reason = "the oldest supported Rust lacks `try_update`")]
         let taken = self
             .next_owner
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
