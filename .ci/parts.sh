@@ -278,8 +278,7 @@ part_newcomer() {
         not_run "the newcomer's system needs root and namespaces"
         return
     fi
-    install debootstrap debootstrap
-    install /usr/share/keyrings/debian-archive-keyring.gpg debian-archive-keyring
+    install_debootstrap
     install ip iproute2
     run tests/newcomer/run "$target/tools/newcomer"
 }
