@@ -11,14 +11,14 @@ builders="build other_versions"
 quick_gate() {
     until_failure gate format clippy build
     # From here on a failure stops nothing, so that one run reports all of them.
+    # These assert times, or depend on a proxy's short timeouts, so no other part runs beside them.
+    in_turn heavy_tests proxies
     # The simulation uses all the CPU that it can get. It has virtual time, so it can yield to the others.
     side_by_side \
         "tests checking_tools" \
         "python_client go_client lint runbooks" \
         "java_client typescript_client recipes short_faults" \
         "simulation"
-    # These assert times, or depend on a proxy's short timeouts, so no other part runs beside them.
-    in_turn heavy_tests proxies
 }
 
 rest_of_full_gate() {
