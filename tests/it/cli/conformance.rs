@@ -73,7 +73,7 @@ fn a_program_that_is_no_client_fails_and_the_frames_are_shown() {
     assert_eq!(code, Some(1));
     let result: serde_json::Value = serde_json::from_str(&said).expect("it is one object");
     assert_eq!(result["result"], "failed");
-    let (code, _) = check(&[], Path::new("/no/such/client"), PATIENCE);
+    let (code, _) = check(&case, Path::new("/no/such/client"), PATIENCE);
     assert_eq!(code, Some(1));
 }
 

@@ -218,10 +218,10 @@ fn a_grant_that_crosses_a_signal_is_given_back() {
     let mut said: Vec<u8> = Vec::new();
     let release = release("job", 7);
     while !said.windows(release.len()).any(|bytes| bytes == release) {
-        let mut bytes = [0; 64];
-        let count = stream.read(&mut bytes).expect("it speaks");
-        assert_ne!(count, 0, "it went away with the lock");
-        said.extend(&bytes[..count]);
+        let mut byte = [0];
+        let read = stream.read_exact(&mut byte);
+        read.expect("it does not go away with the lock");
+        said.extend(byte);
     }
     // The answer to a release looks like the release.
     stream.write_all(&release).expect("it reads");

@@ -349,7 +349,11 @@ impl Raw {
         self.stream
             .socket()
             .set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
-        let count = self.stream.read(&mut buffer)?;
+        let count = match self.stream.read(&mut buffer) {
+            // The kernel does not restart a read with a timeout after this process was stopped.
+            Err(error) if error.kind() == ErrorKind::Interrupted => return self.fill(deadline),
+            read => read?,
+        };
         self.unread.extend(&buffer[..count]);
         Ok(count)
     }
@@ -373,7 +377,6 @@ impl Raw {
                 {
                     return Received::Nothing;
                 }
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Received::Broken(error.kind()),
             }
         }

@@ -193,7 +193,8 @@ impl<T: Read + Write> Caller<T> {
     }
 
     fn expect_end(&mut self) {
-        assert_eq!(self.stream.read(&mut [0]).expect("an orderly end"), 0);
+        let rest = self.stream.read_to_end(&mut Vec::new());
+        assert_eq!(rest.expect("an orderly end"), 0);
     }
 }
 

@@ -95,7 +95,7 @@ impl Site {
     /// Runs an operator's command at a node until it succeeds, which an election may delay.
     pub(super) fn operate(&self, number: u8, command: &str) -> String {
         let line = format!(
-            "ticketing {command} --admin {} --admin-token-file {}/admin-token",
+            "ticketing {command} --admin {} --admin-token-file '{}/admin-token'",
             self.admin(number),
             self.folder(number).display()
         );
