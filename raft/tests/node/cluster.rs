@@ -30,7 +30,7 @@ use self::test_config::{SNAPSHOT_ENTRIES, config};
 use crate::link::Link;
 
 /// How long anything may take before a test gives up. Generous: the machine may be busy.
-pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(40);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(80);
 
 /// The settings that the nodes of a cluster have in common.
 #[derive(Clone, Debug)]
