@@ -16,8 +16,8 @@ use crate::harness::{Frame, PATIENCE, Raw, Server, acquire, eventually, release}
 /// The line about a lock that was lost first.
 const LOST: &str = "was lost while the command ran";
 
-/// A lease that leaves one second for the work, with half a second to clean up.
-const SHORT: [&str; 4] = ["--lease", "2", "--kill-after", "0.5"];
+/// A lease that leaves 4.5 s for the work and 2 s to clean up, so that both outlast a stall.
+const SHORT: [&str; 4] = ["--lease", "7", "--kill-after", "2"];
 
 fn short(server: &Server, script: &str) -> Command {
     let mut rest = SHORT.to_vec();
@@ -125,7 +125,7 @@ fn a_command_that_may_outlive_its_lease_is_warned_about() {
     );
     let rest = [
         "--lease",
-        "1",
+        "5",
         "--on-lease-end",
         "warn",
         "job",

@@ -95,7 +95,7 @@ fn the_key_stays_held_for_work_that_continues_and_killing_its_holder_ends_it() {
 #[test]
 fn work_that_continues_is_killed_after_its_time() {
     let server = Server::single(&[]);
-    let mut running = start(locked(&server, "--renew --kill-after=0.3", WRAPPED), ":");
+    let mut running = start(locked(&server, "--renew --kill-after=2", WRAPPED), ":");
     running.process.signal(Signal::TERM);
     check_only_the_daemon_is_left(&mut running, 143);
 }

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::{Running, client, code, lock, result_of, send};
 use crate::harness::Server;
-use crate::harness::process::{clean, is_alive, on_terminal};
+use crate::harness::process::{clean, is_alive, on_terminal, status_field};
 
 /// Two processes that print their ids and the signal that ends them, and a step that must not run.
 const PIPELINE: &str = r#"sh -c "$STAGE" left | sh -c "$STAGE" right; echo next step"#;
@@ -177,10 +177,8 @@ fn signals_and_a_stop_reach_the_whole_pipeline_with_and_without_a_terminal() {
         typed
     };
     let terminate = |running: &mut Running| {
-        let status = format!("/proc/{}/status", running.pid("supervisor "));
-        let status = std::fs::read_to_string(status).unwrap();
-        let once = status.lines().find_map(|line| line.strip_prefix("PPid:"));
-        send(once.unwrap().trim().parse().unwrap(), Signal::TERM);
+        let once = status_field(running.pid("supervisor "), "PPid:");
+        send(once.parse().unwrap(), Signal::TERM);
     };
     let ctrl_c = |running: &mut Running| running.process.type_in("\u{3}");
     check_stops(detached(), terminate, "TERM", 143);

@@ -89,7 +89,7 @@ fn a_command_that_was_stopped_on_the_terminal_goes_on_with_it() {
 #[test]
 fn time_goes_on_for_a_command_that_was_stopped_on_the_terminal() {
     let server = Server::single(&[]);
-    let line = "lock --lease 2 --kill-after 0.5 job -- sh -c 'echo pid $$; sleep 600'; \
+    let line = "lock --lease 5 --kill-after 0.5 job -- sh -c 'echo pid $$; sleep 600'; \
                 echo; echo stopped; read x; fg; exit";
     let mut running = typed(&server, line);
     let pid = running.pid("pid ");

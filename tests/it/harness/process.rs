@@ -124,7 +124,7 @@ fn catch_ignored_signals() {
 }
 
 /// Returns the first word after `name` in the status of a process.
-fn status_field(pid: impl Display, name: &str) -> String {
+pub(crate) fn status_field(pid: impl Display, name: &str) -> String {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is there");
     let rest = status.lines().find_map(|line| line.strip_prefix(name));
     let value = rest.and_then(|rest| rest.split_whitespace().next());
