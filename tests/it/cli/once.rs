@@ -104,7 +104,7 @@ fn a_command_that_is_stopped_from_outside_or_hangs_is_not_recorded() {
         ("--id a", "kill -TERM $$", 143),
         ("--id a", "kill -INT $$", 130),
         ("--id a", "kill -HUP $$", 129),
-        ("--id a --max-hold 2", "sleep 600", code::LEASE_OVER),
+        ("--id a --max-hold 6", "sleep 600", code::LEASE_OVER),
     ] {
         let (exit, _, error) = result_of(once(&server, flags, script));
         assert_eq!((exit, &*record(&server, "--id a")), (code, ""), "{script}");
