@@ -14,6 +14,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::harness::clients::Clients;
+use crate::harness::container::portable;
 use crate::harness::process::{binary, detached_shell, output};
 use crate::harness::raw::Received;
 use crate::harness::{Frame, PATIENCE, Raw, SETTLE, acquire, eventually, gate};
@@ -166,12 +167,9 @@ fn said(command: Command) -> String {
 struct Image(&'static str);
 
 impl Image {
-    /// Puts a server where the Dockerfile puts the one that it builds. `program` is one of those
-    /// that the gate has linked for the image's glibc.
+    /// Puts a server where the Dockerfile puts the one that it builds.
     fn build(name: &'static str, program: &str) -> Self {
-        let folder = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name("portable");
-        let server = folder.join(program);
-        assert!(server.exists(), "run this test with `.ci/run containers`");
+        let server = portable(program);
         let context = TempDir::new().expect("a temporary directory");
         let binary = context.path().join("ticketing");
         let mut strip = Command::new("objcopy");

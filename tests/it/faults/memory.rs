@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use crate::harness::claims::{Claiming, Session, renew, run_step, watch, withdraw};
-use crate::harness::container::Containers;
+use crate::harness::container::{Containers, portable};
 use crate::harness::http::{get, send};
 use crate::harness::metrics::Page;
 use crate::harness::ports::Ports;
@@ -54,8 +54,8 @@ fn containers_stay_within_their_memory_at_all_limits_while_a_holder_renews() {
         node.set_variable("HTTP_BIND", api);
     }
     let binary =
-        std::env::var_os("CAPPED_BINARY").unwrap_or(env!("CARGO_BIN_EXE_ticketing").into());
-    let containers = Containers::cap(&mut cluster, &PathBuf::from(binary), MEMORY_BYTES);
+        std::env::var_os("CAPPED_BINARY").map_or_else(|| portable("ticketing"), PathBuf::from);
+    let containers = Containers::cap(&mut cluster, &binary, MEMORY_BYTES);
     cluster.start_all();
     cluster.nodes.iter().for_each(await_ready);
     let leader = cluster.settle();

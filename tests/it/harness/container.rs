@@ -3,11 +3,20 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::process::output;
 use super::{Cluster, SETTLE};
+
+/// Returns a server that the gate has linked against an old glibc. An image, or the engine's host,
+/// may have an older one than the system that builds the tests.
+pub(crate) fn portable(program: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name("portable");
+    let server = folder.join(program);
+    assert!(server.exists(), "run this test with `.ci/run containers`");
+    server
+}
 
 /// The containers of a cluster's nodes, which are removed with their image when this is dropped.
 pub(crate) struct Containers {
