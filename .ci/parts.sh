@@ -378,6 +378,11 @@ install_debootstrap() {
     install debootstrap debootstrap && install /usr/share/keyrings/debian-archive-keyring.gpg debian-archive-keyring
 }
 
+# Debian 13's buildah runs no container without netavark, but its package does not depend on it.
+install_buildah() {
+    install buildah buildah && install /usr/lib/podman/netavark netavark
+}
+
 # Like `has_engine`, and makes the containers' base image if it is missing.
 has_containers() {
     has_engine || return
@@ -424,7 +429,7 @@ part_containers() {
     relink "$portable-next" --manifest-path "$target/next-version/Cargo.toml" --target-dir "$target" \
         --workspace --bin ticketing-next
     end_to_end containers
-    install buildah buildah || true
+    install_buildah || true
     optional buildah deploy/test/image.sh "$base"
     install readelf binutils || true
     optional "binutils, and systemd in a container" deploy/test/debian.sh "$portable" "$portable-next" "$base"
@@ -560,7 +565,8 @@ part_publishing() {
     conda_tool helm kubernetes-helm=4
     conda_tool gh gh=2
     python_tools publishing --requirement deploy/release/requirements.txt
-    for tool in buildah docker-registry gpg curl openssl npm; do
+    install_buildah
+    for tool in docker-registry gpg curl openssl npm; do
         install "$tool" "$tool"
     done
     install gpg-agent gpg-agent

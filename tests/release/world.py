@@ -110,6 +110,7 @@ def configure_tools(tree: Tree, folder: Path) -> None:
         "BUILDAH_ISOLATION": "chroot",
         "CARGO_HOME": str(home / "cargo"),
         "CGO_ENABLED": "0",
+        "CONTAINERS_CONF": str(ROOT / "deploy/test/containers.conf"),
         "CONTAINERS_STORAGE_CONF": str(write(home / "storage.conf", storage)),
         "GH_NO_UPDATE_NOTIFIER": "1",
         "GOFLAGS": "-modcacherw",
