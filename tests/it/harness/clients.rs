@@ -123,6 +123,7 @@ impl Clients {
             let asked = asked.wait(Duration::ZERO).lease(LEASE);
             let answer = self.runtime.block_on(asked.into_future());
             if let Ok(second) = answer {
+                assert!(!ticket.remaining().is_zero(), "the test outlived its lease");
                 panic!(
                     "{when}: {:?} is held under {} and was granted under {}",
                     ticket.key(),

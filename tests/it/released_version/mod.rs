@@ -17,7 +17,9 @@ use client::Error;
 use crate::harness::clients::Clients;
 use crate::harness::holder::Holder;
 use crate::harness::process::{binary, clean, older_format, release_of_format_4, released_version};
-use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, release};
+use crate::harness::{
+    Cluster, DEFAULT_TIMERS, Frame, SETTLE, Server, acquire, eventually, release,
+};
 use crate::recovery::jobs::{await_jobs, call, slot_of};
 use crate::recovery::{
     assert_held, await_ready, await_status, grant, kill_all, prepare, run_until_done,
@@ -236,7 +238,9 @@ fn a_cluster_of_level_1_is_upgraded_and_rolled_back_too() {
 }
 
 fn start_released(released: &Path) -> Cluster {
-    let mut cluster = prepare(3, &["--snapshot-entries", &SNAPSHOT_ENTRIES.to_string()]);
+    // Each replacement waits for ten election timeouts, and all must fit into the held leases.
+    let snapshots = ["--snapshot-entries", &SNAPSHOT_ENTRIES.to_string()];
+    let mut cluster = prepare(3, &[DEFAULT_TIMERS, &snapshots].concat());
     for node in &mut cluster.nodes {
         node.set_binary(Some(released));
     }
