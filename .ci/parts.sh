@@ -109,10 +109,10 @@ require_tests() {
         { echo "no ignored end-to-end test matches $*" && false; }
 }
 
-# end_to_end NAME: runs end-to-end tests that need more than Rust, and are left out by default.
+# end_to_end NAME [THREADS]: runs end-to-end tests that need more than Rust, and are left out by default.
 end_to_end() {
-    require_tests "$@"
-    run cargo test --test it --locked -- --ignored --test-threads 4 "$@"
+    require_tests "$1"
+    run cargo test --test it --locked -- --ignored --test-threads "${2:-4}" "$1"
 }
 
 # All tests that are ignored by default, except for those of other parts and those that are only helpers.
@@ -150,7 +150,8 @@ part_next_version() {
 part_released_version() {
     run tests/it/next_version/build
     if tests/it/released_version/build; then
-        end_to_end released_version
+        # Each upgrade keeps a core busy, and must end within a lease.
+        end_to_end released_version 2
     else
         [ $? = 2 ]
         not_run "the upgrade from the released server needs the history of the repository"
