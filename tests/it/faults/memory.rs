@@ -34,6 +34,9 @@ const HTTP_POLLS: usize = 300;
 /// Sessions that ask for more lists than a socket can hold, and read none.
 const DEAF_SESSIONS: usize = 160;
 
+/// Longer than any lease, because a busy machine takes minutes to write the records.
+const RECORD_SECONDS: u32 = 3_600;
+
 const RENEWAL_PAUSE: Duration = Duration::from_millis(50);
 
 #[test]
@@ -204,7 +207,8 @@ fn fill_jobs_and_records(session: &mut Session) {
             assert_eq!(grant.op, 'g');
             let (token, number) = (grant.fields[0], grant.fields[1]);
             let body = format!("{} {number:017} {label}", job_key(number));
-            let [begin, finish] = [1, 3].map(|step| run_step(step, &body, number, token));
+            let [begin, finish] =
+                [1, 3].map(|step| run_step(step, RECORD_SECONDS, &body, number, token));
             session.send([b"+due 4000000000\n".to_vec(), begin, finish].concat());
         }
         let replies = std::iter::repeat_with(|| session.reply()).filter(|reply| reply.op != '+');

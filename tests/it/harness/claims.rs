@@ -92,14 +92,14 @@ pub(crate) fn release_by_name(key: &str, holder: &str) -> Vec<u8> {
 
 /// A `u` frame that begins the run `1`.
 pub(crate) fn begin_run(key: &str, number: u64, token: u64) -> Vec<u8> {
-    run_step(1, &format!("{key} 1"), number, token)
+    run_step(1, LEASE_SECONDS.into(), &format!("{key} 1"), number, token)
 }
 
-/// A `u` frame. Its body is the key, the id and an optional label.
-pub(crate) fn run_step(step: u8, body: &str, number: u64, token: u64) -> Vec<u8> {
+/// A `u` frame whose record lasts `seconds`. Its body is the key, the id and an optional label.
+pub(crate) fn run_step(step: u8, seconds: u32, body: &str, number: u64, token: u64) -> Vec<u8> {
     let (owner, token) = (number.to_be_bytes(), token.to_be_bytes());
-    let start = [b'u', step, 0, 0, 0, LEASE_SECONDS];
-    frame(&[&start, &owner, &token, &claim(number)], body)
+    let (start, remember) = ([b'u', step], seconds.to_be_bytes());
+    frame(&[&start, &remember, &owner, &token, &claim(number)], body)
 }
 
 /// An `o` frame.

@@ -66,7 +66,7 @@ pub(super) fn probe(address: &str, facts: &mut Facts) {
         ("urgency", with("urgent", job(13).bytes()), 1),
         (
             "attempt",
-            with("max_attempts 2", run_step(2, "job 1 me", 13, 8)),
+            with("max_attempts 2", run_step(2, 250, "job 1 me", 13, 8)),
             1,
         ),
         ("naming", with(NAMING, begin_run("job", 14, 0)), 1),
