@@ -1,5 +1,7 @@
 //! Locks on a healthy server: each case runs on a single server, on a leader and on a follower.
 
+use std::io::BufRead;
+use std::net::Shutdown;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -12,7 +14,7 @@ use super::{
 };
 use crate::harness::metrics::Page;
 use crate::harness::process::output;
-use crate::harness::{Frame, Raw, SETTLE, Server, acquire, release};
+use crate::harness::{Frame, Raw, SETTLE, Server, acquire, eventually, release};
 
 /// A case gets the address of the API, the server that leads, and a key of its own.
 const CASES: &[fn(&str, &Server, &str)] = &[
@@ -181,15 +183,24 @@ fn the_lease_includes_the_wait_and_no_more(api: &str, leader: &Server, key: &str
 fn a_grant_that_finds_its_caller_gone_is_given_back() {
     let (with, leader, [follower, _]) = cluster();
     let nodes = &with.servers.nodes;
-    let (mut holder, mut gone) = (with.caller(leader), with.caller(follower));
-    let grant = holder.hold("k");
-    gone.send("acquire", waiting("k"));
-    await_waiters(&nodes[leader], 1);
-    nodes[follower].pause();
-    gone.hang_up();
-    ok(holder.release(&grant));
-    await_waiters(&nodes[leader], 0);
-    nodes[follower].resume();
+    let mut holder = with.caller(leader);
+    eventually("a caller that gets no response", SETTLE, || {
+        let (grant, mut gone) = (holder.hold("k"), with.caller(follower));
+        gone.send("acquire", waiting("k"));
+        await_waiters(&nodes[leader], 1);
+        nodes[follower].pause();
+        // To the node this is a hang-up, but a response can still be read.
+        gone.stream.get_ref().shutdown(Shutdown::Write).unwrap();
+        ok(holder.release(&grant));
+        await_waiters(&nodes[leader], 0);
+        nodes[follower].resume();
+        if gone.stream.fill_buf().unwrap().is_empty() {
+            return Some(());
+        }
+        // Different threads poll the two sockets, so the grant is sometimes noticed first.
+        ok(holder.release(&ok(gone.answer())));
+        None
+    });
     await_metric(&nodes[leader], "ticketing_active_keys", 0);
 }
 
