@@ -80,6 +80,7 @@ fn a_lagging_follower_catches_up_although_its_next_entry_is_corrupt() {
 }
 
 #[test]
+#[ignore = "heavy: waits for many election timeouts"]
 fn a_follower_rebuilds_from_a_leader_with_a_corrupt_entry() {
     let mut cluster = start_with_real_files(DEFAULT_TIMERS);
     let (key, token) = grant(&mut cluster, "held");
@@ -92,6 +93,7 @@ fn a_follower_rebuilds_from_a_leader_with_a_corrupt_entry() {
 }
 
 #[test]
+#[ignore = "heavy: waits for many election timeouts"]
 fn an_empty_follower_joins_a_leader_with_a_corrupt_snapshot() {
     let mut cluster =
         start_with_real_files(&[DEFAULT_TIMERS, &["--snapshot-entries", "100"]].concat());

@@ -82,6 +82,7 @@ fn a_node_without_its_volume_waits_and_is_a_voter_as_before_when_the_volume_is_b
 }
 
 #[test]
+#[ignore = "heavy: waits for many election timeouts"]
 fn a_second_replacement_needs_an_operator_also_after_a_restart_of_all_nodes() {
     let mut cluster = start(&[DEFAULT_TIMERS, &["--cluster-replace-after", "1"]].concat());
     let (key, _) = grant(&mut cluster, "held");

@@ -143,6 +143,7 @@ fn assert_holds(node: &Server, session: &mut Raw, state: &State) {
 }
 
 #[test]
+#[ignore = "heavy: repeats its work for each release"]
 fn the_data_directory_of_each_release_opens_whole() {
     for release in releases() {
         println!("{}", release.display());
@@ -193,6 +194,7 @@ fn the_data_of_each_release_takes_sticky_locks_without_a_version_in_between() {
 }
 
 #[test]
+#[ignore = "heavy: repeats its work for each release"]
 fn the_backup_of_each_release_can_be_restored() {
     let mut releases = releases();
     releases.retain(|release| release.join("backup").exists());

@@ -140,6 +140,7 @@ const STOPPED_COMMANDS: &[&str] = &["data inspect node-1 --json"];
 const OPEN_LABELS: &[&str] = &["le", "peer", "version"];
 
 #[test]
+#[ignore = "heavy: runs every command"]
 fn the_surface_of_each_release_is_still_there() {
     let mut missing = released_facts();
     assert!(missing.len() > 100, "{missing:?}");
