@@ -197,7 +197,7 @@ fn a_grant_that_finds_its_caller_gone_is_given_back() {
         if gone.stream.fill_buf().unwrap().is_empty() {
             return Some(());
         }
-        // Different threads poll the two sockets, so the grant is sometimes noticed first.
+        // If it was paused just before reading a keep-alive, it finds the grant first.
         ok(holder.release(&ok(gone.answer())));
         None
     });
