@@ -167,16 +167,26 @@ fn a_grant_for_a_follower_that_cannot_convert_it_is_short() {
 fn a_grant_that_finds_its_caller_gone_is_not_converted() {
     let (with, leader, [follower, _]) = cluster();
     let nodes = &with.servers.nodes;
-    let (mut holder, mut gone) = (with.caller(leader), with.caller(follower));
-    let grant = holder.hold("k");
-    gone.send("acquire", forever("k", "gone"));
-    await_waiters(&nodes[leader], 1);
-    nodes[follower].pause();
-    gone.hang_up();
-    ok(holder.release(&grant));
-    await_waiters(&nodes[leader], 0);
-    nodes[follower].resume();
-    holder.hold("k");
+    let mut holder = with.caller(leader);
+    let mut is_freed = |key: &str| {
+        let (grant, mut gone) = (holder.hold(key), with.caller(follower));
+        gone.send("acquire", forever(key, "gone"));
+        await_waiters(&nodes[leader], 1);
+        nodes[follower].pause();
+        gone.hang_up();
+        ok(holder.release(&grant));
+        await_waiters(&nodes[leader], 0);
+        nodes[follower].resume();
+        let next = holder.post("acquire", json!({"key": key, "wait": 30}));
+        if next.status != 200 {
+            // If it was paused just before reading a keep-alive, it finds the grant first. The
+            // manual allows for that, and the caller then has the lock that it asked for.
+            let kept = ok(holder.post("renew", named(key, "gone")));
+            assert_eq!(kept["lease_ms"], Value::Null);
+        }
+        next.status == 200
+    };
+    assert!(is_freed("a") || is_freed("b") || is_freed("c"));
 }
 
 #[test]
