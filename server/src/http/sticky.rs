@@ -4,9 +4,11 @@
 //! on the caller's terms, waits for a short grant if it does not hold it, and converts that grant.
 //!
 //! Fault handled: *a caller that leaves, or a node that dies, while the request is queued.* Only a
-//! short grant is ever queued for, and only the request's own future converts it. So a caller that
-//! has left gets no long lease. A short grant that is not converted is withdrawn by its claim. That
-//! cannot end a converted grant, which has no claim, and which a repeated request may be using.
+//! short grant is ever queued for, and only the request's own future converts it. So a caller whose
+//! hang-up the node has read gets no long lease. A short grant that is not converted is withdrawn
+//! by its claim. That cannot end a converted grant, which has no claim, and which a repeated
+//! request may be using. If the node reads the grant before the hang-up, the name holds the lock,
+//! as after a lost response.
 //!
 //! Fault handled: *a paused node that reads a release long after its caller gave up,* released
 //! elsewhere and acquired again. A release first looks up its token, and that round trip lets the
