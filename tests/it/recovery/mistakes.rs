@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{ErrorKind, Read};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::*;
@@ -117,16 +117,30 @@ fn a_recovered_node_is_held_back_when_the_old_majority_returns_in_its_quarantine
     cluster.nodes[1..].iter().for_each(await_ready);
 }
 
+/// Accepts a connection, unless its handshake names the node `id`. A starting node also dials its
+/// peers to confirm its data, and only the check for rivals is anonymous.
+fn accept_anonymous(listener: &TcpListener, id: u64) -> Option<TcpStream> {
+    let (mut stream, _) = listener.accept().ok()?;
+    stream.set_nonblocking(false).expect("it is open");
+    stream.set_read_timeout(Some(SETTLE)).expect("it is open");
+    let mut hello = [0; 256];
+    let length = stream.read(&mut hello).expect("the dialer speaks first");
+    let is_id = |bytes: &[u8]| bytes == id.to_le_bytes();
+    (!hello[..length].windows(8).any(is_id)).then_some(stream)
+}
+
 #[test]
 fn the_quarantine_counts_from_the_end_of_the_first_check_for_rivals() {
     let mut cluster = stopped_cluster();
     begin_cluster(&cluster, 0, &["recover", "--quarantine", "2", "--yes"]);
+    let id = inspect(&cluster, 0).json()["node_id"].clone();
+    let id = u64::from_str_radix(id.as_str().unwrap(), 16).unwrap();
     // An old node that does not answer may still grant until the check gives up on it.
     let silent = TcpListener::bind(&cluster.nodes[1].peer_address).expect("its node is stopped");
     silent.set_nonblocking(true).expect("it is open");
     let mut last_seen_open = Instant::now();
     cluster.nodes[0].start();
-    let (mut check, _) = eventually("the first check", SETTLE, || silent.accept().ok());
+    let mut check = eventually("the first check", SETTLE, || accept_anonymous(&silent, id));
     check.set_nonblocking(true).expect("it is open");
     eventually("the check gives up", SETTLE, || {
         let before = Instant::now();
