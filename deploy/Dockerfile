@@ -72,6 +72,7 @@ WORKDIR /workspace
 COPY --from=manifests /manifests .
 # The path of a profile, which release/image.sh mounts. With one, the dependencies are built later.
 ARG PGO_PROFILE
+COPY .cargo .cargo
 COPY deploy/release/compile.sh deploy/release/
 RUN [ -n "$PGO_PROFILE" ] || deploy/release/compile.sh /tmp/empty
 COPY . .

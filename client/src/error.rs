@@ -372,7 +372,10 @@ pub(crate) enum DisconnectReason {
     /// The server refused the auth token, and so all that was sent behind it.
     Auth,
     /// The server's certificate did not pass the check.
-    #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only TLS checks one"))]
+    #[cfg_attr(
+        not(feature = "tls-no-provider"),
+        allow(dead_code, reason = "only TLS checks one")
+    )]
     Certificate,
     /// The other end broke the protocol, or does not speak it.
     Protocol,

@@ -84,10 +84,12 @@
 //!
 //! # Features
 //!
-//! - `tls` (the only default): connections with TLS, through rustls.
+//! - `tls` (the only default): connections with TLS, through rustls. It uses the provider that the
+//!   application has installed, or else ring.
+//! - `tls-no-provider`: the same without ring. Choose it if the application uses rustls itself.
 //! - `serde`: `Serialize` and `Deserialize` for [`Key`] and [`Token`].
 //! - `blocking`: calls for programs without a runtime.
-//! - `system-roots`: trusts the certificate authorities of the system.
+//! - `system-roots`: trusts the certificate authorities of the system. It turns on `tls`.
 //! - `testing`: a server in memory, for the tests of programs that use locks.
 //! - `tracing`: log events about connections and lost locks, through the crate of that name.
 
@@ -144,7 +146,7 @@ pub use call::request::ReleaseOutcome;
 #[cfg(any(test, feature = "simulation"))]
 #[doc(hidden)]
 pub use connection::memory::{MemoryFuture, MemoryNetwork, MemoryStream};
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 pub use connection::tls::Tls;
 #[doc(hidden)]
 #[allow(deprecated)]

@@ -84,6 +84,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    support::tls::install_crypto_provider();
     let line = match CommandLine::try_parse() {
         Ok(line) => line,
         Err(error) => {

@@ -96,6 +96,7 @@ enum Internal {
 
 /// Parses the command line and runs one subcommand; returns the exit code.
 pub fn run() -> u8 {
+    support::tls::install_crypto_provider();
     parse_and_dispatch().map_or_else(CliError::report, |()| 0)
 }
 

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use wire::level3::{Claim, Holder};
 use wire::{Key, Token, is_address};
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 use crate::Tls;
 use crate::api::acquire::{check_key, check_lease, invalid};
 use crate::api::ticket_set::order_keys;
@@ -48,7 +48,7 @@ pub struct Client(pub(crate) DispatcherHandle);
 pub struct ClientBuilder {
     pub(super) addresses: Vec<String>,
     pub(super) auth_token: CredentialSetting<Vec<u8>>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub(super) tls: CredentialSetting<Tls>,
     pub(super) follow_leader: Option<bool>,
     pub(crate) legacy: LegacySettings,
@@ -104,7 +104,7 @@ impl ClientBuilder {
     }
 
     /// Connects with TLS. Connections are plain TCP unless set.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = CredentialSetting::of(Some(tls));
         self
@@ -112,7 +112,7 @@ impl ClientBuilder {
 
     /// Connects with TLS, and trusts the certificate authorities in this PEM file. Like a
     /// [`token_file`](Self::token_file), it is read again whenever a certificate fails the check.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.tls.file = Some(path.into());
         self
@@ -120,7 +120,7 @@ impl ClientBuilder {
 
     /// Connects with TLS, and does for its settings what [`token_source`](Self::token_source) does
     /// for the auth token.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub fn tls_source(mut self, source: impl Fn() -> Option<Tls> + Send + Sync + 'static) -> Self {
         self.tls.source = Some(Arc::new(source));
         self.tls.file = None;
@@ -147,7 +147,7 @@ impl ClientBuilder {
     /// out of its range, a file cannot be used, or this is called outside of a tokio runtime.
     pub fn build(self) -> Result<Client, Error> {
         let transport = Transport::Tcp;
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         let transport = self
             .tls
             .clone()
@@ -234,7 +234,7 @@ impl Client {
         ClientBuilder {
             addresses: Vec::new(),
             auth_token: CredentialSetting::of(None),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             tls: CredentialSetting::of(None),
             follow_leader: None,
             legacy: LegacySettings::default(),

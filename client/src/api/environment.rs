@@ -65,14 +65,14 @@ fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<ClientBui
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 fn trust(builder: ClientBuilder, path: &str) -> Result<ClientBuilder, String> {
     let mut builder = builder.tls(crate::Tls::read(path.as_ref())?);
     builder.tls.source = Some(file_source(path.into(), crate::Tls::read));
     Ok(builder)
 }
 
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "tls-no-provider"))]
 fn trust(_: ClientBuilder, _: &str) -> Result<ClientBuilder, String> {
     Err("this program was built without the client's feature `tls`".into())
 }

@@ -14,14 +14,14 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 use tokio_rustls::client::TlsStream;
 use wire::{
     AuthToken, Decode, HANDSHAKE_LINE_BYTES_MAX, Nonce, Reason, decode_challenge,
     decode_unknown_reason, digest,
 };
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 use crate::Tls;
 use crate::connection::credentials::Credential;
 use crate::connection::happy_eyeballs::{alternate_families, connect_to_first};
@@ -47,7 +47,7 @@ const KEEP_ALIVE_PROBES: u32 = 3;
 /// The means by which servers are reached.
 pub(crate) enum Transport {
     Tcp,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     Tls(Credential<Tls>),
     /// Servers in the same process.
     #[cfg(any(test, feature = "simulation"))]
@@ -57,7 +57,7 @@ pub(crate) enum Transport {
 impl Transport {
     /// Returns whether each server proves its address by a certificate.
     pub(crate) fn is_verified(&self) -> bool {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         if let Self::Tls(_) = self {
             return true;
         }
@@ -67,7 +67,10 @@ impl Transport {
 
 /// Makes connections and authenticates on them.
 pub(crate) struct Dialer {
-    #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "it is always TCP"))]
+    #[cfg_attr(
+        not(feature = "tls-no-provider"),
+        allow(dead_code, reason = "it is always TCP")
+    )]
     pub(crate) transport: Transport,
     pub(crate) auth_token: Credential<Vec<u8>>,
     /// The number of times that a credential has changed.
@@ -86,7 +89,7 @@ pub(crate) struct Connection {
 /// The bytes of a connection.
 pub(crate) enum Stream {
     Plain(TcpStream),
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     Tls(Box<TlsStream<TcpStream>>),
     #[cfg(any(test, feature = "simulation"))]
     Memory(Box<dyn MemoryStream>),
@@ -108,7 +111,7 @@ impl Dialer {
     /// Asks the sources of the credentials again.
     pub(crate) fn reload(&self) {
         let has_changed = self.auth_token.reload(Vec::eq);
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         let has_changed = match &self.transport {
             Transport::Tls(tls) => tls.reload(Tls::trusts_the_same) || has_changed,
             _ => has_changed,
@@ -183,7 +186,7 @@ impl Dialer {
             logging::debug!(address, %error, "connecting failed");
             cause.get_or_init(|| error.to_string());
             match error.kind() {
-                #[cfg(feature = "tls")]
+                #[cfg(feature = "tls-no-provider")]
                 _ if Tls::is_untrusted(&error) => DisconnectReason::Certificate,
                 // TLS says this if the other end does not speak it.
                 io::ErrorKind::InvalidData => DisconnectReason::Protocol,
@@ -204,7 +207,7 @@ impl Dialer {
     }
 
     #[cfg_attr(
-        not(feature = "tls"),
+        not(feature = "tls-no-provider"),
         allow(unused_variables, reason = "TLS checks the address")
     )]
     async fn open(&self, to: ResolvedAddress, address: &str) -> io::Result<Stream> {
@@ -215,7 +218,7 @@ impl Dialer {
                 return network.connect(&to).await.map(Stream::Memory);
             }
         };
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         if let Transport::Tls(tls) = &self.transport {
             return Ok(Stream::Tls(Box::new(
                 tls.get().connect(address, tcp).await?,
@@ -275,7 +278,7 @@ impl Stream {
     pub(crate) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(tcp) => tcp.poll_write_ready(cx),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => tls.get_ref().0.poll_write_ready(cx),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(_) => Poll::Ready(Ok(())),
@@ -291,7 +294,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => Pin::new(tls).poll_read(cx, buf),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_read(cx, buf),
@@ -307,7 +310,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_write(cx, buf),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => Pin::new(tls).poll_write(cx, buf),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_write(cx, buf),
@@ -317,7 +320,7 @@ impl AsyncWrite for Stream {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => Pin::new(tls).poll_flush(cx),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_flush(cx),
@@ -327,7 +330,7 @@ impl AsyncWrite for Stream {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => Pin::new(tls).poll_shutdown(cx),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_shutdown(cx),

@@ -20,5 +20,5 @@ pub(crate) mod queue;
 pub(crate) mod reconnect;
 pub(crate) mod routes;
 pub(crate) mod session;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 pub(crate) mod tls;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::crypto::ring;
+use rustls::crypto::CryptoProvider;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -16,6 +16,9 @@ use tokio_rustls::client::TlsStream;
 use crate::{Error, input};
 
 /// The settings of TLS. Each server must prove itself by a certificate of an authority in them.
+///
+/// It uses the [`CryptoProvider`] that the application has installed by the time it is created.
+/// Without one, it uses ring if the feature `tls` is on, and otherwise cannot be created.
 #[derive(Clone)]
 pub struct Tls {
     pub(crate) config: Arc<ClientConfig>,
@@ -59,8 +62,7 @@ impl Tls {
             )));
         }
         let roots = Arc::new(roots);
-        #[allow(deprecated, reason = "only for its lack of post-quantum key exchange")]
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(provider()?)
             .with_safe_default_protocol_versions()
             .map_err(|error| invalid(&error))?
             .with_root_certificates(Arc::clone(&roots))
@@ -117,6 +119,23 @@ impl Tls {
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Tls(..)")
+    }
+}
+
+/// Returns the application's provider, or else ring. It never installs one, because the
+/// application's own call to install one would then fail.
+fn provider() -> Result<Arc<CryptoProvider>, Error> {
+    match CryptoProvider::get_default() {
+        Some(installed) => Ok(Arc::clone(installed)),
+        #[cfg(feature = "tls")]
+        #[allow(deprecated, reason = "released programs rely on this fallback")]
+        None => Ok(Arc::new(rustls::crypto::ring::default_provider())),
+        #[cfg(not(feature = "tls"))]
+        None => Err(Error::InvalidInput(
+            "no TLS provider is installed: call rustls' `CryptoProvider::install_default` first, \
+             or turn on the client's feature `tls`"
+                .into(),
+        )),
     }
 }
 

@@ -61,7 +61,7 @@ impl Builder {
         Self(self.0.token(token))
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub fn tls(self, tls: crate::Tls) -> Self {
         Self(self.0.tls(tls))
     }
@@ -146,7 +146,7 @@ impl BrokerAcquire<'_, Broker> {
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 impl crate::Tls {
     #[doc(hidden)]
     #[deprecated(note = "use `Tls::from_pem`: this function ties a program to a version of rustls")]

@@ -90,7 +90,7 @@ async fn types_are_send_and_sync_and_futures_are_send() {
         Key,
         Token,
     )>();
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     shared::<crate::Tls>();
     #[cfg(feature = "blocking")]
     {

@@ -16,8 +16,8 @@
 //!
 //! [RFC 8439]: https://www.rfc-editor.org/rfc/rfc8439
 
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use bytes::{Bytes, BytesMut};
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::error::Error;
 
