@@ -18,6 +18,9 @@ ADDRESSES_MAX = 16
 #: The addresses of ``ticketing dev``.
 DEV_ADDRESSES = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227"
 
+#: ``ssl.VERIFY_X509_PARTIAL_CHAIN``, for which Python 3.9 has no name.
+_PARTIAL_CHAIN = 0x80000
+
 File = Union[str, "os.PathLike[str]", None]
 
 
@@ -138,6 +141,14 @@ def _token_in(path: str) -> bytes:
 
 
 def _authorities_in(path: str) -> ssl.SSLContext:
+    """Trusts what the other clients trust, in every version of Python. By default, versions before 3.13 refuse an
+    intermediate without its root, and later ones a CA without a key usage, as ``openssl req -x509`` makes it."""
+    context = _default_context(path)
+    context.verify_flags = (context.verify_flags | _PARTIAL_CHAIN) & ~ssl.VERIFY_X509_STRICT.value
+    return context
+
+
+def _default_context(path: str) -> ssl.SSLContext:
     """Leaves the file to OpenSSL unless its encoding needs converting: from a file, OpenSSL reads more kinds of PEM
     than from text. A pipe can be read only once, so it is never converted."""
     content = Path(path).read_bytes() if os.path.isfile(path) else b""

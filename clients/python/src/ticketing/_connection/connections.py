@@ -10,19 +10,19 @@ import math
 import random
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from .._api import settings as _settings
 from .._errors import AuthRefused, Closed, Error, NoLeader, NotConnected, ProtocolError, TlsError, UnknownReason
-from . import sockets
+from . import happy_eyeballs, sockets
 from .routes import Routes
 from .session import EndReason, Session
 
 #: The maximum number of leaders' addresses that a client keeps beside the configured ones.
 FOLLOWED_MAX = 8
 
-#: Seconds that connecting may take, TLS and the handshake included.
+#: Seconds that connecting to a resolved name may take, TLS and the handshake included.
 CONNECT_TIMEOUT = 5.0
 
 #: The longest pause before a new dial after a connection that worked, and after a dial that failed.
@@ -56,7 +56,9 @@ class _Connector:
     def __init__(self, task: asyncio.Task[None]) -> None:
         self.task = task
         self.dial_now = asyncio.Event()
-        self.socket: socket.socket | None = None
+        #: The sockets of the newest dial, and its session that completed the handshake first.
+        self.sockets: list[socket.socket] = []
+        self.winner: Session | None = None
         self.credentials: _settings.Credentials | None = None
         #: The reason why the address is not connected; None while it is, or was not tried yet.
         self.failure: Error | None = None
@@ -118,10 +120,13 @@ class Connections:
         await asyncio.gather(*connectors, return_exceptions=True)
 
     def abandon(self) -> None:
+        for session in self._sessions:
+            if session.has_acquires():
+                session.reset_on_close()
         for connector in self._connectors.values():
-            if connector.socket is not None:
+            for connection in connector.sockets:
                 with contextlib.suppress(OSError):
-                    connector.socket.close()
+                    connection.close()
 
     # Choosing a connection.
 
@@ -283,47 +288,55 @@ class Connections:
 
     async def _dial(self, index: int) -> Session:
         """Connects and authenticates. If that fails, the session has ended."""
-        host, port = _settings.split(self._routes.address(index))
-        auth_token, tls = self._connectors[index].credentials = self._credentials
-        session = Session(self, index, auth_token)
+        connector, address = self._connectors[index], self._routes.address(index)
+        host, port = _settings.split(address)
+        auth_token, tls = connector.credentials = self._credentials
+        # A final dot is for the resolver. Certificates do not have it.
+        name = host.removesuffix(".") if tls is not None else None
+        connector.sockets, connector.winner = [], None
+        finished: list[Session] = []
 
-        async def connect() -> None:
-            connection = self._connectors[index].socket = await sockets.connect(host, port)
-            name = host if tls is not None else None
-            await self._loop.create_connection(lambda: session, sock=connection, ssl=tls, server_hostname=name)
-            await session.opened
+        async def attempt(target: sockets.Target) -> bool:
+            session = Session(self, index, auth_token)
+            with _ending_on_error(session, address):
+                connection = await sockets.connect(target)
+                connector.sockets.append(connection)
+                await self._loop.create_connection(lambda: session, sock=connection, ssl=tls, server_hostname=name)
+                # Shielded, because a session that finds this done takes its next bytes for replies.
+                await asyncio.shield(session.opened)
+            finished.append(session)
+            return session is connector.winner
 
-        try:
-            await asyncio.wait_for(connect(), CONNECT_TIMEOUT)
-        except asyncio.TimeoutError:
-            session.end(EndReason.LOST, "no answer")
-        except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
-            session.end(EndReason.LOST, "the connection was closed during the TLS handshake")
-        except ssl.SSLError as error:
-            session.end(EndReason.TLS, str(error))
-        except OSError as error:
-            session.end(EndReason.LOST, str(error) or repr(error))
-        except asyncio.CancelledError:
-            session.end(EndReason.CLOSED)
-            raise
-        except Exception as error:  # noqa: BLE001
-            # Nothing awaits the connector, so an exception that ended it would never be seen.
-            _dial_log.exception("connecting to %s failed unexpectedly", self._routes.address(index))
-            session.end(EndReason.LOST, repr(error))
-        return session
+        # Carries the failure if no attempt finishes.
+        unreached = Session(self, index, auth_token)
+        with _ending_on_error(unreached, address):
+            await happy_eyeballs.race(await sockets.resolve(host, port), CONNECT_TIMEOUT, attempt)
+        if connector.winner is not None:
+            return connector.winner
+        unreached.end(EndReason.LOST, "no answer")
+        # A reply explains more than silence.
+        failed = min(finished, key=lambda session: session.end_reason is EndReason.LOST, default=unreached)
+        self._disconnected(failed)
+        return failed
 
     # What sessions report.
 
     def session_opened(self, session: Session) -> None:
-        if self._is_closed:
+        connector = self._connectors[session.index]
+        if self._is_closed or connector.winner is not None:
             return session.end(EndReason.CLOSED)
         self._sessions.add(session)
-        self._connectors[session.index].failure = None
+        connector.winner, connector.failure = session, None
         self._routes.connected(session.index, session, self._loop.time())
         self.notify()
 
     def session_ended(self, session: Session) -> None:
-        self._sessions.discard(session)
+        # One that never opened is only an attempt, and its dial may still succeed.
+        if session in self._sessions:
+            self._sessions.remove(session)
+            self._disconnected(session)
+
+    def _disconnected(self, session: Session) -> None:
         self._settings.was_accepted |= session.level > 0 or session.has_served
         failure = _failure_of(session, self._routes.address(session.index))
         connector = self._connectors[session.index]
@@ -408,6 +421,26 @@ class Connections:
 
     def release_in_background(self, key: bytes, token: int) -> None:
         self._release(key, token)
+
+
+@contextlib.contextmanager
+def _ending_on_error(session: Session, address: str) -> Iterator[None]:
+    """Turns an exception of a dial into the end of its session. Only a cancellation is raised again."""
+    try:
+        yield
+    except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
+        session.end(EndReason.LOST, "the connection was closed during the TLS handshake")
+    except ssl.SSLError as error:
+        session.end(EndReason.TLS, str(error))
+    except OSError as error:
+        session.end(EndReason.LOST, str(error) or repr(error))
+    except asyncio.CancelledError:
+        session.end(EndReason.LOST, "no answer")
+        raise
+    except Exception as error:  # noqa: BLE001
+        # Nothing awaits the connector, so an exception that ended it would never be seen.
+        _dial_log.exception("connecting to %s failed unexpectedly", address)
+        session.end(EndReason.LOST, repr(error))
 
 
 def _failure_of(session: Session, address: str) -> Error:

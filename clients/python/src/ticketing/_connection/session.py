@@ -8,6 +8,9 @@ definitive:
 - A grant that no caller waits for is released in the background, or left to its claim.
 - If no answer comes to a call that is over, the connection is closed, which removes the request from the
   server's queue.
+- A connection that ends with an unanswered acquire is reset. After a plain close the kernel keeps sending, so the
+  acquire could be granted after an outage, when its call has ended. Other connections are closed as usual, because
+  a late release is useful.
 
 A lease counts from before its request was sent, plus the time that the grant reports as waited.
 """
@@ -18,6 +21,7 @@ import asyncio
 import enum
 import itertools
 import math
+import socket
 from collections import deque
 from typing import Any, NamedTuple, Protocol, cast
 
@@ -27,7 +31,7 @@ from .._call.request import Request
 from .._errors import Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
 from .._lease import clock
 from .._lease.grant import Grant
-from . import wire
+from . import sockets, wire
 from .heartbeat import Heartbeat
 from .queries import ANSWER_TIMEOUT, Queries, named_refusal, refusal
 from .timers import Timer, Timers
@@ -72,6 +76,10 @@ class EndReason(enum.Enum):
     #: The server gave a reason that is not known here.
     UNKNOWN = enum.auto()
     CLOSED = enum.auto()
+
+    @property
+    def refuses_acquires(self) -> bool:
+        return self in (EndReason.REFUSED, EndReason.NOT_LEADING, EndReason.AUTH)
 
 
 class Refused(NamedTuple):
@@ -180,6 +188,7 @@ class Session(asyncio.BufferedProtocol):
         #: Done when the server's challenge is answered, or when the connection has ended.
         self.opened: asyncio.Future[None] = self._loop.create_future()
         self._transport: asyncio.WriteTransport | None = None
+        self._socket: socket.socket | None = None
         self._connected_at = 0.0
         self._round_trip = 0.0
         # A view, because asyncio's TLS reads into slices of it.
@@ -198,6 +207,7 @@ class Session(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # The transports of uvloop have the methods of this class, but do not inherit from it.
         self._transport = cast(asyncio.WriteTransport, transport)
+        self._socket = transport.get_extra_info("socket")
         self._connected_at = self._loop.time()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -531,6 +541,10 @@ class Session(asyncio.BufferedProtocol):
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(data)
 
+    def reset_on_close(self) -> None:
+        if self._socket is not None:
+            sockets.reset_on_close(self._socket)
+
     def end_as_silent(self) -> None:
         self.end(EndReason.LOST, "no answer in time")
 
@@ -541,7 +555,10 @@ class Session(asyncio.BufferedProtocol):
         self.end_reason, self.detail = reason, detail
         if self._transport is not None:
             self._flush()
-            if reason in (EndReason.LOST, EndReason.REPLACED):
+            if self._acquires and not reason.refuses_acquires:
+                self.reset_on_close()
+                self._transport.abort()
+            elif reason in (EndReason.LOST, EndReason.REPLACED):
                 # The other end may be gone, and never take what is not sent yet.
                 self._transport.abort()
             else:
@@ -571,7 +588,7 @@ class Session(asyncio.BufferedProtocol):
         return ReleaseAnswer.REFUSED if is_undone else ReleaseAnswer.UNANSWERED
 
     def _end_acquire(self, call: _Acquire, reason: EndReason) -> None:
-        is_refused = reason in (EndReason.REFUSED, EndReason.NOT_LEADING, EndReason.AUTH)
+        is_refused = reason.refuses_acquires
         if is_refused:
             call.claim.refused()
         if call.answer.done():

@@ -1,7 +1,4 @@
-"""Opens TCP connections in any event loop, and keeps them out of forked children.
-
-The addresses of a host are raced here because uvloop lacks asyncio's ``happy_eyeballs_delay``.
-"""
+"""Resolves names and opens TCP connections in any event loop, and keeps those out of forked children."""
 
 from __future__ import annotations
 
@@ -9,44 +6,30 @@ import asyncio
 import contextlib
 import os
 import socket
+import struct
 import weakref
-from typing import Any
+from typing import Any, NamedTuple
 
 from .. import _threads
 
-#: Seconds after which the next address of a host is tried as well.
-EYEBALLS_DELAY = 0.25
+#: Seconds that resolving a name may take. If a host's first name server is down, the second is asked only after 5 s.
+RESOLVE_TIMEOUT = 30.0
 
 _SOCKETS: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 
 
-async def connect(host: str, port: int) -> socket.socket:
-    """Returns a connection to the first address of the host that accepts one."""
-    loop = asyncio.get_running_loop()
-    untried = await _resolve(host, port)
-    attempts: set[asyncio.Task[socket.socket]] = set()
-    failure: BaseException = OSError("the host has no address")
-    try:
-        while untried or attempts:
-            if untried:
-                family, _, _, _, target = untried.pop(0)
-                attempts.add(loop.create_task(_attempt(family, target)))
-            delay = EYEBALLS_DELAY if untried else None
-            done, _ = await asyncio.wait(attempts, timeout=delay, return_when=asyncio.FIRST_COMPLETED)
-            for attempt in done:
-                attempts.remove(attempt)
-                error = attempt.exception()
-                if error is None:
-                    return attempt.result()
-                failure = error
-        raise failure
-    finally:
-        for attempt in attempts:
-            if not attempt.cancel() and not attempt.cancelled() and attempt.exception() is None:
-                attempt.result().close()
+class Target(NamedTuple):
+    """One of the addresses of a name."""
+
+    family: int
+    address: Any
 
 
-async def _resolve(host: str, port: int) -> list[Any]:
+async def resolve(host: str, port: int) -> list[Target]:
+    return [Target(family, address) for family, _, _, _, address in await _getaddrinfo(host, port)]
+
+
+async def _getaddrinfo(host: str, port: int) -> list[Any]:
     """Uses a thread of its own. The application may keep the loop's executor busy, and no executor accepts work once
     the main thread has returned."""
     getaddrinfo = _threads.original("socket", "getaddrinfo")
@@ -62,21 +45,22 @@ async def _resolve(host: str, port: int) -> list[Any]:
             result = error
         # The loop may be closed by now.
         with contextlib.suppress(RuntimeError):
-            loop.call_soon_threadsafe(lambda: None if found.done() else found.set_result(result))
+            loop.call_soon_threadsafe(found.set_result, result)
 
     try:
         _threads.start("ticketing-resolver", look_up)
     except RuntimeError:
         # Some versions of Python start no thread once the main thread has returned.
         look_up()
-    result = await found
+    await asyncio.wait([found], timeout=RESOLVE_TIMEOUT)
+    result = found.result() if found.done() else TimeoutError("resolving the name timed out")
     if isinstance(result, Exception):
         raise result
     return result
 
 
-async def _attempt(family: int, target: Any) -> socket.socket:
-    connection = socket.socket(family, socket.SOCK_STREAM)
+async def connect(target: Target) -> socket.socket:
+    connection = socket.socket(target.family, socket.SOCK_STREAM)
     _SOCKETS.add(connection)
     try:
         connection.setblocking(False)
@@ -86,11 +70,17 @@ async def _attempt(family: int, target: Any) -> socket.socket:
         for name, value in (("TCP_KEEPIDLE", 30), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 3)):
             if hasattr(socket, name):
                 connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
-        await asyncio.get_running_loop().sock_connect(connection, target)
+        await asyncio.get_running_loop().sock_connect(connection, target.address)
     except BaseException:
         connection.close()
         raise
     return connection
+
+
+def reset_on_close(connection: socket.socket) -> None:
+    """Makes the kernel discard unsent bytes when the socket is closed. Does nothing if it is closed already."""
+    with contextlib.suppress(OSError, ValueError):
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
 def _drop_inherited() -> None:

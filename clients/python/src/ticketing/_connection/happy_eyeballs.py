@@ -1,0 +1,49 @@
+"""Tries the addresses of one name side by side, as in RFC 8305.
+
+Handles: a first address that never replies, and would use up the time of every dial. Unlike in the RFC and in asyncio,
+an attempt includes the handshake, because a frozen server or a proxy without a backend still accepts connections.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from .sockets import Target
+
+#: The maximum number of addresses that one dial tries.
+ADDRESSES_MAX = 64
+
+#: Seconds between the starts of two attempts. With many addresses it is less, so all start in half of the time.
+ATTEMPT_DELAY = 0.25
+
+
+async def race(targets: list[Target], timeout: float, attempt: Callable[[Target], Coroutine[Any, Any, bool]]) -> None:
+    """Runs attempts until one returns True, all have failed or the time has expired. It then cancels the rest."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout
+    untried = _alternate_families(targets)[:ADDRESSES_MAX]
+    delay = min(ATTEMPT_DELAY, timeout / 2 / max(1, len(untried)))
+    running: set[asyncio.Task[bool]] = set()
+    try:
+        while (untried or running) and loop.time() < deadline:
+            if untried:
+                running.add(loop.create_task(attempt(untried.pop(0))))
+            pause = delay if untried else deadline - loop.time()
+            done, running = await asyncio.wait(running, timeout=pause, return_when=asyncio.FIRST_COMPLETED)
+            if any(task.result() for task in done):
+                return
+    finally:
+        for task in running:
+            task.cancel()
+        if running:
+            await asyncio.wait(running)
+
+
+def _alternate_families(targets: list[Target]) -> list[Target]:
+    """Keeps the resolver's order within IPv6 and IPv4, so a family that does not work costs a single delay."""
+    preferred = [target for target in targets if target.family == targets[0].family]
+    others = [target for target in targets if target.family != targets[0].family]
+    return [target for pair in itertools.zip_longest(preferred, others) for target in pair if target is not None]
