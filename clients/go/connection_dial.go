@@ -11,7 +11,10 @@ import (
 )
 
 const (
-	// connectTimeout is the time that connecting may take, TLS and the handshake included.
+	// resolveTimeout is the time that resolving a name may take. If a host's first name server is down, the second
+	// is asked only after 5 s.
+	resolveTimeout = 30 * time.Second
+	// connectTimeout is the time that connecting to a resolved name may take, TLS and the handshake included.
 	connectTimeout = 5 * time.Second
 	// keepAliveInterval is the time between two keepalives of the system, which notice that a host is gone.
 	keepAliveInterval = 15 * time.Second
@@ -36,7 +39,7 @@ type connector struct {
 	failure error
 	// refusal is a failure of the credentials. Unlike failure, it stays until the node has accepted them.
 	refusal error
-	// config has the credentials. Only the connector's goroutine uses it.
+	// config has the credentials. Only the connector's goroutine changes it, between dials.
 	config Config
 }
 
@@ -125,36 +128,21 @@ func pause(failures int, share float64) time.Duration {
 
 // dial makes an authenticated connection. It returns nil if that fails, and notes why.
 func (c *connections) dial(node *connector) *session {
-	ctx, cancel := context.WithTimeout(c.running, connectTimeout)
-	defer cancel()
-	conn, err := node.connect(ctx)
-	var roundTrip time.Duration
-	var input []byte
-	reason, text := endLost, ""
-	if err == nil {
-		stop := interruptWhenDone(ctx, conn)
-		roundTrip, input, reason, text, err = authenticate(conn, node.config.AuthToken)
-		stop()
-		if err != nil {
-			conn.Close()
-		}
-	} else if isTLSFault(err) {
-		reason = endTLS
-	}
+	result := node.connect(c.running)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err != nil {
-		if text == "" {
-			text = describe(err)
+	if result.err != nil {
+		if result.text == "" {
+			result.text = describe(result.err)
 		}
-		c.disconnected(node.index, reason, text)
+		c.disconnected(node.index, result.reason, result.text)
 		return nil
 	}
 	if c.running.Err() != nil {
-		conn.Close()
+		result.conn.Close()
 		return nil
 	}
-	session := c.start(node.index, conn, roundTrip, input)
+	session := c.start(node.index, result.conn, result.roundTrip, result.input)
 	node.failure = nil
 	c.routes.connected(node.index, session, time.Now())
 	c.notify()
@@ -191,13 +179,69 @@ func describe(err error) string {
 	return err.Error()
 }
 
-func (c *connector) connect(ctx context.Context) (net.Conn, error) {
+// connect resolves the name each time, because a node that moves gets another address.
+func (c *connector) connect(ctx context.Context) dialResult {
+	host, port, err := net.SplitHostPort(c.address)
+	if err != nil {
+		return dialResult{err: err}
+	}
+	targets, err := resolve(ctx, host)
+	if err != nil {
+		return dialResult{err: err}
+	}
+	return race(ctx, targets, func(ctx context.Context, target net.IPAddr) dialResult {
+		return c.attempt(ctx, host, net.JoinHostPort(target.String(), port))
+	})
+}
+
+func resolve(ctx context.Context, host string) ([]net.IPAddr, error) {
+	if host == "" {
+		// net.Dialer takes an empty address for this machine.
+		return []net.IPAddr{{}}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	return net.DefaultResolver.LookupIPAddr(ctx, host)
+}
+
+// attempt connects to one of the addresses of host, and authenticates.
+func (c *connector) attempt(ctx context.Context, host, target string) (result dialResult) {
+	if result.conn, result.err = c.open(ctx, host, target); result.err != nil {
+		if isTLSFault(result.err) {
+			result.reason = endTLS
+		}
+		return result
+	}
+	stop := interruptWhenDone(ctx, result.conn)
+	result.roundTrip, result.input, result.reason, result.text, result.err = authenticate(result.conn, c.config.AuthToken)
+	stop()
+	if result.err != nil {
+		result.conn.Close()
+	}
+	return result
+}
+
+func (c *connector) open(ctx context.Context, host, target string) (net.Conn, error) {
 	dialer := net.Dialer{KeepAlive: keepAliveInterval}
 	if c.config.TLS == nil {
-		return dialer.DialContext(ctx, "tcp", c.address)
+		return dialer.DialContext(ctx, "tcp", target)
 	}
-	secure := tls.Dialer{NetDialer: &dialer, Config: c.config.TLS}
-	return secure.DialContext(ctx, "tcp", c.address)
+	secure := tls.Dialer{NetDialer: &dialer, Config: c.config.TLS.Clone()}
+	if secure.Config.ServerName == "" {
+		secure.Config.ServerName = host
+	}
+	return secure.DialContext(ctx, "tcp", target)
+}
+
+// reset closes a connection, and makes the kernel discard its unsent bytes. It never waits for the other end.
+func reset(conn net.Conn) {
+	if secure, isTLS := conn.(*tls.Conn); isTLS {
+		conn = secure.NetConn()
+	}
+	if tcp, isTCP := conn.(*net.TCPConn); isTCP {
+		_ = tcp.SetLinger(0)
+	}
+	conn.Close()
 }
 
 // isTLSFault tells whether the other end does not speak TLS, or has a certificate that is not accepted.

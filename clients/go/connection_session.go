@@ -310,14 +310,21 @@ func (s *session) end(reason endReason, text string) {
 	}
 	s.isEnded = true
 	close(s.ended)
-	// With TLS this can wait for the socket.
-	go s.conn.Close()
+	isRefused := reason == endRefused || reason == endNotLeading || reason == endAuth
+	if len(s.acquires) > 0 && !isRefused {
+		// After a plain close the kernel keeps sending, so an acquire could be granted after an outage, when its call
+		// has ended.
+		reset(s.conn)
+	} else {
+		// A late release is useful. With TLS this can wait for the socket.
+		go s.conn.Close()
+	}
 	s.client.disconnected(s.index, reason, text)
 	for _, call := range s.acquires {
 		if call.abandoned != nil {
 			call.abandoned.Stop()
 		}
-		if reason == endRefused || reason == endNotLeading || reason == endAuth {
+		if isRefused {
 			call.settle()
 		}
 		call.end(s.lastAnswer(call, reason, text))

@@ -1,0 +1,96 @@
+package ticketing
+
+import (
+	"context"
+	"errors"
+	"net"
+	"time"
+)
+
+const (
+	// targetsMax is the maximum number of addresses that one dial tries.
+	targetsMax = 64
+	// attemptDelay is the time between the starts of two attempts. With many addresses it is less, so that all start
+	// in the first half of connectTimeout.
+	attemptDelay = 250 * time.Millisecond
+)
+
+// A dialResult is an authenticated connection, or the reason why there is none.
+type dialResult struct {
+	conn      net.Conn
+	roundTrip time.Duration
+	// input is what arrived after the challenge.
+	input []byte
+
+	err    error
+	reason endReason
+	// text is a server's reason that is not known here.
+	text string
+}
+
+// race tries the addresses of one name side by side, as in RFC 8305, and returns the first connection. An attempt
+// must return when its context ends.
+//
+// Handles: a first address that never replies, and would use up the time of every dial. Unlike in the RFC and in
+// net.Dialer, an attempt includes the handshake, because a frozen server or a proxy without a backend still accepts
+// connections.
+func race(ctx context.Context, targets []net.IPAddr, attempt func(context.Context, net.IPAddr) dialResult) dialResult {
+	if len(targets) == 0 {
+		return dialResult{err: errors.New("the host has no address")}
+	}
+	if targets = alternateFamilies(targets); len(targets) > targetsMax {
+		targets = targets[:targetsMax]
+	}
+	delay := shorter(attemptDelay, connectTimeout/2/time.Duration(len(targets)))
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	results, running := make(chan dialResult), 0
+	defer func() {
+		cancel()
+		for ; running > 0; running-- {
+			if late := <-results; late.err == nil {
+				late.conn.Close()
+			}
+		}
+	}()
+	var failure dialResult
+	for len(targets) > 0 || running > 0 {
+		var next <-chan time.Time
+		if len(targets) > 0 {
+			go func(target net.IPAddr) { results <- attempt(ctx, target) }(targets[0])
+			targets, running, next = targets[1:], running+1, time.After(delay)
+		}
+		select {
+		case <-next:
+		case result := <-results:
+			running--
+			if result.err == nil {
+				return result
+			}
+			// A reply explains more than silence.
+			if failure.err == nil || result.reason != endLost {
+				failure = result
+			}
+		}
+	}
+	return failure
+}
+
+// alternateFamilies keeps the resolver's order within IPv6 and IPv4, so a family that does not work costs a single
+// attemptDelay.
+func alternateFamilies(targets []net.IPAddr) []net.IPAddr {
+	var preferred, others, ordered []net.IPAddr
+	for _, target := range targets {
+		if (target.IP.To4() == nil) == (targets[0].IP.To4() == nil) {
+			preferred = append(preferred, target)
+		} else {
+			others = append(others, target)
+		}
+	}
+	for _, target := range preferred {
+		ordered = append(ordered, target)
+		if len(others) > 0 {
+			ordered, others = append(ordered, others[0]), others[1:]
+		}
+	}
+	return append(ordered, others...)
+}
