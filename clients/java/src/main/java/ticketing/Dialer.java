@@ -18,19 +18,24 @@ import jdk.net.ExtendedSocketOptions;
 
 /** From an address to an authenticated connection: resolving, TCP, TLS and the handshake. */
 final class Dialer {
-    /** The time limit in ms for connecting to a resolved name, TLS and the handshake included. */
-    private static final int CONNECT_MS_MAX = 5000;
-
     /** The time in s after which a quiet connection gets a keepalive, to notice that its host is gone. */
     private static final int KEEP_ALIVE_AFTER_S = 30;
+
+    /** The time in s between two keepalives, and the number of unanswered ones that ends the connection. */
+    private static final int KEEP_ALIVE_INTERVAL_S = 10;
+
+    private static final int KEEP_ALIVE_PROBES = 3;
+
+    private static final String UNDERSCORE_ADVICE =
+            " (Java cannot verify a host name with an underscore: use a name without one, or an IP address)";
 
     /** A host name of one label, like that of a service in Kubernetes or Compose. */
     private static final Pattern SHORT_NAME = Pattern.compile("[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?");
 
-    private Credentials credentials;
+    private volatile Credentials credentials;
 
-    /** The socket of the attempt under way. */
-    private Socket dialled;
+    /** The newest dial. */
+    private HappyEyeballs dialling;
 
     private boolean isStopped;
 
@@ -49,7 +54,7 @@ final class Dialer {
         credentials = credentials.reread();
     }
 
-    /** Connects to {@code address}. The addresses of its name share the time. */
+    /** Connects to {@code address}. Only the system's resolver limits the time for resolving its name. */
     Connection dial(String address) throws DialException {
         int colon = address.lastIndexOf(':');
         String host = address.substring(0, colon).replaceAll("^\\[(.*)]$", "$1");
@@ -60,59 +65,46 @@ final class Dialer {
         } catch (UnknownHostException unknown) {
             throw new DialException(DisconnectReason.Kind.LOST, address + ": the name is not known");
         }
-        DialException failure = null;
-        for (InetAddress to : resolved) {
+        return newDial().race(address, resolved, (tcp, to) -> {
             try {
-                return connect(new InetSocketAddress(to, port), host, CONNECT_MS_MAX / resolved.length);
-            } catch (IOException lost) {
-                failure = new DialException(kindOf(lost), address + ": " + lost.getMessage());
-            } catch (DialException refused) {
-                failure = refused;
+                return connect(tcp, new InetSocketAddress(to, port), host);
+            } catch (IOException failure) {
+                boolean isName = kindOf(failure) == DisconnectReason.Kind.TLS && host.contains("_");
+                String detail = address + ": " + failure.getMessage() + (isName ? UNDERSCORE_ADVICE : "");
+                throw new DialException(kindOf(failure), detail);
             } catch (RuntimeException unexpected) {
-                // It would end the connector's thread, and the address would never be dialled again.
-                failure = new DialException(DisconnectReason.Kind.LOST, address + ": " + unexpected);
+                throw new DialException(DisconnectReason.Kind.LOST, address + ": " + unexpected);
             }
-        }
-        throw failure;
+        });
     }
 
-    /** Ends the attempt under way; there will be no other one. */
+    /** Ends the dial in progress; there will be no other one. */
     synchronized void stop() {
         isStopped = true;
-        if (dialled != null) close(dialled);
+        if (dialling != null) dialling.stop();
     }
 
-    private Connection connect(InetSocketAddress to, String host, int timeoutMs)
-            throws IOException, DialException {
-        Socket tcp = new Socket();
-        synchronized (this) {
-            if (isStopped) throw new IOException("the client is closed");
-            dialled = tcp;
+    private synchronized HappyEyeballs newDial() throws DialException {
+        if (isStopped) throw new DialException(DisconnectReason.Kind.LOST, "the client is closed");
+        dialling = new HappyEyeballs();
+        return dialling;
+    }
+
+    private Connection connect(Socket tcp, InetSocketAddress to, String host) throws IOException, DialException {
+        tcp.connect(to);
+        tcp.setTcpNoDelay(true);
+        tcp.setOption(StandardSocketOptions.SO_KEEPALIVE, true);
+        if (tcp.supportedOptions().contains(ExtendedSocketOptions.TCP_KEEPIDLE)) {
+            tcp.setOption(ExtendedSocketOptions.TCP_KEEPIDLE, KEEP_ALIVE_AFTER_S);
+            tcp.setOption(ExtendedSocketOptions.TCP_KEEPINTERVAL, KEEP_ALIVE_INTERVAL_S);
+            tcp.setOption(ExtendedSocketOptions.TCP_KEEPCOUNT, KEEP_ALIVE_PROBES);
         }
-        // The time limit of each read is not that of all together.
-        Time.Timer timeout = new SystemTime(this).after(timeoutMs * 1_000_000L, () -> close(tcp));
-        boolean isConnected = false;
-        try {
-            tcp.connect(to, timeoutMs);
-            tcp.setTcpNoDelay(true);
-            tcp.setOption(StandardSocketOptions.SO_KEEPALIVE, true);
-            if (tcp.supportedOptions().contains(ExtendedSocketOptions.TCP_KEEPIDLE)) {
-                tcp.setOption(ExtendedSocketOptions.TCP_KEEPIDLE, KEEP_ALIVE_AFTER_S);
-            }
-            Socket socket = credentials.tls() == null ? tcp : startTls(tcp, host, to.getPort());
-            long opened = System.nanoTime();
-            String nonce = Handshake.readNonce(socket.getInputStream());
-            long roundTrip = System.nanoTime() - opened;
-            socket.getOutputStream().write(Handshake.proof(credentials.authToken(), nonce));
-            isConnected = true;
-            return new Connection(socket, tcp, roundTrip);
-        } finally {
-            synchronized (this) {
-                timeout.cancel();
-                dialled = null;
-            }
-            if (!isConnected) close(tcp);
-        }
+        Socket socket = credentials.tls() == null ? tcp : startTls(tcp, host, to.getPort());
+        long opened = System.nanoTime();
+        String nonce = Handshake.readNonce(socket.getInputStream());
+        long roundTrip = System.nanoTime() - opened;
+        socket.getOutputStream().write(Handshake.proof(credentials.authToken(), nonce));
+        return new Connection(socket, tcp, roundTrip);
     }
 
     private SSLSocket startTls(Socket tcp, String host, int port) throws IOException {

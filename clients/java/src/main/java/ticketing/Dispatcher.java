@@ -293,7 +293,8 @@ final class Dispatcher implements Backend, Session.Events {
 
     @Override
     public synchronized TicketingException obstacle() {
-        return routes.misconfiguration();
+        TicketingException misconfiguration = routes.misconfiguration();
+        return misconfiguration != null ? misconfiguration : routes.unreachableName();
     }
 
     @Override

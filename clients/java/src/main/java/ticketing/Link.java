@@ -8,4 +8,9 @@ interface Link {
     void send(ByteBuffer bytes);
 
     void close();
+
+    /** Closes, and discards any bytes that have not been delivered. */
+    default void reset() {
+        close();
+    }
 }

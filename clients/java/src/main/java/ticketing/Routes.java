@@ -3,6 +3,7 @@ package ticketing;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Consumer;
+import java.util.regex.Pattern;
 
 /**
  * Chooses the connection for the next request. Plain data: events in, a choice out.
@@ -37,6 +38,12 @@ final class Routes<S> {
     static final long LEADER_TIMEOUT = 3_000_000_000L;
 
     private static final int NONE = -1;
+
+    private static final Pattern IP_AND_PORT = Pattern.compile("([0-9.]+|.*:.*):\\d+");
+
+    private static final String DNS_CACHE_ADVICE =
+            "if the nodes have new addresses, the JVM may have cached the old ones: start it with"
+                    + " -Dsun.net.inetaddr.ttl=1, and see the client's README";
 
     /** One configured address, and what is known of the node there. */
     private final class Node {
@@ -189,6 +196,20 @@ final class Routes<S> {
         }
         for (Node node : nodes) {
             if (node.credentialFault != null) return node.credentialFault.unsentException();
+        }
+        return null;
+    }
+
+    /**
+     * Returns an exception that points to the JVM's DNS cache, if no leader is connected and a node with a host name
+     * cannot be reached. Otherwise it returns null. The cache belongs to the application, so the client leaves it alone.
+     */
+    TicketingException unreachableName() {
+        if (leader != NONE && nodes.get(leader).isConnected()) return null;
+        for (Node node : nodes) {
+            if (node.down == null || node.down.isRefusal() || IP_AND_PORT.matcher(node.address).matches()) continue;
+            String message = "no connection to " + node.address;
+            return new TicketingException(TicketingException.Reason.NOT_CONNECTED, message, DNS_CACHE_ADVICE);
         }
         return null;
     }

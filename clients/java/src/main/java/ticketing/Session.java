@@ -243,9 +243,13 @@ final class Session {
     void end(DisconnectReason reason) {
         if (endReason != null) return;
         endReason = reason;
-        link.close();
+        boolean isRefused = reason.event() != AcquireState.Event.SESSION_LOST;
+        // After a plain close the kernel keeps sending. That is useful for a release, but an acquire could be granted
+        // after an outage, when its call has ended.
+        if (isRefused || acquires.isEmpty() && setAside.isEmpty()) link.close();
+        else link.reset();
         queries.stopTimers();
-        if (reason.event() != AcquireState.Event.SESSION_LOST) {
+        if (isRefused) {
             setAside.values().forEach(call -> call.openAttempts--);
             acquires.values().stream().filter(call -> call.isClaimed).forEach(call -> call.openAttempts--);
         }

@@ -1,6 +1,7 @@
 package ticketing;
 
 import java.io.IOException;
+import java.net.SocketException;
 import java.nio.ByteBuffer;
 import java.util.concurrent.LinkedBlockingQueue;
 
@@ -33,6 +34,16 @@ final class SocketLink implements Link, Runnable {
     public void close() {
         unsent.add(END);
         Dialer.close(connection.tcp());
+    }
+
+    @Override
+    public void reset() {
+        try {
+            connection.tcp().setSoLinger(true, 0);
+        } catch (SocketException closed) {
+            // TLS closes the socket by itself after an error.
+        }
+        close();
     }
 
     /** Begins the session. */

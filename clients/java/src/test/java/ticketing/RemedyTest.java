@@ -1,5 +1,6 @@
 package ticketing;
 
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
 
 /** The exceptions of a plain lock name the option that would have avoided them. */
@@ -26,6 +27,17 @@ public class RemedyTest {
         Lease lease = new Lease(asked.answer.join(), cluster.dispatcher);
         cluster.time.passMs(30_000);
         checkFailsWith(lease.startRenewal(), "withRenew()");
+    }
+
+    public void testOnlyAnUnreachableHostNamePointsToTheDnsCache() {
+        for (String address : List.of("lock1:5225", "192.0.2.1:5225", "[2001:db8::1]:5225")) {
+            Dispatcher dispatcher = new Dispatcher(List.of(address), 0, lock -> new ManualTime(), index -> {});
+            dispatcher.unreachable(0, new DisconnectReason(DisconnectReason.Kind.NOT_LEADING));
+            Check.that(dispatcher.obstacle() == null, "a node that refuses was reached");
+            dispatcher.unreachable(0, new DisconnectReason(DisconnectReason.Kind.LOST));
+            String advice = String.valueOf(dispatcher.obstacle());
+            Check.equal(advice.contains("-Dsun.net.inetaddr.ttl=1"), address.startsWith("lock1"), address);
+        }
     }
 
     public void testAnUnansweredReleaseByNameSaysToRepeatIt() {

@@ -1,0 +1,109 @@
+package ticketing;
+
+import java.net.InetAddress;
+import java.net.Socket;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Queue;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * One dial, which tries the addresses of a name side by side, as in RFC 8305.
+ *
+ * <p>Handles: a first address that never replies, and would delay every dial. Unlike in the RFC, an attempt includes
+ * the handshake, because a frozen server or a proxy without a backend still accepts connections.
+ */
+final class HappyEyeballs {
+    /** The time limit in ns for connecting to a resolved name, TLS and the handshake included. */
+    private static final long CONNECT_TIMEOUT = 5_000_000_000L;
+
+    /** The ns between the starts of two attempts. With many addresses it is less, so all start in half of the time. */
+    private static final long ATTEMPT_DELAY = 250_000_000L;
+
+    /** The maximum number of addresses that one dial tries. */
+    private static final int ADDRESSES_MAX = 64;
+
+    /** Runs in a thread of its own, and fails when its socket is closed. */
+    interface Attempt {
+        Dialer.Connection connect(Socket tcp, InetAddress to) throws DialException;
+    }
+
+    /** One of the two is null. */
+    private record Result(Dialer.Connection connection, DialException failure) {}
+
+    private final BlockingQueue<Result> results = new LinkedBlockingQueue<>();
+
+    /** The sockets of the attempts, except for the winner's. */
+    private final List<Socket> sockets = new ArrayList<>();
+
+    private boolean isStopped;
+
+    /** Returns the first connection to one of {@code resolved}, which are the addresses of {@code name}. */
+    Dialer.Connection race(String name, InetAddress[] resolved, Attempt attempt) throws DialException {
+        Queue<InetAddress> untried = alternateFamilies(resolved);
+        long delay = Math.min(ATTEMPT_DELAY, CONNECT_TIMEOUT / 2 / untried.size());
+        long deadline = System.nanoTime() + CONNECT_TIMEOUT;
+        int unfinished = untried.size();
+        DialException failure = null;
+        try {
+            for (long left = CONNECT_TIMEOUT; unfinished > 0 && left > 0; left = deadline - System.nanoTime()) {
+                if (!untried.isEmpty()) start(attempt, untried.remove());
+                Result result = results.poll(untried.isEmpty() ? left : delay, TimeUnit.NANOSECONDS);
+                if (result == null) continue;
+                if (result.connection != null) return keep(result.connection);
+                unfinished--;
+                // A reply explains more than silence.
+                if (failure == null || result.failure.reason.kind() != DisconnectReason.Kind.LOST) {
+                    failure = result.failure;
+                }
+            }
+        } catch (InterruptedException impossible) {
+            throw new IllegalStateException("this thread is never interrupted", impossible);
+        } finally {
+            stop();
+        }
+        throw failure != null ? failure : new DialException(DisconnectReason.Kind.LOST, name + ": no answer");
+    }
+
+    /** Fails the attempts in progress, and all later ones. */
+    synchronized void stop() {
+        isStopped = true;
+        sockets.forEach(Dialer::close);
+    }
+
+    private synchronized Dialer.Connection keep(Dialer.Connection winner) {
+        sockets.remove(winner.tcp());
+        return winner;
+    }
+
+    private synchronized void start(Attempt attempt, InetAddress to) {
+        Socket tcp = new Socket();
+        sockets.add(tcp);
+        if (isStopped) Dialer.close(tcp);
+        Runnable connect =
+                () -> {
+                    try {
+                        results.add(new Result(attempt.connect(tcp, to), null));
+                    } catch (DialException failure) {
+                        results.add(new Result(null, failure));
+                    }
+                };
+        Threads.background("ticketing-dial", connect).start();
+    }
+
+    /** Keeps the resolver's order within IPv6 and IPv4, so a family that does not work costs a single delay. */
+    private static Queue<InetAddress> alternateFamilies(InetAddress[] resolved) {
+        Queue<InetAddress> preferred = new ArrayDeque<>();
+        Queue<InetAddress> others = new ArrayDeque<>();
+        for (InetAddress to : resolved) (to.getClass() == resolved[0].getClass() ? preferred : others).add(to);
+        Queue<InetAddress> ordered = new ArrayDeque<>();
+        while (ordered.size() < Math.min(resolved.length, ADDRESSES_MAX)) {
+            boolean takesPreferred = others.isEmpty() || !preferred.isEmpty() && ordered.size() % 2 == 0;
+            ordered.add((takesPreferred ? preferred : others).remove());
+        }
+        return ordered;
+    }
+}
