@@ -86,12 +86,21 @@ declare module "node:crypto" {
   export function createHash(algorithm: "sha256"): Hash;
 }
 
+declare module "node:dns" {
+  export const ADDRCONFIG: number;
+  export function lookup(
+    host: string,
+    options: { readonly all: boolean; readonly family: number; readonly hints: number },
+    callback: (error: Error | null, found: string | readonly { readonly address: string }[]) => void,
+  ): void;
+}
+
 declare module "node:net" {
   export interface Socket {
     on(event: "data", listener: (bytes: Buffer) => void): this;
     on(event: "error", listener: (error: Error) => void): this;
     on(event: "end" | "close", listener: () => void): this;
-    once(event: "lookup" | "connect" | "secureConnect", listener: () => void): this;
+    once(event: "connect" | "secureConnect", listener: () => void): this;
     off(event: "data", listener: (bytes: Buffer) => void): this;
     write(data: string | Uint8Array, callback?: (error?: Error | null) => void): boolean;
     /** The name that the client sent, on the server's end of a TLS connection. */
@@ -100,6 +109,7 @@ declare module "node:net" {
     pause(): this;
     resume(): this;
     destroy(): this;
+    resetAndDestroy(): this;
     setNoDelay(on: boolean): this;
     setKeepAlive(on: boolean, afterMs: number): this;
   }
@@ -112,7 +122,6 @@ declare module "node:net" {
   export function connect(options: {
     readonly host: string;
     readonly port: number;
-    readonly autoSelectFamily?: boolean;
   }): Socket;
   export function createServer(connected: (socket: Socket) => void): Server;
 }
@@ -121,7 +130,8 @@ declare module "node:tls" {
   import type { Server, Socket } from "node:net";
   export function connect(options: {
     readonly host: string;
-    readonly port: number;
+    readonly socket: Socket;
+    readonly allowPartialTrustChain: boolean;
     readonly ca?: string;
     readonly cert?: string;
     readonly key?: string;

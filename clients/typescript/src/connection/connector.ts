@@ -8,7 +8,8 @@
  * A client that is well connected does not hurry: thousands of holders would flood a node that is down.
  */
 
-import { type Connection, Dial, type DialOptions } from "./dial.js";
+import type { Connection, DialOptions } from "./attempt.js";
+import { Dial } from "./dial.js";
 import type { Dispatcher } from "../call/dispatcher.js";
 import { type DisconnectReason, isDistrust, isRefusal } from "../errors.js";
 import type { Session } from "./session.js";
@@ -79,16 +80,9 @@ export class Connector {
     }
   }
 
-  private async dial(): Promise<Connection | DisconnectReason> {
-    try {
-      this.dialling = new Dial(this.address, this.options, this.time);
-      return await this.dialling.connection.catch((reason: DisconnectReason) => reason);
-    } catch (error) {
-      // Node.js throws for some hosts. Nothing awaits the connector, so that would end the process.
-      return { kind: "lost", detail: `${this.address}: ${error}` };
-    } finally {
-      this.dialling = undefined;
-    }
+  private dial(): Promise<Connection | DisconnectReason> {
+    this.dialling = new Dial(this.address, this.options, this.time);
+    return this.dialling.result;
   }
 
   /** The node there is said to lead, so dialling it is worthwhile. */
@@ -108,7 +102,7 @@ export class Connector {
   }
 
   /** Serves calls over a connection until it ends. */
-  private serve({ socket, roundTripMs }: Connection): Promise<Session> {
+  private serve({ socket, tcp, roundTripMs }: Connection): Promise<Session> {
     return new Promise((resolve) => {
       const link = {
         send(bytes: Uint8Array) {
@@ -116,7 +110,8 @@ export class Connector {
             if (!error) session.written();
           });
         },
-        close() {
+        close(how: "orderly" | "reset") {
+          if (how === "reset") tcp.resetAndDestroy();
           socket.destroy();
           resolve(session);
         },

@@ -1,11 +1,16 @@
-/** From an address to an authenticated connection: TCP, TLS and the handshake. */
+/**
+ * Resolves a name, and tries its addresses side by side, as in RFC 8305.
+ *
+ * Handles: a first address that never replies, and would use up the time of every dial. Unlike in the RFC, an attempt
+ * includes the handshake, because a frozen server or a proxy without a backend still accepts connections.
+ * Node's `autoSelectFamily` would also drop a slow attempt when it starts the next one.
+ */
 
-import * as net from "node:net";
-import * as tls from "node:tls";
+import * as dns from "node:dns";
+import { isIP } from "node:net";
 
+import { Attempt, type Connection, type DialOptions, type Target, unreachable } from "./attempt.js";
 import type { DisconnectReason } from "../errors.js";
-import { proof, readChallenge } from "./handshake.js";
-import type { TlsOptions } from "../api/settings.js";
 import type { Time, Timer } from "../lease/time.js";
 
 /**
@@ -17,73 +22,77 @@ const RESOLVE_TIMEOUT_MS = 30_000;
 /** The time limit for connecting to a resolved name, TLS and the handshake included. */
 const CONNECT_TIMEOUT_MS = 5000;
 
-/** The time after which a quiet connection is probed, to notice that its host is gone. */
-const KEEP_ALIVE_AFTER_MS = 30_000;
+/** The time between the starts of two attempts. With many addresses it is less, so all start in half of the time. */
+const ATTEMPT_DELAY_MS = 250;
 
-export interface DialOptions {
-  readonly authToken: string | Uint8Array;
-  /** Plain TCP if it is missing. */
-  readonly tls: TlsOptions | undefined;
-}
+/** The maximum number of addresses that one dial tries. */
+const ADDRESSES_MAX = 64;
 
-/** A connection on which the client has answered the server's challenge. */
-export interface Connection {
-  readonly socket: net.Socket;
-  /**
-   * The time until the server's challenge came. That is one round trip, as the server sends it when it
-   * learns that the connection is made.
-   */
-  readonly roundTripMs: number;
-}
-
-/** One attempt to connect. */
 export class Dial {
-  /** Is rejected with a {@link DisconnectReason}. */
-  readonly connection: Promise<Connection>;
-  private readonly socket: net.Socket;
-  private timer: Timer | undefined;
+  readonly result: Promise<Connection | DisconnectReason>;
+  /** Is unset once the dial has ended. */
+  private settle: ((result: Connection | DisconnectReason) => void) | undefined;
+  private readonly attempts = new Set<Attempt>();
+  private failure: DisconnectReason | undefined;
+  private timeout: Timer;
+  private nextAttempt: Timer | undefined;
 
-  constructor(address: string, options: DialOptions, time: Time) {
-    const { host, port } = split(address);
-    this.socket = open(host, port, options.tls);
-    const setTimeout = (ms: number) => {
-      this.timer?.cancel();
-      this.timer = time.after(ms, () => this.abort());
-    };
-    setTimeout(net.isIP(host) ? CONNECT_TIMEOUT_MS : RESOLVE_TIMEOUT_MS);
-    this.socket.once("lookup", () => setTimeout(CONNECT_TIMEOUT_MS));
-    this.connection = new Promise((resolve, reject: (reason: DisconnectReason) => void) => {
-      const socket = this.socket;
-      const fail = (reason: DisconnectReason) => {
-        this.timer?.cancel();
-        socket.destroy();
-        reject(reason);
-      };
-      let opened = 0;
-      let bytes = Buffer.alloc(0);
-      const onData = (piece: Buffer) => {
-        bytes = Buffer.concat([bytes, piece]);
-        const challenge = readChallenge(bytes);
-        if (!challenge) return;
-        if ("failure" in challenge) return fail(challenge.failure);
-        this.timer?.cancel();
-        // What comes from here on is for the session.
-        socket.pause().off("data", onData);
-        socket.write(proof(options.authToken, challenge.nonce));
-        resolve({ socket, roundTripMs: time.now() - opened });
-      };
-      socket.once(options.tls ? "secureConnect" : "connect", () => (opened = time.now()));
-      socket.on("data", onData);
-      // An error is always followed by this.
-      let failure: DisconnectReason = { kind: "lost", detail: `${address} can't be reached` };
-      socket.on("error", (error) => (failure = reasonOf(address, error, options)));
-      socket.on("close", () => fail(failure));
+  constructor(
+    private readonly address: string,
+    private readonly options: DialOptions,
+    private readonly time: Time,
+  ) {
+    this.result = new Promise((resolve) => {
+      this.settle = resolve;
     });
+    this.timeout = time.after(RESOLVE_TIMEOUT_MS, () => this.abort());
+    const { host, port } = split(address);
+    lookUp(host, options).then(
+      (ips) => this.race(alternateFamilies(ips).slice(0, ADDRESSES_MAX).map((ip) => ({ address, host, port, ip }))),
+      (error: Error) => this.end({ kind: "lost", detail: `${address}: ${error.message}` }),
+    );
   }
 
-  /** Gives the attempt up. */
+  /** Gives the dial up. */
   abort(): void {
-    this.socket.destroy();
+    this.end(this.failure ?? unreachable(this.address));
+  }
+
+  private race(targets: Target[]): void {
+    if (!this.settle) return;
+    this.timeout.cancel();
+    this.timeout = this.time.after(CONNECT_TIMEOUT_MS, () => this.abort());
+    this.startNext(targets, Math.min(ATTEMPT_DELAY_MS, CONNECT_TIMEOUT_MS / 2 / targets.length));
+  }
+
+  private startNext(untried: Target[], delayMs: number): void {
+    this.nextAttempt?.cancel();
+    const target = untried.shift();
+    if (!target && this.attempts.size === 0) this.abort();
+    if (!target || !this.settle) return;
+    const attempt = new Attempt(target, this.options, this.time);
+    this.attempts.add(attempt);
+    this.nextAttempt = this.time.after(delayMs, () => this.startNext(untried, delayMs));
+    attempt.connection.then(
+      (connection) => {
+        this.attempts.delete(attempt);
+        this.end(connection);
+      },
+      (reason: DisconnectReason) => {
+        this.attempts.delete(attempt);
+        // A reply explains more than silence.
+        if (!this.failure || reason.kind !== "lost") this.failure = reason;
+        this.startNext(untried, delayMs);
+      },
+    );
+  }
+
+  private end(result: Connection | DisconnectReason): void {
+    this.timeout.cancel();
+    this.nextAttempt?.cancel();
+    for (const attempt of this.attempts) attempt.abort();
+    this.settle?.(result);
+    this.settle = undefined;
   }
 }
 
@@ -93,23 +102,23 @@ function split(address: string): { readonly host: string; readonly port: number 
   return { host, port: Number(address.slice(colon + 1)) };
 }
 
-function open(host: string, port: number, options: TlsOptions | undefined): net.Socket {
-  // The addresses of a name are tried side by side.
-  const to = { host, port, autoSelectFamily: true };
-  // Proxies route by the server name, which Node.js sends only if asked to. It must not be an IP address.
-  const name = net.isIP(host) ? {} : { servername: host };
-  const socket = options ? tls.connect({ ...name, ...options, ...to }) : net.connect(to);
-  return socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_AFTER_MS);
+/** Resolves a name as `tls.connect` does, whose options a program in JavaScript may pass. */
+function lookUp(host: string, options: DialOptions): Promise<string[]> {
+  const { lookup = dns.lookup, family = 0 } = (options.tls ?? {}) as { lookup?: typeof dns.lookup; family?: number };
+  const hints = family || process.platform === "win32" ? 0 : dns.ADDRCONFIG;
+  return new Promise((resolve, reject) => {
+    if (isIP(host)) return resolve([host]);
+    lookup(host, { all: true, family, hints }, (error, found) => {
+      if (error) reject(error);
+      else resolve(typeof found === "string" ? [found] : found.map(({ address }) => address));
+    });
+  });
 }
 
-/** Tells a server that does not speak TLS, or whose certificate is refused, from one that is away. */
-function reasonOf(
-  address: string,
-  error: Error & { readonly code?: string },
-  options: DialOptions,
-): DisconnectReason {
-  const code = error.code ?? "";
-  const isNetwork = /^E(?!RR_|PROTO)/.test(code) || code.startsWith("ERR_SOCKET");
-  const kind = isNetwork || !options.tls ? "lost" : "tls";
-  return { kind, detail: `${address}: ${error.message || code}` };
+/** Keeps the resolver's order within IPv6 and IPv4, so a family that does not work costs a single delay. */
+function alternateFamilies(ips: readonly string[]): string[] {
+  const family = isIP(ips[0] ?? "");
+  const others = ips.filter((ip) => isIP(ip) !== family);
+  const paired = ips.filter((ip) => isIP(ip) === family).flatMap((ip) => [ip, ...others.splice(0, 1)]);
+  return [...paired, ...others];
 }

@@ -9,7 +9,7 @@
 
 import { DETAILS, LEADER_CHECK_KEY, type ReleaseOutcome } from "../backend.js";
 import { AcquireCall, type Call, QueryCall, type ReleaseCall, levelOf } from "../call/calls.js";
-import { type DisconnectReason, TicketingError, namedRefusal, refusalError } from "../errors.js";
+import { type DisconnectReason, TicketingError, isRefusal, namedRefusal, refusalError } from "../errors.js";
 import {
   HELLO_KEY,
   MalformedFrame,
@@ -41,7 +41,8 @@ const WRITE_BYTES = 16 * 1024;
 export interface Link {
   /** Sends bytes, and calls {@link Session.written} when more can be sent. */
   send(bytes: Uint8Array): void;
-  close(): void;
+  /** A reset discards any bytes that have not been delivered. */
+  close(how: "orderly" | "reset"): void;
 }
 
 /** What a session tells the dispatcher. */
@@ -235,7 +236,10 @@ export class Session {
     this.heartbeat.stop();
     this.legacy.end();
     for (const { timers } of this.queries.values()) for (const timer of timers) timer.cancel();
-    this.link.close();
+    // After a plain close the kernel keeps sending. That is useful for a release, but an acquire could be granted
+    // after an outage, when its call has ended.
+    const isRefused = isRefusal(reason) || reason.kind === "auth";
+    this.link.close(this.acquires.size > 0 && !isRefused ? "reset" : "orderly");
     this.events.ended(this, reason);
   }
 

@@ -1,0 +1,122 @@
+/** From one IP address to an authenticated connection: TCP, TLS and the handshake. */
+
+import * as net from "node:net";
+import * as tls from "node:tls";
+
+import type { DisconnectReason } from "../errors.js";
+import { proof, readChallenge } from "./handshake.js";
+import type { TlsOptions } from "../api/settings.js";
+import type { Time } from "../lease/time.js";
+
+/** The time after which a quiet connection is probed, to notice that its host is gone. */
+const KEEP_ALIVE_AFTER_MS = 30_000;
+
+export interface DialOptions {
+  readonly authToken: string | Uint8Array;
+  /** Plain TCP if it is missing. */
+  readonly tls: TlsOptions | undefined;
+}
+
+/** One of the IP addresses of a node. `address` is the configured `host:port`. */
+export interface Target {
+  readonly address: string;
+  readonly host: string;
+  readonly port: number;
+  readonly ip: string;
+}
+
+/** A connection on which the client has answered the server's challenge. */
+export interface Connection {
+  readonly socket: net.Socket;
+  /** The socket beneath TLS, or `socket` itself. Only this one can be reset. */
+  readonly tcp: net.Socket;
+  /**
+   * The time until the server's challenge came. That is one round trip, as the server sends it when it
+   * learns that the connection is made.
+   */
+  readonly roundTripMs: number;
+}
+
+export class Attempt {
+  /** Is rejected with a {@link DisconnectReason}. */
+  readonly connection: Promise<Connection>;
+  private socket: net.Socket | undefined;
+
+  constructor(
+    private readonly target: Target,
+    private readonly options: DialOptions,
+    private readonly time: Time,
+  ) {
+    this.connection = this.connect().catch((failure: Error | DisconnectReason) => {
+      this.abort();
+      throw "kind" in failure ? failure : reasonOf(target.address, failure, options);
+    });
+  }
+
+  abort(): void {
+    this.socket?.destroy();
+  }
+
+  private async connect(): Promise<Connection> {
+    const { host, port, ip } = this.target;
+    // Like `tls.connect`, this passes on options of TCP, such as `localAddress`.
+    const tcp = net.connect({ ...this.options.tls, host: ip, port });
+    tcp.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_AFTER_MS);
+    await this.step<void>(tcp, (resolve) => tcp.once("connect", resolve));
+    const socket = this.options.tls ? startTls(tcp, host, this.options.tls) : tcp;
+    let opened = this.time.now();
+    socket.once("secureConnect", () => {
+      opened = this.time.now();
+    });
+    return this.step(socket, (resolve, reject) => {
+      let bytes = Buffer.alloc(0);
+      const onData = (piece: Buffer) => {
+        bytes = Buffer.concat([bytes, piece]);
+        const challenge = readChallenge(bytes);
+        if (!challenge) return;
+        if ("failure" in challenge) return reject(challenge.failure);
+        // What comes from here on is for the session.
+        socket.pause().off("data", onData);
+        socket.write(proof(this.options.authToken, challenge.nonce));
+        resolve({ socket, tcp, roundTripMs: this.time.now() - opened });
+      };
+      socket.on("data", onData);
+    });
+  }
+
+  /** Runs a step that fails if its socket does, or if the attempt is aborted. */
+  private step<T>(
+    socket: net.Socket,
+    start: (resolve: (result: T) => void, reject: (reason: DisconnectReason) => void) => void,
+  ): Promise<T> {
+    this.socket = socket;
+    return new Promise((resolve, reject) => {
+      socket.on("error", reject).on("close", () => reject(unreachable(this.target.address)));
+      start(resolve, reject);
+    });
+  }
+}
+
+export function unreachable(address: string): DisconnectReason {
+  return { kind: "lost", detail: `${address} can't be reached` };
+}
+
+function startTls(socket: net.Socket, host: string, options: TlsOptions): net.Socket {
+  // Proxies route by the server name, which Node.js sends only if asked to. RFC 6066 allows neither an IP address
+  // nor a final dot.
+  const name = net.isIP(host) ? {} : { servername: host.replace(/\.$/, "") };
+  // As in the other clients, a given authority is trusted even if it is an intermediate.
+  return tls.connect({ ...name, allowPartialTrustChain: Boolean(options.ca), ...options, host, socket });
+}
+
+/** Tells a server that does not speak TLS, or whose certificate is refused, from one that is away. */
+function reasonOf(
+  address: string,
+  error: Error & { readonly code?: string },
+  options: DialOptions,
+): DisconnectReason {
+  const code = error.code ?? "";
+  const isNetwork = /^E(?!RR_|PROTO)/.test(code) || code.startsWith("ERR_SOCKET");
+  const kind = isNetwork || !options.tls ? "lost" : "tls";
+  return { kind, detail: `${address}: ${error.message || code}` };
+}
