@@ -11,7 +11,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use ticketing_client::{
-    Acquire, Client, Error, FOREVER, Holder, Once, OnceOutcome, ReleaseOutcome, Ticket, Token,
+    Acquire, Client, ClientBuilder, Error, FOREVER, Holder, Once, OnceOutcome, ReleaseOutcome,
+    Ticket, Token,
 };
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::task::JoinSet;
@@ -21,12 +22,7 @@ type Orders = UnboundedReceiver<Value>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let addresses = std::env::var("TICKETING_ADDRS")?;
-    let token = std::env::var("TICKETING_AUTH_TOKEN")?;
-    let client = Client::builder()
-        .addresses(addresses.split(','))
-        .token(token)
-        .build()?;
+    let client = ClientBuilder::from_env()?.build()?;
     let (sender, mut instructions) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
         for line in io::stdin().lock().lines().map_while(Result::ok) {

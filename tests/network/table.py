@@ -1,0 +1,75 @@
+"""The cases that every client must handle in the same way. Where one cannot, its row says why."""
+
+from functools import partial as row
+
+from drivers import ADMIN_COMMANDS, COLUMNS
+from network import DEAD, DEAD_V6, FROZEN, NODE_V6, NODES, REFUSING, SLOW, run
+from nodes import AUTHORITY
+from scenarios import (
+    connect,
+    late_release,
+    moving_nodes,
+    retried_acquire,
+    withdrawn_acquire,
+)
+
+NODE = NODES[0]
+
+
+def by(*columns):
+    return dict.fromkeys(columns, "(?i)certifica|TLS handshake")
+
+
+def node_trusts_intermediates():
+    version = tuple(map(int, run("node", "--version").lstrip("v").split(".")[:2]))
+    return version >= (22, 9) or (20, 18) <= version < (21, 0)
+
+
+# The slowest rows come first.
+TABLE = {
+    # Closing.
+    "retried-acquire": retried_acquire,
+    "retried-acquire-without-tls": row(retried_acquire, tls=False),
+    "withdrawn-acquire": row(withdrawn_acquire, closes=False),
+    "withdrawn-acquire-at-exit": row(withdrawn_acquire, closes=True),
+    "late-release": late_release,
+    # Resolving.
+    "moving-nodes": row(moving_nodes, java_security="networkaddress.cache.ttl=1\nnetworkaddress.cache.negative.ttl=1"),
+    # The JVM's cache belongs to the application, so Java can only name the setting.
+    "moving-nodes-with-jvm-cache": row(
+        moving_nodes, java_security="networkaddress.cache.ttl=-1", java_warning="was lost.*-Dsun.net.inetaddr.ttl=1"
+    ),
+    "first-name-server-down": row(connect, first_name_server_down=True),
+    "search-domain": row(connect, host="lock", certified="DNS:lock"),
+    # Dialling.
+    "ipv6-dropped": row(connect, addresses=[DEAD_V6, NODE]),
+    "ipv4-dropped": row(connect, addresses=[NODE_V6, DEAD[0]], node=NODE_V6),
+    "four-addresses-dropped": row(connect, addresses=[*DEAD, NODE]),
+    "first-address-refuses": row(connect, addresses=[REFUSING, NODE]),
+    "first-address-frozen": row(connect, addresses=[FROZEN, NODE]),
+    "only-a-slow-address-works": row(connect, addresses=[SLOW, *DEAD], node=SLOW),
+    # Verifying.
+    "ipv4-literal": row(connect, host=NODE, certified=f"IP:{NODE}"),
+    "ipv6-literal": row(connect, host=NODE_V6, node=NODE_V6, certified=f"IP:{NODE_V6}"),
+    "final-dot": row(connect, host="lock.test."),
+    "wildcard-and-upper-case": row(connect, host="A.Lock.test", name="a.lock.test", certified="DNS:*.lock.test"),
+    "ca-without-key-usage": row(connect, root=[AUTHORITY]),
+    # Older versions of Node.js lack the option for partial chains.
+    "intermediate-ca": row(connect, trust="intermediate", refused={} if node_trusts_intermediates() else by("typescript")),
+    # The JDK refuses such a name before it looks at the certificate's.
+    "underscore": row(connect, host="a_b.test", name="a_b.test", certified="DNS:a_b.test", refused={"java": "underscore"}),
+    # rustls and Go never read the common name. To refuse it in the others would break programs that work.
+    "common-name-only": row(connect, certified=None, refused=by("rust", "go", "lock", "once", *ADMIN_COMMANDS)),
+    "other-ca": row(connect, trust="stranger", refused=by(*COLUMNS)),
+    "other-intermediate-ca": row(connect, trust="sibling", refused=by(*COLUMNS)),
+    # The address that the name resolves to must not stand in for the name.
+    "other-host": row(connect, certified=f"DNS:other.test,IP:{NODE}", refused=by(*COLUMNS)),
+    "other-host-with-final-dot": row(connect, host="lock.test.", certified="DNS:other.test", refused=by(*COLUMNS)),
+    "other-address": row(connect, host=NODE, certified=f"DNS:localhost,IP:{NODES[1]}", refused=by(*COLUMNS)),
+}
+
+# Twenty outages of 4 to 17 s, every other one with TLS. They run only if they are named.
+OUTAGES = {
+    f"outage-{seconds:.1f}s": row(retried_acquire, outage_s=seconds, tls=index % 2 == 0)
+    for index, seconds in enumerate(4 + 13 * step / 19 for step in range(20))
+}
