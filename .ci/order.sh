@@ -16,7 +16,7 @@ quick_gate() {
     # The simulation uses all the CPU that it can get. It has virtual time, so it can yield to the others.
     side_by_side \
         "tests checking_tools" \
-        "python_client go_client lint runbooks" \
+        "python_client go_client network lint runbooks" \
         "java_client typescript_client recipes short_faults" \
         "simulation"
 }

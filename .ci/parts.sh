@@ -244,6 +244,27 @@ part_typescript_client() {
     fi
 }
 
+# One table of network and TLS cases, for the five libraries and the command line.
+part_network() {
+    if ! has_namespaces; then
+        not_run "the network cases need root and namespaces"
+        return
+    fi
+    for tool in dnsmasq:dnsmasq-base nft:nftables ss:iproute2 go:golang-go javac:default-jdk-headless \
+        node:nodejs tsc:node-typescript; do
+        install "${tool%:*}" "${tool#*:}" || true
+    done
+    # Python changed its rules for certificates in 3.13, so the table needs a version from each side.
+    pythons=
+    for version in 3.9 3.13; do
+        prefix=$(realpath --canonicalize-missing "$target/tools/python$version")
+        if [ -x "$prefix/bin/python$version" ] || obtain "python$version" from_conda "$prefix" "python=$version"; then
+            pythons+=${pythons:+:}$prefix/bin/python$version
+        fi
+    done
+    PYTHONS=${pythons:-python3} SERVER_BINARY=$server optional "its tools" tests/network/run
+}
+
 # The pinned seeds, and those that follow from the gate's.
 part_simulation() {
     count=60
