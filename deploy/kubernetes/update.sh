@@ -3,12 +3,16 @@
 #
 # usage: update.sh NAMESPACE COMMAND...
 #        update.sh ticketing kubectl apply --kustomize deploy/kubernetes/overlays/mine
+#        update.sh ticketing kubectl --namespace ticketing rollout restart statefulset/ticketing
 #        update.sh ticketing true        finishes an update that was interrupted, or applied without this script
 #
 # Exit code: 0 when all pods are updated and ready, that of the command if it fails, 64 for wrong usage, and otherwise 1.
 #
 # Kubernetes' rolling update replaces the next pod even when another one is down, and ignores the disruption budget. So
 # the strategy is OnDelete, and this evicts the pods. The budget then also keeps an update and a drain from each taking one.
+#
+# The budget counts pods, but the quorum counts voters. So this stops if scaling down has left a voter without a pod.
+# It also waits out the StatefulSet's minReadySeconds after each pod, so that clients learn its new address before it leads.
 set -eu
 if [ $# -lt 2 ]; then
     echo "usage: $0 NAMESPACE COMMAND..." >&2
@@ -17,10 +21,13 @@ fi
 namespace=$1
 shift
 
-# The longest wait for one step. An empty node waits five minutes for its vote.
+# The longest wait for one step, on top of minReadySeconds. An empty node waits five minutes for its vote.
 seconds_max=600
 # A pod that is unready for this long is broken, and not just waiting for an election.
 broken_seconds=15
+
+program=/usr/local/bin/ticketing
+admin_flags="--admin 127.0.0.1:7225 --admin-token-file /etc/ticketing/secrets/admin-token"
 
 fail() {
     echo "$0: $1" >&2
@@ -29,6 +36,12 @@ fail() {
 
 get() {
     kubectl --namespace "$namespace" get statefulset/ticketing --ignore-not-found --output "jsonpath=$1"
+}
+
+# get_pods FIELDS: prints a line for each pod of a StatefulSet.
+get_pods() {
+    kubectl --namespace "$namespace" get pods --selector statefulset.kubernetes.io/pod-name \
+        --output "jsonpath={range .items[*]}$1{\"\\n\"}{end}"
 }
 
 # Prints the generation that the change has made.
@@ -45,16 +58,16 @@ stop_rolling_updates() {
 # Sets `pods` to a line for each replica, the last one first: NAME updated|outdated|absent ready|unready UID SINCE.
 # A terminating pod is absent. Fails until Kubernetes has seen the newest change, which may be somebody else's.
 read_pods() {
-    state=$(get '{.metadata.generation},{.status.observedGeneration},{.spec.replicas},{.status.updateRevision}') || return 1
-    IFS=, read -r generation observed replicas revision <<END
+    fields='{.metadata.generation},{.status.observedGeneration},{.spec.replicas},{.status.updateRevision}'
+    state=$(get "$fields,{.status.availableReplicas},{.spec.minReadySeconds}") || return 1
+    IFS=, read -r generation observed replicas revision available min_ready_seconds <<END
 $state
 END
     [ -n "$generation" ] && [ "$generation" = "$observed" ] || return 1
     ready='.status.conditions[?(@.type=="Ready")]'
     fields="{.metadata.name},{.metadata.deletionTimestamp},{.metadata.labels.controller-revision-hash}"
     fields="$fields,{$ready.status},{.metadata.uid},{$ready.lastTransitionTime}"
-    found=$(kubectl --namespace "$namespace" get pods --selector statefulset.kubernetes.io/pod-name \
-        --output "jsonpath={range .items[*]}$fields{\"\\n\"}{end}") || return 1
+    found=$(get_pods "$fields") || return 1
     pods=$(echo "$found" | awk -F , -v replicas="$replicas" -v revision="$revision" '
         $2 == "" { pod[$1] = ($3 == revision ? "updated" : "outdated") " " ($4 == "True" ? "ready" : "unready") " " $5 " " $6 }
         END {
@@ -78,7 +91,7 @@ await() {
     until "$1"; do
         [ "$awaited" = "$reported" ] || echo "waiting until $awaited"
         reported=$awaited
-        if [ "$(date +%s)" -ge "$deadline" ]; then
+        if [ "$(date +%s)" -ge $((deadline + ${min_ready_seconds:-0})) ]; then
             kubectl --namespace "$namespace" get pods --selector app.kubernetes.io/name=ticketing >&2 || true
             fail "gave up waiting until $awaited. The update is unfinished: fix that and run this again"
         fi
@@ -97,10 +110,41 @@ disown_strategy() {
         {\"op\": \"remove\", \"path\": \"$entry/fieldsV1/f:spec/f:updateStrategy\"}]" >/dev/null
 }
 
+# Reads addresses, one on each line, and prints those of pods that the StatefulSet no longer has.
+beyond_replicas() {
+    awk -F '[-.]' -v replicas="$replicas" '/^ticketing-[0-9]+\.ticketing-peers\./ && $2 >= replicas' | sort -u
+}
+
+# Exits if a voter has no pod. With five voters and three pods, every eviction would cost the quorum.
+check_voters() {
+    asked=$({ pods_that_are ready && echo ticketing-0; } | sed -n '1s/ .*//; 1p')
+    # shellcheck disable=SC2086 # The flags are separate words.
+    if members=$(kubectl --namespace "$namespace" exec "$asked" --container ticketing -- $program members $admin_flags 2>&1); then
+        stranded=$(echo "$members" | tr -d '*' | awk '$3 == "voter" { print $1 }' | beyond_replicas)
+        problem="these voters have no pod"
+    else
+        # An update must work without a quorum, and without the right to exec. So assume that the peers with which the pods
+        # were started are voters, and likewise the pods that were ready. A removed member is never ready.
+        peers=$(get_pods '{.spec.containers[*].env[?(@.name=="CLUSTER_PEERS")].value}') || return 1
+        stranded=$(printf '%s\n' "$readiness_before" "$peers" | tr , '\n' | awk -F '[ .]' -v namespace="$namespace" '
+            !seen[$1]++ && $2 != "False" { print $1 ".ticketing-peers." namespace ".svc:5225" }' | beyond_replicas)
+        problem="cannot list the members: $members
+Unless they were removed, which only that list can show, these voters have no pod"
+    fi
+    [ -z "$stranded" ] || fail "$problem:
+$(echo "$stranded" | sed 's/^/    /')
+Stopping another pod could cost the quorum, so the update is unfinished. Restore the number of replicas.
+Or, if the remaining pods are ready, finish shrinking with these commands:
+$(for address in $stranded; do
+        echo "    kubectl --namespace $namespace exec $asked -- $program members remove $address --yes $admin_flags &&"
+        echo "    kubectl --namespace $namespace delete pvc data-${address%%.*} &&"
+    done)
+    sh $0 $namespace true"
+}
+
 # The change may be the repair for these pods, and the budget refuses to evict them if several are unready, or if there is
 # only one replica. This runs once, at the start: an outage in the middle must not spread a bad change to all pods.
 delete_broken_pods() {
-    await read_pods
     suspects=$(pods_that_are "outdated unready")
     [ -n "$suspects" ] || return 0
     echo "waiting $broken_seconds s for unready pods to recover"
@@ -129,14 +173,19 @@ END
 advance() {
     read_pods || return 1
     # One that has become unready goes first, because no other can.
-    read -r next _ _ uid _ <<END
+    read -r next _ readiness uid _ <<END
 $(pods_that_are "outdated unready" && pods_that_are "outdated ready")
 END
     missing=$(pods_that_are unready | cut -d ' ' -f 1 | grep -Fxv "${next:-none}" | paste -s -d ' ' -)
     if [ -n "$missing" ]; then
         awaited="these pods are ready: $missing"
         return 1
-    elif [ -z "$next" ]; then
+    elif [ "$readiness" != unready ] && [ "${available:-0}" -lt "$replicas" ]; then
+        awaited="all pods have been ready for ${min_ready_seconds:-0} s"
+        return 1
+    fi
+    check_voters || return 1
+    if [ -z "$next" ]; then
         finished=true
     else
         evict "$next" "$uid" || return 1
@@ -148,6 +197,7 @@ END
 # A StatefulSet of version 0.1.0 has rolling updates, and perhaps a partition that holds them back.
 strategy=$(get '{.spec.updateStrategy}')
 [ -n "$strategy" ] || fail "there is no statefulset/ticketing in the namespace $namespace"
+readiness_before=$(get_pods '{.metadata.name} {.status.conditions[?(@.type=="Ready")].status}')
 generation=$(stop_rolling_updates)
 "$@" || {
     code=$?
@@ -166,6 +216,8 @@ fi
 
 replaced=false
 finished=false
+await read_pods
+await check_voters
 delete_broken_pods
 until $finished; do
     await advance

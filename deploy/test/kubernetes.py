@@ -12,7 +12,7 @@ Schemas say nothing about what belongs together, so this is checked as well: nam
 that refer to each other, the rules of the restricted pod security standard, and that each variable
 given to the binary is one that it reads.
 
-The Helm chart must give the objects of the base. The manifests in docs/guide/RECIPES.md meet the schemas too.
+The Helm chart must give the objects of the base and its components. The manifests in the manual meet the schemas too.
 """
 
 import pathlib
@@ -20,6 +20,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tempfile
 
 import kubernetes_validate
 import yaml
@@ -46,6 +47,16 @@ def render(overlay):
     command = ["kubectl", "kustomize", str(OVERLAYS / overlay)]
     text = subprocess.run(command, check=True, capture_output=True, text=True).stdout
     return list(yaml.safe_load_all(text))
+
+
+def render_the_pages_overlay(*components):
+    """Renders it in the namespace `locks`, with these components in place of its own."""
+    (text,) = re.findall(r"```yaml\n(# deploy/.*?)```", (OVERLAYS / "README.md").read_text(), re.DOTALL)
+    overlay = yaml.safe_load(text) | {"namespace": "locks", "images": []}
+    overlay["components"] = [f"../../components/{name}" for name in components]
+    with tempfile.TemporaryDirectory(dir=OVERLAYS / "overlays") as folder:
+        pathlib.Path(folder, "kustomization.yaml").write_text(yaml.dump(overlay))
+        return render(folder)
 
 
 def check_schemas(overlay, objects, versions):
@@ -119,6 +130,9 @@ def check_references(overlay, objects, settings):
         if name.endswith(("_FILE", "TLS_CERT", "TLS_KEY", "TLS_CA")):
             expect(any(value.startswith(path + "/") for path in mounts.values()),
                    f"{overlay}: {name} is outside of every volume")
+    for position, (name, value) in enumerate(environment.items()):
+        expect(set(re.findall(r"\$\((\w+)\)", value or "")) <= set(list(environment)[:position]),
+               f"{overlay}: {name} refers to a variable that is not set before it")
     # As the kubelet would: the pods' names are the members of the cluster.
     peers = environment["CLUSTER_PEERS"].split(",")
     own = [environment["CLUSTER_SELF"].replace("$(POD_NAME)", f"ticketing-{ordinal}")
@@ -143,13 +157,17 @@ def check_references(overlay, objects, settings):
                               if c["spec"]["secretName"] == volume["secret"]["secretName"]]
             namespace = stateful_set["metadata"]["namespace"]
             hosts = {peer.replace("$(POD_NAMESPACE)", namespace).split(":")[0] for peer in peers}
+            # A wildcard, so that the certificate also fits the pods that are added later.
+            hosts = {"*." + host.partition(".")[2] for host in hosts}
+            if volume["name"] == "tls":
+                hosts.add(f"ticketing.{namespace}.svc")
             expect(hosts <= set(certificate["spec"]["dnsNames"]),
                    f"{overlay}: the certificate is not for {hosts}")
 
 
 def check_restricted(overlay, objects):
     """The rules of the restricted pod security standard that concern these pods."""
-    labels = one(objects, "Namespace")["metadata"]["labels"]
+    labels = one(objects, "Namespace", one(objects, "StatefulSet")["metadata"]["namespace"])["metadata"]["labels"]
     expect(labels["pod-security.kubernetes.io/enforce"] == "restricted",
            f"{overlay}: the namespace does not enforce the restricted standard")
     pod = one(objects, "StatefulSet")["spec"]["template"]["spec"]
@@ -170,10 +188,14 @@ def check_restricted(overlay, objects):
                f"{overlay}: takes a port of the machine")
 
 
-def render_chart(values):
-    command = ["helm", "template", "ticketing", str(OVERLAYS / "chart"), "--namespace=ticketing",
+def helm_template(values, namespace="ticketing", chart=OVERLAYS / "chart"):
+    command = ["helm", "template", "ticketing", str(chart), f"--namespace={namespace}",
                "--kube-version=1.30.0", "--values=-"]
-    ended = subprocess.run(command, input=yaml.dump(values), capture_output=True, text=True)
+    return subprocess.run(command, input=yaml.dump(values), capture_output=True, text=True)
+
+
+def render_chart(values, **where):
+    ended = helm_template(values, **where)
     if ended.returncode != 0:
         sys.exit(ended.stderr)
     return list(yaml.safe_load_all(ended.stdout))
@@ -192,6 +214,10 @@ def check_chart(versions, settings):
         "peerTlsSecretName": "ticketing-peer-tls",
         "settings": {"CLUSTER_BOOTSTRAP": "never", "SNAPSHOT_ENTRIES": 1_000_000},
         "resources": {"limits": {"memory": "1Gi"}},
+        "identitiesSecretName": "people",
+        "minReadySeconds": 0,
+        "podLabels": {"team": "shop"},
+        "podAnnotations": {"mesh": "skip"},
         "pod": {"nodeSelector": {"disk": "fast"}},
         "volumeClaim": {"storageClassName": "fast"},
     })
@@ -202,14 +228,55 @@ def check_chart(versions, settings):
     text = yaml.dump(one(objects, "StatefulSet"))
     for line in ("image: mine:1", "secretName: mine", "name: TLS_KEY", "value: never", "value: '1000000'",
                  "memory: 1Gi", "disk: fast", "storageClassName: fast", "name: CLUSTER_BOOTSTRAP",
-                 "value: require"):
+                 "value: require", "secretName: people", "name: IDENTITIES_FILE", "minReadySeconds: 0",
+                 "team: shop", "mesh: skip"):
         expect(text.count(line + "\n") == 1, f"chart: `{line}` is not there once")
+    expect("AUTH_TOKEN_FILE" not in text, "chart: a server refuses an auth token beside identities")
+    for values, cause in (({"certManager": True, "tlsSecretName": "mine"}, "unset tlsSecretName"),
+                          ({"podLabels": {"app.kubernetes.io/name": "mine"}}, "selects the pods"),
+                          ({"monitoring": {"token": {"name": "mine"}}}, "key")):
+        ended = helm_template(values)
+        expect(ended.returncode != 0 and cause in ended.stderr, f"chart: {values} gives {ended.stderr}")
     print(f"the chart renders {len(objects)} objects")
 
 
+def comparable(objects):
+    """Leaves out the namespace, and the order of the lists that kustomize merges by name."""
+    pod = one(objects, "StatefulSet")["spec"]["template"]["spec"]
+    for named in (pod["volumes"], pod["containers"][0]["env"], pod["containers"][0]["volumeMounts"]):
+        named.sort(key=lambda entry: entry["name"])
+    return {yaml.dump(item) for item in objects if item["kind"] != "Namespace"}
+
+
+def check_packaged_chart():
+    with tempfile.TemporaryDirectory() as folder:
+        subprocess.run(["helm", "package", OVERLAYS / "chart", "--destination", folder],
+                       check=True, capture_output=True)
+        (archive,) = pathlib.Path(folder).iterdir()
+        script = subprocess.check_output(["tar", "-xOf", archive, "ticketing/update.sh"])
+        values = {"certManager": True, "monitoring": {"enabled": True}, "replicas": 5}
+        objects = render_chart(values, namespace="locks", chart=archive)
+    expect(script == (OVERLAYS / "update.sh").read_bytes(), "chart: it has another update.sh")
+    differing = comparable(objects) ^ comparable(render_the_pages_overlay("tls", "monitoring", "five-nodes"))
+    expect(not differing, f"chart: these objects differ from kustomize's: {differing}")
+
+
+def check_charts_monitoring():
+    values = {"enabled": True, "namespace": "metrics", "labels": {"release": "mine"}}
+    objects = render_chart({"monitoring": values})
+    for kind in ("PodMonitor", "PrometheusRule"):
+        expect(one(objects, kind)["metadata"]["labels"] == values["labels"], f"chart: the {kind} has other labels")
+    objects = render_chart({"monitoring": values | {"operator": False}})
+    expect(not any(item["apiVersion"] in FOREIGN for item in objects), "chart: it still needs the operator")
+    prometheus = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "metrics"}}}
+    expect(one(objects, "NetworkPolicy", "ticketing-metrics")["spec"]["ingress"] ==
+           [{"from": [prometheus], "ports": [{"port": "admin", "protocol": "TCP"}]}],
+           "chart: the network policy shuts Prometheus out")
+
+
 def check_recipes(versions):
-    page = (OVERLAYS.parents[1] / "docs/guide/RECIPES.md").read_text()
-    manifests = re.findall(r"```yaml\n(apiVersion.*?)```", page, re.DOTALL)
+    page = (OVERLAYS.parents[1] / "docs/guide/RECIPES.md").read_text() + (OVERLAYS / "README.md").read_text()
+    manifests = re.findall(r"```yaml\n(?:# \S+\n)?(apiVersion.*?)```", page, re.DOTALL)
     expect(manifests, "recipes: there is no manifest")
     check_schemas("recipes", map(yaml.safe_load, manifests), versions)
 
@@ -222,8 +289,10 @@ def main():
                       key=lambda version: [int(part) for part in version.split("-")[0].split(".")])
     versions = list(dict.fromkeys(versions))[-VERSIONS:]
     checked = 0
-    for overlay in RENDERED:
-        objects = render(overlay)
+    renderings = {overlay: render(overlay) for overlay in RENDERED}
+    renderings["no component"] = render_the_pages_overlay()
+    renderings["all components"] = render_the_pages_overlay("tls", "monitoring", "five-nodes", "share-machines")
+    for overlay, objects in renderings.items():
         checked += len(objects)
         check_schemas(overlay, objects, versions)
         check_references(overlay, objects, settings)
@@ -231,13 +300,15 @@ def main():
     check_recipes(versions)
     if shutil.which("helm"):
         check_chart(versions, settings)
+        check_packaged_chart()
+        check_charts_monitoring()
     else:
         print("not run: the check of the chart needs helm")
     for failure in failures:
         print(failure)
     if failures:
         sys.exit(1)
-    print(f"{checked} objects in {len(RENDERED)} renderings, "
+    print(f"{checked} objects in {len(renderings)} renderings, "
           f"valid in strict mode for Kubernetes {', '.join(versions)}")
 
 

@@ -1,4 +1,4 @@
-# The objects come from the kustomize base, to which `base` is a link, so the two can't differ.
+# The objects come from kustomize's files, through the links in this folder, so the two can't differ.
 # `helm package` puts the files themselves into the archive.
 apiVersion: v2
 name: ticketing

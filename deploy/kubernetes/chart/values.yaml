@@ -13,8 +13,17 @@ shareMachines: false
 # With OnDelete, update.sh replaces the pods. With RollingUpdate, Kubernetes does, even while another pod is down.
 updateStrategy: OnDelete
 
+# How long update.sh lets a new pod run before it continues. It must exceed the time for which clients cache DNS answers.
+minReadySeconds: 70
+
 # The secret with auth-token, cluster-secret and admin-token. The chart does not make it.
 secretName: ticketing
+
+# A secret with identities.toml (docs/operations/IDENTITIES.md). Its tokens then replace auth-token.
+identitiesSecretName: ""
+
+# TLS for clients and between nodes, with certificates from cert-manager. It takes the place of the next two values.
+certManager: false
 
 # A secret with tls.crt and tls.key. With it, clients speak TLS.
 tlsSecretName: ""
@@ -23,12 +32,29 @@ tlsSecretName: ""
 # that runs without needs one update with the setting `CLUSTER_PEER_TLS: allow` first.
 peerTlsSecretName: ""
 
+monitoring:
+  # Lets Prometheus through the network policy, and adds a dashboard for Grafana's sidecar.
+  enabled: false
+  # The namespace in which Prometheus runs.
+  namespace: monitoring
+  # Also adds a PodMonitor and the alerts, which need the Prometheus operator.
+  operator: true
+  # The labels by which your Prometheus selects those objects, such as `release: kube-prometheus-stack`.
+  labels: {}
+  # The secret and key of a token for the scrapes, such as `{name: ticketing-metrics, key: token}`.
+  # Without one, all jobs share one alert. The token must not end with a newline.
+  token: {}
+
 # Variables of the server (docs/reference/SETTINGS.md). Set `CLUSTER_BOOTSTRAP: never` after the first start.
 # `HTTP_BIND: "off"`, with the quotes, turns the HTTP API on port 8225 off.
 settings: {}
 
 # Merged into the container's resources, such as `limits: {memory: 1Gi}`.
 resources: {}
+
+# Added to the metadata of the pods.
+podLabels: {}
+podAnnotations: {}
 
 # Merged into the spec of the pods, such as nodeSelector, tolerations or imagePullSecrets.
 pod: {}

@@ -15,6 +15,12 @@
 
   {{/* After `--reuse-values`, the values that the previous chart did not have are missing. */}}
   {{ with .values.updateStrategy }}{{ set $.spec.updateStrategy "type" . }}{{ end }}
+  {{ if hasKey .values "minReadySeconds" }}{{ set .spec "minReadySeconds" (int .values.minReadySeconds) }}{{ end }}
+  {{ range $name, $value := .values.podLabels }}
+    {{ if hasKey $.spec.selector.matchLabels $name }}{{ fail (printf "podLabels cannot set %s, which selects the pods" $name) }}{{ end }}
+    {{ set $.spec.template.metadata.labels $name $value }}
+  {{ end }}
+  {{ with .values.podAnnotations }}{{ set $.spec.template.metadata "annotations" . }}{{ end }}
   {{ if .values.shareMachines }}{{ set (first $pod.topologySpreadConstraints) "minDomains" 1 }}{{ end }}
 
   {{ set $container "image" .values.image }}
@@ -24,7 +30,13 @@
     {{ if eq .name "secrets" }}{{ set .secret "secretName" $.values.secretName }}{{ end }}
   {{ end }}
 
-  {{ range $name, $secret := dict "tls" .values.tlsSecretName "peer-tls" .values.peerTlsSecretName }}
+  {{ $tls := .values.tlsSecretName }}
+  {{ $peerTls := .values.peerTlsSecretName }}
+  {{ if .values.certManager }}
+    {{ $tls = "ticketing-tls" }}
+    {{ $peerTls = "ticketing-peer-tls" }}
+  {{ end }}
+  {{ range $name, $secret := dict "tls" $tls "peer-tls" $peerTls "identities" .values.identitiesSecretName }}
     {{ if $secret }}
       {{ $volume := dict "name" $name "secret" (dict "secretName" $secret "defaultMode" 0440) }}
       {{ $mount := dict "name" $name "mountPath" (print "/etc/ticketing/" $name) "readOnly" true }}
@@ -32,10 +44,18 @@
       {{ set $container "volumeMounts" (append $container.volumeMounts $mount) }}
     {{ end }}
   {{ end }}
-  {{ if .values.tlsSecretName }}
+  {{ if .values.identitiesSecretName }}
+    {{/* It takes the place of the auth token, because a server refuses to start with both. */}}
+    {{ range $container.env }}
+      {{ if eq .name "AUTH_TOKEN_FILE" }}
+        {{ mergeOverwrite . (dict "name" "IDENTITIES_FILE" "value" "/etc/ticketing/identities/identities.toml") }}
+      {{ end }}
+    {{ end }}
+  {{ end }}
+  {{ if $tls }}
     {{ merge $settings (dict "TLS_CERT" "/etc/ticketing/tls/tls.crt" "TLS_KEY" "/etc/ticketing/tls/tls.key") }}
   {{ end }}
-  {{ if .values.peerTlsSecretName }}
+  {{ if $peerTls }}
     {{ merge $settings (dict
       "CLUSTER_PEER_TLS" "require"
       "CLUSTER_PEER_TLS_CERT" "/etc/ticketing/peer-tls/tls.crt"

@@ -1,10 +1,10 @@
-# Clients and peers speak TLS; cert-manager, which must be installed, makes the certificates.
+# The base with the component `tls`. ../../README.md shows an overlay that combines several.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: ticketing
 resources:
   - ../../base
-  - certificates.yaml
-  - peer-certificates.yaml
-patches:
-  - path: stateful-set.yaml
+components:
+  - ../../components/tls
+transformers:
+  - ../../transformers/certificate-names

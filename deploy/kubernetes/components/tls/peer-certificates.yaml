@@ -26,7 +26,7 @@ spec:
   ca:
     secretName: ticketing-peer-ca
 ---
-# The pods of a set mount the same secrets, so one certificate names all three.
+# The pods of a set mount the same secrets, so one certificate covers them all, however many there are.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -41,9 +41,7 @@ spec:
     rotationPolicy: Always
   usages: [server auth, client auth, digital signature]
   dnsNames:
-    - ticketing-0.ticketing-peers.ticketing.svc
-    - ticketing-1.ticketing-peers.ticketing.svc
-    - ticketing-2.ticketing-peers.ticketing.svc
+    - "*.ticketing-peers.ticketing.svc"
   issuerRef:
     name: ticketing-peer-ca
     kind: Issuer

@@ -47,9 +47,7 @@ spec:
     rotationPolicy: Always
   usages: [server auth, digital signature]
   dnsNames:
-    - ticketing-0.ticketing-peers.ticketing.svc
-    - ticketing-1.ticketing-peers.ticketing.svc
-    - ticketing-2.ticketing-peers.ticketing.svc
+    - "*.ticketing-peers.ticketing.svc"
     - ticketing.ticketing.svc
   issuerRef:
     name: ticketing-ca
