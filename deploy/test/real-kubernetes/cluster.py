@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+from page import NAMESPACE
 from shell import attempt, get, run, until
 
 MANIFESTS = Path(__file__).resolve().parents[2] / "kubernetes"
@@ -14,34 +15,32 @@ ADMIN = ["--admin=127.0.0.1:7225", f"--admin-token-file={SECRETS}/admin-token"]
 
 
 def shared_overlay(resource: str = "base") -> Path:
-    """Writes an overlay with which the pods fit on the one kubelet."""
+    """Writes an overlay with which the pods fit on the one kubelet, and an update does not wait for DNS caches."""
     folder = Path("overlay").absolute()
     folder.mkdir(exist_ok=True)
     manifests = os.path.relpath(MANIFESTS, folder)
-    overlay = {"resources": [f"{manifests}/{resource}"], "components": [f"{manifests}/components/share-machines"]}
+    no_wait = json.dumps([{"op": "remove", "path": "/spec/minReadySeconds"}])
+    overlay = {"resources": [f"{manifests}/{resource}"], "components": [f"{manifests}/components/share-machines"],
+               "namespace": NAMESPACE, "patches": [{"target": {"kind": "StatefulSet"}, "patch": no_wait}]}
     (folder / "kustomization.yaml").write_text(json.dumps(overlay))
     return folder
 
 
 def helm_upgrade(*values: str) -> list[object]:
-    return ["helm", "upgrade", "--install", "ticketing", MANIFESTS / "chart", "--reuse-values",
+    return ["helm", "upgrade", "--install", "ticketing", MANIFESTS / "chart", "--reuse-values", "--set=minReadySeconds=0",
             *(f"--set={value}" for value in values)]
 
 
-def documented(start: str) -> str:
-    """Returns the one command of the README that begins like this."""
-    lines = (MANIFESTS / "README.md").read_text().replace("\\\n", "").splitlines()
-    (line,) = (line for line in lines if line.startswith(start))
-    return line
-
-
 def take_lock() -> int:
-    """Returns the token that the README's check gets."""
-    return int(run("sh", "-c", documented("kubectl --namespace ticketing exec ticketing-0") + " --output=token"))
+    """Returns the token of a grant. The client has TLS, and knows only the service's name."""
+    granted = ticketing("ticketing-0", "acquire", "--wait=120", "--lease=10", f"--addrs=ticketing.{NAMESPACE}.svc:5225",
+                        "--ca=/etc/ticketing/tls/ca.crt", f"--auth-token-file={SECRETS}/auth-token", "--output=token", "demo")
+    assert granted.returncode == 0, granted
+    return int(granted.stdout)
 
 
 def address(pod: int) -> str:
-    return f"ticketing-{pod}.ticketing-peers.ticketing.svc:5225"
+    return f"ticketing-{pod}.ticketing-peers.{NAMESPACE}.svc:5225"
 
 
 def pods() -> dict[str, Any]:
@@ -79,7 +78,7 @@ def status(pod: int) -> Any:
 
 
 def leader() -> int:
-    return [address(pod) for pod in range(3)].index(status(0)["leader"])
+    return [address(pod) for pod in range(5)].index(status(0)["leader"])
 
 
 def freeze(pod: int) -> None:

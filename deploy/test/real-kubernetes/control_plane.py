@@ -1,40 +1,25 @@
 """Starts Kubernetes with one kubelet. The caller is in network, mount, UTS and PID namespaces of its own.
 
-Not real: a stand-in serves the names, services have no addresses, and network policies are not enforced.
+Not real: CoreDNS runs outside a pod, and network policies are not enforced.
 """
 
 import ipaddress
-import json
 import os
-import subprocess
 from pathlib import Path
 
 import image
-from name_server import DOMAIN, NameServer
-from shell import attempt, create, get, run, until
+import name_server
+from shell import attempt, create, get, run, spawn, until, write
 
 NODE = "machine"
 ADDRESS = "10.52.25.1"
 PODS = "10.52.25.0/24"
+SERVICES = "10.52.26.0/24"
 CONTAINERD = "/run/containerd/containerd.sock"
 
 # The kubelet insists on these values, which belong to the whole machine. It is shown files that have them already.
 KERNEL_SETTINGS = {"vm/overcommit_memory": 1, "vm/panic_on_oom": 0, "kernel/panic": 10, "kernel/panic_on_oops": 1,
                    "kernel/keys/root_maxkeys": 1_000_000, "kernel/keys/root_maxbytes": 25_000_000}
-
-
-def write(name: str, content: object) -> Path:
-    """Writes text, or anything else as JSON, to a file in the working directory."""
-    path = Path(name).absolute()
-    path.parent.mkdir(exist_ok=True)
-    path.write_text(content if isinstance(content, str) else json.dumps(content))
-    return path
-
-
-def spawn(program: str, **flags: object) -> None:
-    words = [f"--{flag.replace('_', '-')}={value}" for flag, value in flags.items()]
-    with open(f"{program}.log", "w") as log:
-        subprocess.Popen([program, *words], stdout=log, stderr=log)
 
 
 def isolate() -> None:
@@ -58,8 +43,9 @@ def isolate() -> None:
     """)
 
 
-def start_containerd(server: Path, plug_ins: Path) -> None:
-    bridge = {"type": "bridge", "bridge": "pods", "ipam": {"type": "host-local", "subnet": PODS, "gateway": ADDRESS}}
+def start_containerd(server: Path, released: Path, plug_ins: Path) -> None:
+    addresses = {"type": "host-local", "subnet": PODS, "gateway": ADDRESS, "routes": [{"dst": SERVICES}]}
+    bridge = {"type": "bridge", "bridge": "pods", "isGateway": True, "hairpinMode": True, "ipam": addresses}
     network = write("network/pods.conflist", {"cniVersion": "0.4.0", "name": "pods", "plugins": [bridge]})
     spawn("containerd", config=write("containerd.toml", f"""version = 2
         disabled_plugins = ["io.containerd.internal.v1.opt"]
@@ -69,7 +55,7 @@ def start_containerd(server: Path, plug_ins: Path) -> None:
         restrict_oom_score_adj = true
         cni = {{bin_dir = "{plug_ins}", conf_dir = "{network.parent}"}}
     """))
-    image.write_archive(server, Path("images.tar"))
+    image.write_archive(server, released, Path("images.tar"))
     until("containerd answers", lambda: attempt("ctr", "version").returncode == 0)
     run("ctr", "--namespace=k8s.io", "images", "import", "images.tar")
 
@@ -87,20 +73,20 @@ def start_api_server(key: Path) -> Path:
     os.environ["KUBECONFIG"] = str(config)
     spawn("etcd", data_dir="/run/etcd")
     spawn("kube-apiserver", etcd_servers="http://127.0.0.1:2379", bind_address="127.0.0.1", advertise_address=ADDRESS,
-          endpoint_reconciler_type="none", service_cluster_ip_range="10.52.26.0/24", cert_dir="certificates",
+          endpoint_reconciler_type="none", service_cluster_ip_range=SERVICES, cert_dir="certificates", authorization_mode="RBAC",
           token_auth_file=write("tokens", f"{token},test,1,system:masters\n"), service_account_issuer=f"https://{NODE}",
           service_account_key_file=key, service_account_signing_key_file=key, kubelet_preferred_address_types="Hostname")
     until("the API server is ready", lambda: attempt("kubectl", "get", "--raw=/readyz").returncode == 0)
     return config
 
 
-def start(server: Path, tools: Path) -> None:
+def start(server: Path, released: Path, tools: Path) -> None:
     """Starts everything in the working directory. It ends with the PID namespace."""
     for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
         del os.environ[name]
     os.environ.update(PATH=f"{tools}/bin:{os.environ['PATH']}", HOME=os.getcwd())
     isolate()
-    start_containerd(server, tools / "lib/cni")
+    start_containerd(server, released, tools / "lib/cni")
     key = write("accounts.key", run("openssl", "genrsa", "2048"))
     config = start_api_server(key)
     alone = {"kubeconfig": config, "secure_port": 0, "leader_elect": "false"}
@@ -108,13 +94,16 @@ def start(server: Path, tools: Path) -> None:
     spawn("kube-controller-manager", controllers="*,-node-lifecycle-controller", service_account_private_key_file=key,
           root_ca_file="certificates/apiserver.crt", flex_volume_plugin_dir="/run/volume-plug-ins", **alone)
     spawn("kube-scheduler", **alone)
-    NameServer(ADDRESS)
+    name_server.start()
+    # The zeros leave the machine's connection tracking alone.
+    spawn("kube-proxy", kubeconfig=config, masquerade_all="true", oom_score_adj=0, conntrack_max_per_core=0,
+          conntrack_tcp_timeout_established=0, conntrack_tcp_timeout_close_wait=0)
     spawn("kubelet", kubeconfig=config, node_ip=ADDRESS, config=write("kubelet.json", {
         "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
         "address": "127.0.0.1", "containerRuntimeEndpoint": f"unix://{CONTAINERD}",
         "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
         "authorization": {"mode": "AlwaysAllow"},
-        "clusterDNS": [ADDRESS], "clusterDomain": DOMAIN, "resolvConf": str(write("resolv.conf", "")),
+        "clusterDNS": [ADDRESS], "clusterDomain": name_server.DOMAIN, "resolvConf": str(write("resolv.conf", "")),
         "cgroupsPerQOS": False, "enforceNodeAllocatable": [], "failCgroupV1": False, "failSwapOn": False,
         "oomScoreAdj": 0, "makeIPTablesUtilChains": False, "volumePluginDir": "/run/volume-plug-ins",
         "evictionHard": {"memory.available": "1Mi"}, "imageGCHighThresholdPercent": 100,

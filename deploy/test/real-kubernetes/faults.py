@@ -1,20 +1,17 @@
-"""Operates a cluster on a real Kubernetes as deploy/kubernetes/README.md describes, while a client pod takes locks."""
+"""Crashes, lost volumes and updates that go wrong, while a client pod takes locks."""
 
 import json
-import os
-import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 
 import control_plane
+import name_server
 import outages
-import runbooks
+import page
 import scheduling
 import updates
 from cluster import (
     ADMIN,
-    MANIFESTS,
     SECRETS,
     address,
     await_ready,
@@ -25,7 +22,6 @@ from cluster import (
     lose_volume,
     shared_overlay,
     status,
-    take_lock,
     ticketing,
 )
 from shell import attempt, create, get, run, until
@@ -42,13 +38,6 @@ PERSISTENT_LOAD = "while :; do ticketing lock --wait 30 --lease 5 load -- sh -c 
 LEASE_SECONDS = 20
 HOLD = (f"exec ticketing lock --renew --wait 30 --lease {LEASE_SECONDS} renewed -- "
         "sh -c 'trap \"exit 0\" TERM; echo $TICKETING_TOKEN; while :; do sleep 1; done'")
-
-
-def prepare_namespace() -> None:
-    run("kubectl", "apply", "--filename", MANIFESTS / "base/namespace.yaml")
-    run("kubectl", "config", "set-context", "--current", "--namespace=ticketing")
-    tokens = {name: os.urandom(24).hex() for name in ("auth-token", "cluster-secret", "admin-token")}
-    create("Secret", {"name": "ticketing"}, stringData=tokens)
 
 
 def start_client(name: str, script: str) -> None:
@@ -163,39 +152,26 @@ def install_chart() -> None:
 
 
 def operate(install: Callable[[], None], changes: list[Callable[[], None]]) -> None:
-    prepare_namespace()
+    page.create_namespace()
     for _ in range(3):
         control_plane.add_volume()
     install()
     run("sh", "-c", updates.WAIT)
-    take_lock()
     await_ready(3)
     start_client("client", LOAD)
     check_load()
     one_lock_survives(changes)
 
 
-def main() -> None:
-    server, tools, work = map(Path, sys.argv[1:])
-    os.chdir(work)
-    try:
-        control_plane.start(server, tools)
-        scheduling.check()
-        operate(install_base, [deleted_leader, lost_volume, updates.mistyped_command, updates.mistyped_image,
-                               updates.broken_first_pod, updates.partition_left_behind, updates.while_a_pod_is_down])
-        a_lease_outlasts(outages.lost_quorum, outages.swapped_addresses)
-        check_liveness()
-        runbooks.check()
-        run("kubectl", "delete", "namespace", "ticketing")
-        operate(install_chart, [updates.helm_rollback, updates.helm_alone, updates.scale_to_five])
-    except BaseException:
-        for what in (["get", "pods,persistentvolumeclaims"], ["events"],
-                     ["logs", "client", "--timestamps", "--tail=10"], ["logs", "holder", "--timestamps"],
-                     ["logs", "--selector=app.kubernetes.io/name=ticketing", "--prefix"]):
-            print(attempt("kubectl", *what).stdout[-6000:])
-        print(attempt("tail", "--lines=5", *work.glob("*.log")).stdout)
-        raise
-    print("the base and the chart work on a real Kubernetes")
-
-
-main()
+def check() -> None:
+    scheduling.check()
+    # These many updates do not wait for caches, so they get a short one.
+    name_server.start(cache_seconds=1)
+    operate(install_chart, [updates.helm_rollback, updates.helm_alone, updates.scale_to_five, updates.shrink_as_the_script_advises,
+                            updates.scale_to_five, updates.shrink_without_the_right_to_exec])
+    run("kubectl", "delete", "namespace", page.NAMESPACE)
+    operate(install_base, [deleted_leader, lost_volume, updates.mistyped_command, updates.mistyped_image,
+                           updates.broken_first_pod, updates.partition_left_behind, updates.while_a_pod_is_down])
+    name_server.start()
+    a_lease_outlasts(outages.lost_quorum, outages.swapped_addresses)
+    check_liveness()

@@ -11,15 +11,14 @@ from pathlib import Path
 from shell import run
 
 SERVER = "docker.io/library/ticketing:local"
+RELEASED = "docker.io/library/ticketing:released"
 SANDBOX = "docker.io/library/sandbox:local"
 DATA_DIR = "/var/lib/ticketing"
 
 # The settings of deploy/Dockerfile that a pod relies on.
-CONFIGS = {
-    SERVER: {"Entrypoint": ["/usr/local/bin/ticketing"], "Cmd": ["serve"], "User": "65532:65532",
-             "Env": ["PATH=/usr/local/bin:/bin", "SOCKET_BIND=0.0.0.0", f"DATA_DIR={DATA_DIR}"]},
-    SANDBOX: {"Entrypoint": ["/bin/sleep", "infinity"], "User": "65535:65535"},
-}
+SERVER_CONFIG = {"Entrypoint": ["/usr/local/bin/ticketing"], "Cmd": ["serve"], "User": "65532:65532",
+                 "Env": ["PATH=/usr/local/bin:/bin", "SOCKET_BIND=0.0.0.0", f"DATA_DIR={DATA_DIR}"]}
+SANDBOX_CONFIG = {"Entrypoint": ["/bin/sleep", "infinity"], "User": "65535:65535"}
 
 
 def layer(server: Path, root: Path) -> bytes:
@@ -36,16 +35,17 @@ def layer(server: Path, root: Path) -> bytes:
     return packed.getvalue()
 
 
-def write_archive(server: Path, path: Path) -> None:
-    """Writes both images in the format of `docker save`."""
-    files = {"layer.tar": layer(server, path.with_suffix(".root"))}
-    rootfs = {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(files["layer.tar"]).hexdigest()]}
+def write_archive(server: Path, released: Path, path: Path) -> None:
+    """Writes all images in the format of `docker save`."""
+    files = {"new.tar": layer(server, path.with_suffix(".new")), "old.tar": layer(released, path.with_suffix(".old"))}
+    images = [(SERVER, SERVER_CONFIG, "new.tar"), (RELEASED, SERVER_CONFIG, "old.tar"), (SANDBOX, SANDBOX_CONFIG, "new.tar")]
     architecture = run("dpkg", "--print-architecture").strip()
     manifest = []
-    for number, (name, config) in enumerate(CONFIGS.items()):
+    for number, (name, config, file) in enumerate(images):
+        rootfs = {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(files[file]).hexdigest()]}
         description = {"os": "linux", "architecture": architecture, "config": config, "rootfs": rootfs}
         files[f"{number}.json"] = json.dumps(description).encode()
-        manifest.append({"RepoTags": [name], "Config": f"{number}.json", "Layers": ["layer.tar"]})
+        manifest.append({"RepoTags": [name], "Config": f"{number}.json", "Layers": [file]})
     files["manifest.json"] = json.dumps(manifest).encode()
     with tarfile.open(path, "w") as archive:
         for name, content in files.items():

@@ -4,6 +4,7 @@ import re
 
 import control_plane
 from cluster import MANIFESTS, await_ready, delete_pods, pods, take_lock
+from page import NAMESPACE
 from shell import run, until
 
 REPLACE, INSPECT, RECOVER, SAVE, RESTORE = range(1, 6)
@@ -15,7 +16,8 @@ def follow(step: int, new_volumes: int = 0) -> str:
     blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
     for _ in range(new_volumes):
         control_plane.add_volume()
-    return run("sh", "-ec", blocks[0] + re.sub(" (recover|restore -) ", r"\g<0>--quarantine 2 ", blocks[step]))
+    script = re.sub(" (recover|restore -) ", r"\g<0>--quarantine 2 ", blocks[step])
+    return run("sh", "-ec", f"namespace={NAMESPACE}\n{blocks[0]}{script}")
 
 
 def replace_a_node() -> None:

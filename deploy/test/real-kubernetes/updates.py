@@ -1,13 +1,15 @@
 """What update.sh does with good changes, bad changes and broken pods."""
 
 import json
+import os
 import subprocess
 
 import control_plane
+import page
 from cluster import (
     MANIFESTS,
+    address,
     await_ready,
-    documented,
     give_vote,
     helm_upgrade,
     is_ready,
@@ -16,18 +18,19 @@ from cluster import (
     shared_overlay,
     uids,
 )
-from shell import PATIENCE_SECONDS, attempt, get, run, until
+from page import NAMESPACE
+from shell import PATIENCE_SECONDS, attempt, get, run, until, write
 
 SCRIPT = MANIFESTS / "update.sh"
 SET = "statefulset/ticketing"
-WAIT = documented("kubectl --namespace ticketing wait")
+WAIT = page.block("admin status").splitlines()[0].replace("k ", f"kubectl --namespace {NAMESPACE} ", 1)
 
 
 class Update:
     """A run of the script in the background."""
 
     def __init__(self, *command: object) -> None:
-        words = [str(word) for word in ("timeout", PATIENCE_SECONDS, SCRIPT, "ticketing", *command)]
+        words = [str(word) for word in ("timeout", PATIENCE_SECONDS, SCRIPT, NAMESPACE, *command)]
         self.process = subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
         self.output = ""
 
@@ -77,12 +80,12 @@ def mistyped_command() -> None:
     for prepare in (lambda: leave_partition(0), lambda: Update("true").finish()):
         prepare()
         strategy = get(SET)["spec"]["updateStrategy"]
-        ended = attempt(SCRIPT, "ticketing", "kubeclt", "apply")
+        ended = attempt(SCRIPT, NAMESPACE, "kubeclt", "apply")
         assert ended.returncode == 127, ended
         assert get(SET)["spec"]["updateStrategy"] == strategy
     assert strategy == {"type": "OnDelete"}
     assert uids() == before
-    assert attempt(SCRIPT, "ticketing").returncode == 64
+    assert attempt(SCRIPT, NAMESPACE).returncode == 64
     assert attempt(SCRIPT, "tikceting", "true").returncode == 1
 
 
@@ -110,7 +113,7 @@ def partition_left_behind() -> None:
     before = uids()
     leave_partition(3)
     run("kubectl", "set", "env", SET, "RUST_LOG-")
-    assert attempt(SCRIPT, "ticketing", "false").returncode == 1
+    assert attempt(SCRIPT, NAMESPACE, "false").returncode == 1
     assert get(SET)["spec"]["updateStrategy"] == {"type": "OnDelete"}
     leave_partition(3)
     budget = "poddisruptionbudget/ticketing"
@@ -153,7 +156,7 @@ def repair_a_chart_that_never_started() -> None:
     leave_partition(3)
     until("all pods have crashed", lambda: [pod["status"]["phase"] for pod in pods().values()] == ["Running"] * 3)
     eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "ticketing-0"}}
-    refused = attempt("kubectl", "create", "--raw=/api/v1/namespaces/ticketing/pods/ticketing-0/eviction",
+    refused = attempt("kubectl", "create", f"--raw=/api/v1/namespaces/{NAMESPACE}/pods/ticketing-0/eviction",
                       "--filename=-", stdin=json.dumps(eviction))
     assert "disruption budget" in refused.stderr, refused
     assert Update(*helm_upgrade("updateStrategy=OnDelete", "settings.CLUSTER_BOOTSTRAP=auto")).finish() == names(2, 1, 0)
@@ -164,7 +167,7 @@ def helm_rollback() -> None:
     before = uids()
     Update(*helm_upgrade("updateStrategy=RollingUpdate")).finish()
     Update(*helm_upgrade("updateStrategy=OnDelete")).finish()
-    rollback = documented("deploy/kubernetes/update.sh ticketing helm rollback").split()[2:]
+    rollback = ["helm", "rollback", "ticketing"]
     run(*rollback)
     assert get(SET)["spec"]["updateStrategy"]["type"] == "RollingUpdate"
 
@@ -179,7 +182,7 @@ def helm_rollback() -> None:
 def helm_alone() -> None:
     """Helm replaces nothing, and prints the command that does."""
     before = uids()
-    assert "update.sh ticketing true" in run(*helm_upgrade("settings.CLUSTER_BOOTSTRAP=never"))
+    assert f"update.sh {NAMESPACE} true" in run(*helm_upgrade("settings.CLUSTER_BOOTSTRAP=never"))
     until("Kubernetes has seen the change", lambda: not get(SET)["status"].get("updatedReplicas"))
     assert uids() == before
     assert Update("true").finish() == names(2, 1, 0)
@@ -193,3 +196,42 @@ def scale_to_five() -> None:
         give_vote(pod)
     update.finish()
     await_ready(5)
+
+
+def refused_shrink(*command: object) -> str:
+    """Runs an update that leaves two voters without pods. It must stop no other pod. Returns the commands that it advises."""
+    before = uids_of(0, 1, 2)
+    ended = attempt(*command)
+    assert ended.returncode == 1, ended
+    assert f"these voters have no pod:\n    {address(3)}\n    {address(4)}\n" in ended.stderr, ended
+    assert before <= uids()
+    return ended.stderr.split("these commands:\n")[1]
+
+
+def with_least_rights() -> list[object]:
+    """Returns the script's command line for a user who has only the rights that the page lists."""
+    for role, verbs, resource in (("set", "get,patch", "statefulsets"), ("pods", "list,delete", "pods"),
+                                  ("evict", "create", "pods/eviction")):
+        if attempt("kubectl", "get", "role", role).returncode != 0:
+            run("kubectl", "create", "role", role, f"--verb={verbs}", f"--resource={resource}")
+            run("kubectl", "create", "rolebinding", role, f"--role={role}", "--user=updater")
+    config = json.loads(run("kubectl", "config", "view", "--raw", "--output=json"))
+    config["users"][0]["user"]["as"] = "updater"
+    # Helm needs more rights than the script.
+    return ["env", f"KUBECONFIG={write('updater', config)}", SCRIPT, NAMESPACE, "env", f"KUBECONFIG={os.environ['KUBECONFIG']}"]
+
+
+def shrink_as_the_script_advises() -> None:
+    """Running the script again does not get past its refusal, with or without the right to list the members."""
+    refused_shrink(*with_least_rights(), *helm_upgrade("replicas=3"))
+    until("two pods are gone", lambda: len(pods()) == 3)
+    refused_shrink(*with_least_rights(), "true")
+    advice = refused_shrink(SCRIPT, NAMESPACE, "true")
+    await_ready(3)
+    assert run("sh", "-c", advice).count("replacing ticketing-") == 3
+
+
+def shrink_without_the_right_to_exec() -> None:
+    page.follow("members remove")
+    await_ready(3)
+    assert run(*with_least_rights(), *helm_upgrade("replicas=3")).count("replacing ticketing-") == 3

@@ -1,0 +1,134 @@
+"""Follows the Kubernetes page from an empty cluster, with TLS, monitoring and the manifests' own timings."""
+
+import json
+from pathlib import Path
+
+import holders
+import operators
+import page
+import runbooks
+from cluster import address, leader, pods, status, take_lock, uids
+from control_plane import add_volume
+from holders import SHOP
+from shell import get, run, until, write
+from updates import refused_shrink
+
+APPLY = f"kubectl apply --kustomize {Path(page.OVERLAY).parent}"
+
+
+def install(command: str) -> None:
+    operators.define_kinds()
+    page.create_namespace()
+    for _ in range(3):
+        add_volume()
+    page.shell(command)
+    operators.issue_certificates()
+    print(page.follow("admin status"))
+
+
+def connect() -> None:
+    """The application runs under the restricted standard, which also admits the pods of the recipes."""
+    page.follow("generic ticketing-client")
+    assert get("secret/ticketing-client", SHOP)["data"].keys() == {"addrs", "auth-token", "ca.pem"}
+    run("kubectl", "label", "namespace/shop", "pod-security.kubernetes.io/enforce=restricted")
+    write("report.yaml", page.block("kind: CronJob"))
+    output = page.follow("admin jobs")
+    print(output)
+    assert page.shell("k exec ticketing-0 -- ticketing --version") in output
+    jobs = json.loads(page.shell("admin jobs --json"))["jobs"]
+    assert [(job["key"], job["state"]) for job in jobs] == [("shop/report", "ok")], jobs
+    for kind in ("CronJob", "Pod"):
+        recipe = page.block(f"kind: {kind}", "docs/guide/RECIPES.md").replace("name: report", "name: recipe")
+        run("kubectl", "create", SHOP, "--dry-run=server", "--warnings-as-errors", "--filename=-", stdin=recipe)
+    # The holders mount folders of the machine.
+    run("kubectl", "label", "namespace/shop", "pod-security.kubernetes.io/enforce-")
+
+
+def check_metrics(nodes: int, job_key: str) -> None:
+    operators.check_prometheus(f"sum(up) == {nodes}", f'ticketing_job_failed{{key="{job_key}"}}')
+
+
+def scrape_with_a_token() -> None:
+    check_metrics(3, job_key="")
+    page.follow("monitoring.token")
+    check_metrics(3, job_key="shop/report")
+
+
+def replace_all_pods(script: str) -> None:
+    before = uids()
+    page.shell(script)
+    assert not before & uids()
+
+
+def restart() -> None:
+    replace_all_pods(page.block("rollout restart"))
+
+
+def check_size(nodes: int) -> None:
+    members = sorted((member["address"], member["kind"]) for member in status(leader())["members"])
+    assert members == [(address(pod), "voter") for pod in range(nodes)], members
+    assert len(pods()) == len(get("persistentvolumeclaims")["items"]) == nodes
+    page.shell("admin status --check")
+
+
+def grow(script: str = page.block("replicas=5")) -> None:
+    """The certificates stay those of the installation."""
+    add_volume()
+    add_volume()
+    replace_all_pods(script)
+    check_size(5)
+
+
+def let_a_new_pod_lead() -> None:
+    page.shell(f"admin leader transfer --to {address(4)} --yes")
+    until("pod 4 leads", lambda: status(0)["leader"] == address(4))
+    take_lock()
+
+
+def shrink() -> None:
+    page.follow("members remove")
+    replace_all_pods(page.block("--set replicas=3"))
+    check_size(3)
+
+
+def shrink_without_removing_members() -> None:
+    """The page's last step alone evicts no pod and deletes no claim. Restoring the replicas undoes it."""
+    refused_shrink("sh", "-c", f"{page.block('admin() {')}\n{page.block('--set replicas=3')}")
+    assert len(get("persistentvolumeclaims")["items"]) == 5
+    assert "no pod needed replacing" in page.shell(page.block("helm rollback").splitlines()[-1])
+    check_size(5)
+
+
+def use_identities() -> None:
+    token = Path("deploy/secrets/auth-token").read_text().strip()
+    write("identities.toml", f"""[[identity]]
+        name = "shop"
+        tokens = ["{token}"]
+        prefixes = [""]
+        rights = ["acquire", "release"]
+    """)
+    replace_all_pods(page.block("identitiesSecretName") + " --set minReadySeconds=0")
+    take_lock()
+    assert json.loads(page.shell("admin inspect --json demo"))["identity"] == "shop"
+
+
+def with_helm() -> None:
+    install(page.block("helm install") + " --set shareMachines=true")
+    connect()
+    holders.start()
+    holders.survive(scrape_with_a_token, restart, grow, let_a_new_pod_lead, shrink, grow, shrink_without_removing_members)
+    check_metrics(5, job_key="shop/report")
+    use_identities()
+
+
+def with_kustomize() -> None:
+    """Covers what differs from Helm, and then the runbooks."""
+    page.write_overlay()
+    install(APPLY)
+    connect()
+    check_metrics(3, job_key="")
+    runbooks.check()
+    page.write_overlay("five-nodes")
+    _, promote_and_update = page.block("replicas=5").split("\n", 1)
+    grow(f"{APPLY}\n{promote_and_update}")
+    let_a_new_pod_lead()

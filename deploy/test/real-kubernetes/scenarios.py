@@ -1,0 +1,43 @@
+"""Starts an empty Kubernetes, and runs one scenario on it. Without arguments, lists the scenarios."""
+
+import os
+import sys
+from pathlib import Path
+
+import control_plane
+import faults
+import first_month
+import page
+import upgrades
+from shell import attempt
+
+SCENARIOS = {
+    "faults": faults.check,
+    "helm": first_month.with_helm,
+    "kustomize": first_month.with_kustomize,
+    "old-manifests": upgrades.from_the_manifests,
+    "old-chart": upgrades.from_the_chart,
+}
+
+
+def main(scenario: str, server: Path, released: Path, tools: Path, work: Path) -> None:
+    check = SCENARIOS[scenario]
+    os.chdir(work)
+    page.copy_sources()
+    try:
+        control_plane.start(server, released, tools)
+        check()
+    except BaseException:
+        for what in (["get", "pods,persistentvolumeclaims", "--all-namespaces"], ["events"],
+                     ["logs", "client", "--timestamps", "--tail=10"], ["logs", "holder", "--timestamps"],
+                     ["logs", "--selector=app.kubernetes.io/name=ticketing", "--prefix"]):
+            print(attempt("kubectl", *what).stdout[-6000:])
+        print(attempt("tail", "--lines=5", *work.glob("*.log")).stdout)
+        raise
+    print(f"the scenario {scenario} has passed on a real Kubernetes")
+
+
+if sys.argv[1:]:
+    main(sys.argv[1], *map(Path, sys.argv[2:]))
+else:
+    print(*SCENARIOS)
