@@ -1,4 +1,4 @@
-"""The runbooks for Compose, with the real image but for its binary.
+"""The first application and the runbooks for Compose, with the real image but for its binary.
 
 The project has a name of its own and publishes no port, so it cannot meet a developer's cluster or its volumes.
 """
@@ -18,6 +18,7 @@ from runbooks import BE_PATIENT
 from servers import BINARY, PATIENCE, ROOT
 
 SETUP, REPLACE, INSPECT, RECOVER, SAVE, RESTORE = pages.COMPOSE
+START, RUN_APPLICATION = pages.sections("deploy/README.md")["An application in a container"]
 
 COMPOSE_1 = """docker compose version >/dev/null 2>&1 ||
     docker() { if [ "$1" = compose ]; then docker-compose "${@:2}"; else command docker "$@"; fi; }
@@ -40,7 +41,8 @@ class Compose(unittest.TestCase):
         (self.folder / "deploy").mkdir()
         file = Path(shutil.copy(ROOT / "deploy/compose.tls.yaml", self.folder / "deploy"))
         file.write_text(re.sub(r"    ports:\n(      .*\n)+", "", file.read_text()))
-        self.shell(f"./ticketing init --compose ticketing-1 ticketing-2 ticketing-3 && {BE_PATIENT}")
+        prepare, _ = START.split("docker compose")
+        self.shell(prepare.replace("cargo ticketing", "./ticketing") + BE_PATIENT)
         self.addCleanup(self.shell, "docker compose down --volumes")
         self.shell("docker compose up --detach")
 
@@ -64,6 +66,16 @@ class Compose(unittest.TestCase):
         token = int(self.shell(f"{ACQUIRE} after-{self.token}"))
         self.assertGreater(token, self.token + ahead)
         self.token = token
+
+    def test_the_application_takes_a_lock_as_another_user(self) -> None:
+        [application] = re.findall(r"(?s)```yaml\n(services:.*?)```", (ROOT / "deploy/README.md").read_text())
+        (self.folder / "shop.yaml").write_text(application.replace("deploy_", f"{self.name}_"))
+        project = f"COMPOSE_PROJECT_NAME={self.name}-shop\n"
+        self.addCleanup(self.shell, project + "docker compose --file shop.yaml down")
+        self.assertIn(self.shell("./ticketing --version").strip(), self.shell(project + RUN_APPLICATION))
+        # The application has used the first token.
+        self.grant(ahead=1)
+        self.assertEqual((self.folder / "ticketing-cluster").stat().st_mode & 0o077, 0)
 
     def test_a_node_is_replaced_a_quorum_recovered_and_a_backup_restored(self) -> None:
         self.grant()

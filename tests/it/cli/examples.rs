@@ -358,8 +358,18 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "deploy/README.md",
-        "ticketing init --compose",
+        "cargo ticketing init --compose\n",
         Trial::Elsewhere("deploy::compose"),
+    ),
+    (
+        "deploy/README.md",
+        "cargo ticketing init --compose ticketing-1",
+        Trial::Elsewhere("tests/runbooks/machines_compose.py"),
+    ),
+    (
+        "deploy/README.md",
+        "docker compose --file shop.yaml",
+        Trial::Elsewhere("tests/runbooks/machines_compose.py"),
     ),
     (
         "deploy/README.md",
