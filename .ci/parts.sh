@@ -530,8 +530,16 @@ part_real_kubernetes() {
     install containerd containerd
     install ip iproute2
     install mkfs.ext4 e2fsprogs
-    conda_tool kubelet kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4 etcd cni-plugins
-    optional "root, containerd and runc" deploy/test/real-kubernetes/run "$server" "$target/tools/kubelet"
+    install iptables iptables
+    install javac default-jdk-headless
+    install /usr/bin/python3 python3
+    conda_tool coredns coredns prometheus kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4 etcd cni-plugins
+    if released=$(tests/it/released_version/build 440e5ff7); then
+        optional "root, containerd and runc" deploy/test/real-kubernetes/run "$server" "$released" "$target/tools/coredns"
+    else
+        [ $? = 2 ]
+        not_run "the real Kubernetes needs the history of the repository"
+    fi
 }
 
 # on_oldest_glibc ARCHITECTURE PLATFORM [COMMAND...]: tests a release's binary with the glibc 2.28 of that conda platform.

@@ -199,7 +199,7 @@ class Release(unittest.TestCase):
     def test_the_chart_names_an_image_that_runs(self) -> None:
         self.shell("echo registry-password | helm registry login --username=acme --password-stdin registry.example.com")
         install = self.tree.block("deploy/kubernetes/README.md", "sh", "helm install")
-        objects = self.shell(install.replace("helm install", "helm template --kube-version=1.30.0"))
+        objects = self.shell(install.replace("helm install", "helm template --kube-version=1.30.0"), namespace="locks")
         [image] = re.findall(r"(?m)^ +image: (.*)", objects)
         self.assertEqual(image, f"registry.example.com/acme/ticketing:{self.tree.version}")
         container = self.shell(f"buildah from --quiet --pull-always --creds=acme:registry-password {image}").strip()
