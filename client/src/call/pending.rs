@@ -124,6 +124,10 @@ impl PendingAcquires {
         self.callers > 0
     }
 
+    pub(crate) fn has_sent(&self) -> bool {
+        self.entries.values().any(|entry| entry.sent.is_some())
+    }
+
     pub(crate) fn has_unclaimed(&self) -> bool {
         self.unclaimed > 0
     }

@@ -274,6 +274,22 @@ async fn read_challenge(stream: &mut Stream) -> Result<Nonce, DisconnectReason> 
 }
 
 impl Stream {
+    /// Sets whether a close resets the connection, and so discards the bytes that the server has
+    /// not acknowledged (`SO_LINGER` with a time of 0).
+    pub(crate) fn set_reset_on_close(&mut self, resets: bool) {
+        let set_linger = |tcp: &TcpStream| {
+            // Some systems refuse this on a broken connection, which sends nothing more anyway.
+            let _ = SockRef::from(tcp).set_linger(resets.then_some(Duration::ZERO));
+        };
+        match self {
+            Self::Plain(tcp) => set_linger(tcp),
+            #[cfg(feature = "tls")]
+            Self::Tls(tls) => set_linger(tls.get_ref().0),
+            #[cfg(any(test, feature = "simulation"))]
+            Self::Memory(memory) => memory.set_reset_on_close(resets),
+        }
+    }
+
     /// Returns ready if the socket takes bytes.
     pub(crate) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {

@@ -3,12 +3,18 @@
 use std::io;
 use std::pin::Pin;
 
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 
 /// The client's end of a connection.
-pub trait MemoryStream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub trait MemoryStream: AsyncRead + AsyncWrite + Unpin + Send {
+    /// Sets whether dropping this end discards the bytes that have not arrived yet.
+    fn set_reset_on_close(&mut self, resets: bool);
+}
 
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> MemoryStream for S {}
+impl MemoryStream for DuplexStream {
+    /// Its bytes arrive as they are written, so there is nothing to discard.
+    fn set_reset_on_close(&mut self, _: bool) {}
+}
 
 /// An answer of a [`MemoryNetwork`].
 pub type MemoryFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

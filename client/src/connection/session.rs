@@ -9,6 +9,13 @@
 //! So after several answers the task yields before it writes. The server then gets those requests
 //! at once, and pays for one log entry and one sync. No timer is involved, and a single answer
 //! causes no yield.
+//!
+//! Handles: *an acquire that arrives after its connection was closed.* The kernel keeps sending a
+//! closed socket's bytes for minutes. After an outage, the server would grant such an acquire when
+//! its call has long ended, and the key would stay locked for a whole lease. So while an acquire
+//! has no answer, the socket is set to reset on close, which discards those bytes. It is set in
+//! advance, because the process may exit or be killed. That is safe: no call relies on the delivery
+//! of an unanswered request. At other times the close is orderly, since a late release is useful.
 
 use std::convert::Infallible;
 use std::future::{Future as _, poll_fn};
@@ -83,6 +90,7 @@ pub(crate) async fn run(
         written: 0,
         unflushed: false,
         bytes_taken: 0,
+        resets_on_close: false,
         timer: Box::pin(tokio::time::sleep_until(Instant::now())),
         timer_set_to: None,
         accepted: false,
@@ -122,6 +130,8 @@ struct Session {
     unflushed: bool,
     /// The number of bytes that the stream took in all.
     bytes_taken: u64,
+    /// The socket's current setting, so that only a change costs a system call.
+    resets_on_close: bool,
     timer: Pin<Box<Sleep>>,
     /// The time at which `timer` ends: not after the next tick, but perhaps before it.
     timer_set_to: Option<Instant>,
@@ -193,6 +203,16 @@ impl Session {
                 }
             }
             replies += self.decode()?;
+            self.update_close_mode();
+        }
+    }
+
+    /// Makes a close reset the connection for as long as a sent acquire has no answer.
+    fn update_close_mode(&mut self) {
+        let resets = self.pending.has_sent_acquires();
+        if resets != self.resets_on_close {
+            self.resets_on_close = resets;
+            self.stream.set_reset_on_close(resets);
         }
     }
 
@@ -313,6 +333,7 @@ impl Session {
             }
             self.pending
                 .encode(&mut self.output, WRITE_BYTES, self.bytes_taken, now);
+            self.update_close_mode();
         }
         if self.unflushed {
             match Pin::new(&mut self.stream).poll_flush(cx) {

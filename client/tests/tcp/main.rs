@@ -5,6 +5,7 @@
 
 #[cfg(feature = "blocking")]
 mod blocking;
+mod closing;
 #[path = "../support/peer.rs"]
 mod peer;
 

@@ -227,6 +227,11 @@ impl PendingRequests {
         self.acquires.len() > 0 && !self.acquires.has_callers() && !self.has_others()
     }
 
+    /// Returns whether an acquire was sent and has no answer, even one whose caller is gone.
+    pub(crate) fn has_sent_acquires(&self) -> bool {
+        self.acquires.has_sent()
+    }
+
     /// Returns whether no request is unanswered.
     pub(crate) fn is_idle(&self) -> bool {
         self.acquires.len() == 0 && !self.has_others()

@@ -19,6 +19,8 @@ pub(super) struct End {
     pub(super) is_open: bool,
     /// The process has said that it sends no more.
     pub(super) has_shut_down: bool,
+    /// A close discards the packets that have not arrived, as with a linger time of 0.
+    pub(super) resets_on_close: bool,
     /// Packets that the other end has not got yet, with the times at which they are due.
     pub(super) sent: VecDeque<(u64, Packet)>,
     /// The pause before the first of them is sent once more.
@@ -54,6 +56,7 @@ impl End {
             address,
             is_open: true,
             has_shut_down: false,
+            resets_on_close: false,
             sent: VecDeque::new(),
             retry_ms: 0,
             received: VecDeque::new(),

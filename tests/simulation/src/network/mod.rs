@@ -44,6 +44,12 @@ impl Network {
         Box::new(Listener::new(self.0.clone(), address))
     }
 
+    /// Connects to `address`, for the process that runs now.
+    fn dial(&self, address: SocketAddr) -> Dialling {
+        let id = self.0.lock().dial(context::host(), address);
+        Dialling::new(self.0.clone(), id)
+    }
+
     /// Delivers what is due.
     pub(crate) fn deliver(&self) {
         self.0.lock().deliver();
@@ -167,8 +173,7 @@ impl Network {
 
 impl SimulatedMachine for Network {
     fn connect(&self, address: SocketAddr) -> Connecting {
-        let id = self.0.lock().dial(context::host(), address);
-        let dialling = Dialling::new(self.0.clone(), id);
+        let dialling = self.dial(address);
         Box::pin(async move {
             let stream: Box<dyn SimulatedStream> = Box::new(dialling.await?);
             Ok(stream)
@@ -198,8 +203,7 @@ impl MemoryNetwork for Network {
     fn connect<'a>(&'a self, to: &'a str) -> MemoryFuture<'a, io::Result<Box<dyn MemoryStream>>> {
         Box::pin(async move {
             let address: SocketAddr = to.parse().map_err(io::Error::other)?;
-            let stream = SimulatedMachine::connect(self, address).await?;
-            let stream: Box<dyn MemoryStream> = Box::new(stream);
+            let stream: Box<dyn MemoryStream> = Box::new(self.dial(address).await?);
             Ok(stream)
         })
     }

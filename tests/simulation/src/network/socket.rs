@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use client::MemoryStream;
 use support::machine::{SimulatedListener, SimulatedStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -70,6 +71,13 @@ impl SimulatedStream for Stream {
             Poll::Ready(read) => read,
             Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
         }
+    }
+}
+
+impl MemoryStream for Stream {
+    fn set_reset_on_close(&mut self, resets: bool) {
+        let mut state = self.network.lock();
+        state.set_reset_on_close(self.connection, self.end, resets);
     }
 }
 

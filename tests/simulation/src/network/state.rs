@@ -413,6 +413,12 @@ impl NetworkState {
         }
     }
 
+    pub(super) fn set_reset_on_close(&mut self, id: u64, end: usize, resets: bool) {
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.ends[end].resets_on_close = resets;
+        }
+    }
+
     pub(super) fn shut_down(&mut self, id: u64, end: usize) {
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
@@ -432,7 +438,7 @@ impl NetworkState {
         let own = &mut connection.ends[end];
         let was_open = std::mem::replace(&mut own.is_open, false);
         if was_open && own.error.is_none() {
-            if own.received.is_empty() {
+            if own.received.is_empty() && !own.resets_on_close {
                 self.shut_down(id, end);
             } else {
                 // What was sent and not delivered is lost, as with TCP.
