@@ -356,10 +356,11 @@ impl fmt::Display for BusyCause {
 }
 
 /// The reason why there is no connection to an address: it could not be made, or it ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DisconnectReason {
     /// The address cannot be reached, or the connection was lost, or an answer did not come in
     /// time. What was sent may have been done.
+    #[default]
     Lost,
     /// As [`Self::Lost`]: it is still open, but a probe got no answer.
     Dead,

@@ -4,6 +4,7 @@
 //! an environment variable.
 
 use std::fmt::Display;
+use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -13,10 +14,10 @@ use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
 use super::admin_tls::{AdminTls, HTTPS};
+use super::dial;
 use super::environment::{file, secret, variable};
 use super::error::CliError;
 use super::exit::{EXIT_AUTH, EXIT_FAILURE, EXIT_UNAVAILABLE};
@@ -66,7 +67,7 @@ pub(super) struct AdminArgs {
     /// CA certificates (PEM) for admin addresses with https:// [env TICKETING_CA]
     #[arg(long, value_name = "FILE")]
     admin_ca: Option<PathBuf>,
-    /// Timeout for each node: milliseconds, or a duration up to 60s
+    /// Timeout for each node, after its DNS lookup: milliseconds, or a duration up to 60s
     #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS_DEFAULT,
           value_parser = counter(Unit::Milliseconds, 1..=60_000))]
     timeout_ms: u64,
@@ -287,8 +288,8 @@ impl HttpAnswer {
     }
 }
 
-/// Requests `path` from `address` and waits at most `time` for the whole answer. An error is half a
-/// sentence.
+/// Requests `path` from `address` and waits at most `time` for the whole answer, not counting the
+/// DNS lookup. An error is half a sentence.
 pub(super) async fn get(
     address: &str,
     tls: &AdminTls,
@@ -307,24 +308,11 @@ async fn request(
     token: Option<&str>,
     time: Duration,
 ) -> Result<HttpAnswer, String> {
-    match timeout(time, exchange(method, address, tls, path, token)).await {
-        Ok(answer) => answer,
-        Err(_) => Err(format!("no response within {time:?}")),
-    }
-}
-
-async fn exchange(
-    method: Method,
-    address: &str,
-    tls: &AdminTls,
-    path: &str,
-    token: Option<&str>,
-) -> Result<HttpAnswer, String> {
     let secure = address.strip_prefix(HTTPS);
     let address = secure.unwrap_or(address);
     // An address may end with the beginning of its paths.
     let (address, prefix) = address.split_at(address.find('/').unwrap_or(address.len()));
-    let stream = TcpStream::connect(address).await.map_err(text)?;
+    let resolved = dial::resolve(address).await.map_err(text)?;
     let mut request = Request::builder()
         .method(method)
         .uri(format!("{prefix}{path}"))
@@ -333,10 +321,20 @@ async fn exchange(
         request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
     }
     let request = request.body(Empty::<Bytes>::new()).map_err(text)?;
-    match secure {
-        Some(_) => send(tls.connect(address, stream).await?, request).await,
-        None => send(stream, request).await,
-    }
+    let deadline = tokio::time::Instant::now() + time;
+    let silent = || format!("no response within {time:?}");
+    let not_connected = |error: io::Error| match error.kind() {
+        io::ErrorKind::TimedOut => silent(),
+        _ => text(error),
+    };
+    let answer = if secure.is_some() {
+        let stream = dial::connect(&resolved, time, |tcp| tls.connect(address, tcp)).await;
+        timeout_at(deadline, send(stream.map_err(not_connected)?, request)).await
+    } else {
+        let stream = dial::connect_tcp(&resolved, time).await;
+        timeout_at(deadline, send(stream.map_err(not_connected)?, request)).await
+    };
+    answer.unwrap_or_else(|_| Err(silent()))
 }
 
 async fn send(

@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::connect::{ConnectArgs, unlisted_leader};
+use super::dial;
 use super::error::CliError;
 use super::exit::error_code;
 use crate::input::pem::PemFile;
@@ -197,8 +198,8 @@ async fn examine_all(args: &ConnectArgs, leader: Option<String>) -> BTreeMap<Fin
 
 /// Finds out what is at an address.
 async fn examine(address: &str, tls: Option<&TlsConnector>) -> Finding {
-    let resolved = match timeout(STEP_TIMEOUT, tokio::net::lookup_host(address)).await {
-        Ok(Ok(resolved)) => resolved.collect::<Vec<SocketAddr>>(),
+    let resolved = match timeout(STEP_TIMEOUT, dial::resolve(address)).await {
+        Ok(Ok(resolved)) => resolved,
         Ok(Err(error)) => {
             let error = error.to_string();
             let reason = error.rsplit(": ").next().unwrap_or_default();
@@ -232,14 +233,14 @@ async fn examine(address: &str, tls: Option<&TlsConnector>) -> Finding {
 }
 
 async fn open(resolved: &[SocketAddr]) -> Result<TcpStream, Finding> {
-    match timeout(STEP_TIMEOUT, TcpStream::connect(resolved)).await {
-        Ok(Ok(tcp)) => Ok(tcp),
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Err(Finding::Refused),
+    let connected = dial::connect_tcp(resolved, STEP_TIMEOUT).await;
+    connected.map_err(|error| match error.kind() {
+        io::ErrorKind::ConnectionRefused => Finding::Refused,
         // Also what firewalld's default rule sends.
-        Ok(Err(error)) if error.kind() == io::ErrorKind::HostUnreachable => Err(Finding::NoRoute),
-        Ok(Err(error)) => Err(Finding::Unreachable(error.to_string())),
-        Err(_) => Err(Finding::NoAnswer),
-    }
+        io::ErrorKind::HostUnreachable => Finding::NoRoute,
+        io::ErrorKind::TimedOut => Finding::NoAnswer,
+        _ => Finding::Unreachable(error.to_string()),
+    })
 }
 
 /// Judges a server by what it says first or, if it is silent, by its answer to HTTP.

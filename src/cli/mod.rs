@@ -20,6 +20,7 @@ pub mod command_line;
 pub mod connect;
 pub mod data;
 mod diagnosis;
+mod dial;
 mod doubtful_values;
 mod environment;
 pub mod error;

@@ -24,15 +24,11 @@ use wire::{
 #[cfg(feature = "tls-no-provider")]
 use crate::Tls;
 use crate::connection::credentials::Credential;
-use crate::connection::happy_eyeballs::{alternate_families, connect_to_first};
+use crate::connection::happy_eyeballs::{RESOLVE_TIMEOUT, connect_to_first, resolve};
 #[cfg(any(test, feature = "simulation"))]
 use crate::connection::memory::{MemoryNetwork, MemoryStream};
 use crate::error::DisconnectReason;
 use crate::logging;
-
-/// The time limit for resolving a name. It is not part of [`CONNECT_TIMEOUT`]: if a host's first
-/// nameserver is gone, the second one is asked only after 5 s.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time limit for connecting to a resolved name, TLS and handshake included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -170,8 +166,7 @@ impl Dialer {
             let found = found.map(|to| ResolvedAddress::Memory(network.clone(), to));
             return Ok(found.collect());
         }
-        let found = tokio::net::lookup_host(address).await?;
-        let ordered = alternate_families(found.collect());
+        let ordered = resolve(address).await?;
         Ok(ordered.into_iter().map(ResolvedAddress::Tcp).collect())
     }
 

@@ -10,16 +10,23 @@
 //! RFC 8305 (<https://www.rfc-editor.org/rfc/rfc8305>) describes this. There is one difference: an
 //! attempt succeeds only when the server has sent its challenge, through TLS if that is on. A proxy
 //! that accepts connections for a server that is gone is as silent as a host that is gone.
+//!
+//! The command line compiles this file too, for its admin requests. So it must use nothing else of
+//! this crate.
 
 use std::future::poll_fn;
+use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use tokio::net::lookup_host;
 use tokio::time::{sleep, timeout};
 
-use crate::error::DisconnectReason;
+/// The time limit for resolving a name. It is not part of the time for connecting: if a host's
+/// first nameserver is gone, the second one is asked only after 5 s.
+pub(crate) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The most addresses that are tried in one dial.
 const ADDRESSES_MAX: usize = 64;
@@ -27,20 +34,26 @@ const ADDRESSES_MAX: usize = 64;
 /// The time between the starts of two attempts, as the RFC recommends; less if there are many.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
+/// Returns the addresses of `HOST:PORT`, in the order in which to try them.
+pub(crate) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    Ok(alternate_families(lookup_host(address).await?.collect()))
+}
+
 /// Tries `addresses` in their order and returns the result of the first attempt to succeed. If none
 /// does within `connect_timeout`, the error is that of an attempt that was answered, if there is
-/// one: it says more than silence.
-pub(crate) async fn connect_to_first<A, T, F>(
+/// one: it says more than silence. The default of `E` stands for no answer.
+pub(crate) async fn connect_to_first<A, T, E, F>(
     mut addresses: Vec<A>,
     connect_timeout: Duration,
     connect: impl Fn(A) -> F,
-) -> Result<T, DisconnectReason>
+) -> Result<T, E>
 where
-    F: Future<Output = Result<T, DisconnectReason>>,
+    E: Default + PartialEq,
+    F: Future<Output = Result<T, E>>,
 {
     addresses.truncate(ADDRESSES_MAX);
     let delay = ATTEMPT_DELAY.min(connect_timeout / 2 / addresses.len().max(1) as u32);
-    let mut failure = DisconnectReason::Lost;
+    let mut failure = E::default();
     let connecting = async {
         let mut addresses = addresses.into_iter();
         let mut attempts = Vec::new();
@@ -53,7 +66,7 @@ where
                 biased;
                 ended = any(&mut attempts) => match ended {
                     Ok(connected) => return Some(connected),
-                    Err(DisconnectReason::Lost) => {}
+                    Err(reason) if reason == E::default() => {}
                     Err(reason) => failure = reason,
                 },
                 () = sleep(delay), if addresses.len() > 0 => {}
@@ -81,7 +94,7 @@ async fn any<F: Future>(attempts: &mut Vec<Pin<Box<F>>>) -> F::Output {
 /// Orders the addresses so that IPv6 and IPv4 alternate, beginning with the family of the first
 /// one. Within a family the resolver's order stays. So a host on which one family does not work
 /// reaches the other one after a single [`ATTEMPT_DELAY`].
-pub(crate) fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let Some(is_ipv6_first) = addresses.first().map(SocketAddr::is_ipv6) else {
         return addresses;
     };
@@ -101,6 +114,13 @@ pub(crate) fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[derive(Clone, Debug, Default, PartialEq)]
+    enum DisconnectReason {
+        #[default]
+        Lost,
+        Protocol,
+    }
 
     /// Tries this many addresses, named by their numbers. Those without an outcome are silent.
     /// Returns the number of the one that was connected to, and the time that it took in ms.

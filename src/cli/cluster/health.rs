@@ -34,7 +34,7 @@ pub struct HealthArgs {
     /// server
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// Timeout: milliseconds, or a duration up to 60s
+    /// Timeout after the DNS lookup: milliseconds, or a duration up to 60s
     #[arg(long, value_name = "MS", default_value_t = 2000,
           value_parser = counter(Unit::Milliseconds, 1..=60_000))]
     timeout_ms: u64,
