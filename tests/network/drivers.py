@@ -7,8 +7,9 @@ import subprocess
 import threading
 from pathlib import Path
 
-from network import Link, run
 from servers import BINARY, PATIENCE, ROOT, TARGET
+
+from network import Link, run
 
 CLIENTS = ROOT / "clients"
 OUT = TARGET / "network"
@@ -33,7 +34,7 @@ LABEL = "-" * 64
 
 # Longer than any case, so a key never becomes free because its lease has expired.
 LEASE_S = 250
-WAIT_S = 40
+WAIT_S = 60
 
 # An admin command has a short time limit, which a busy machine can exceed. The faults are the same in each try.
 ADMIN_TRIES = 3
@@ -83,15 +84,18 @@ class Client:
         self.reader.join(PATIENCE)
         return self.process.wait(PATIENCE)
 
+    def kill(self):
+        self.process.kill()
+
     def is_served(self):
         self.acquire()
         return self.is_granted() and self.release()
 
 
 class Library(Client):
-    def acquire(self, wait_s=WAIT_S, lease_s=LEASE_S, retry=True):
+    def acquire(self, lease_s=LEASE_S):
         self.start(*ADAPTERS[self.name])
-        self.send("acquire", key=self.key, label=LABEL, wait_s=wait_s, lease_s=lease_s, retry=retry, renew=True)
+        self.send("acquire", key=self.key, label=LABEL, wait_s=WAIT_S, lease_s=lease_s, retry=True, renew=True)
 
     def send(self, verb, **fields):
         print(json.dumps({"call": "a", "do": verb, **fields}, separators=(",", ":")), file=self.process.stdin, flush=True)
@@ -112,10 +116,10 @@ class Library(Client):
 
 
 class Command(Client):
-    """`lock` or `once`, whose work lasts until its input ends. They always retry."""
+    """`lock` or `once`, whose work lasts until its input ends."""
 
-    def acquire(self, wait_s=WAIT_S, lease_s=LEASE_S, retry=True):
-        flags = [f"--wait={wait_s}", f"--lease={lease_s}", f"--label={LABEL}"]
+    def acquire(self, lease_s=LEASE_S):
+        flags = [f"--wait={WAIT_S}", f"--lease={lease_s}", f"--label={LABEL}"]
         flags.append("--renew" if self.name == "lock" else "--id=1")
         self.start(BINARY, self.name, *flags, self.key, "--", "sh", "-c", "echo granted; cat")
 

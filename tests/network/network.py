@@ -15,8 +15,7 @@ from servers import await_that
 CLIENT_PORT, ADMIN_PORT = 5225, 7225
 
 NAME_SERVER = "192.0.2.53"
-NODES = ["192.0.2.1", "192.0.2.2", "192.0.2.3"]
-MOVED_NODES = ["192.0.2.11", "192.0.2.12", "192.0.2.13"]
+NODE, OTHER_NODE = "192.0.2.1", "192.0.2.2"
 NODE_V6 = "2001:db8::1"
 # Nothing listens here.
 REFUSING = "192.0.2.20"
@@ -43,9 +42,9 @@ table inet faults {{
 }}
 """
 
-# An acquire with a long key and label is the first long packet after the TLS handshake, whose records begin with
-# 0x14 or 0x16. The limit makes the rule match once.
-FIRST_ACQUIRE = "meta length > 240 @ih,0,8 != { 0x14, 0x16 } limit rate 1/day burst 1 packets"
+# Requests are told apart by their size, which works under TLS too. The records of its handshake begin with 0x14 or 0x16.
+WITH_KEY = "meta length > 170 @ih,0,8 != { 0x14, 0x16 }"
+WITH_KEY_AND_LABEL = "meta length > 240 @ih,0,8 != { 0x14, 0x16 }"
 
 
 def run(*command, **options):
@@ -77,7 +76,7 @@ class Network:
         # This also hides the sockets of the machine's own DNS caches.
         run("mount", "--types", "tmpfs", "tmpfs", "/run")
         os.chdir("/run")
-        addresses = [NAME_SERVER, *NODES, *MOVED_NODES, NODE_V6, REFUSING, FROZEN, SLOW, *DEAD, DEAD_V6]
+        addresses = [NAME_SERVER, NODE, OTHER_NODE, NODE_V6, REFUSING, FROZEN, SLOW, *DEAD, DEAD_V6]
         run("ip", "-batch", "-", input="link set lo up\n" + "".join(f"addr add {ip} dev lo\n" for ip in addresses))
         nft(RULES)
         self.frozen = [socket.create_server((FROZEN, port)) for port in (CLIENT_PORT, ADMIN_PORT)]
@@ -120,28 +119,25 @@ class Link:
     def mark_all(self):
         nft(f"{self.rule} ct mark set {self.group}")
 
-    def cut(self):
-        nft(f"add element inet faults cut {{ {self.group} }}")
-
-    def cut_at_acquire(self, seconds=None):
-        """Marks the connection of the next acquire, and starts a cut with that very packet."""
+    def cut_at(self, packet, seconds=None):
+        """Marks the connection of the next such packet, and starts a cut with that very packet."""
         timeout = f"timeout {round(seconds * 1000)}ms" if seconds else ""
         cut = f"ct mark set {self.group} add @cut {{ ct mark {timeout} }}"
-        nft(f"add counter inet faults cuts{self.group}\n{self.rule} {FIRST_ACQUIRE} {cut} counter name cuts{self.group}")
+        nft(f"""
+            add set inet faults port{self.group} {{ type inet_service; flags dynamic; }}
+            {self.rule} {packet} limit rate 1/day burst 1 packets {cut} add @port{self.group} {{ tcp sport }}
+        """)
 
     def await_cut(self):
-        def count():
-            listing = json.loads(run("nft", "--json", f"list counter inet faults cuts{self.group}"))
-            return listing["nftables"][-1]["counter"]["packets"]
+        def ports():
+            listing = json.loads(run("nft", "--json", f"list set inet faults port{self.group}"))
+            return listing["nftables"][-1]["set"].get("elem")
 
-        await_that("an acquire is dropped", count, pause=0.5)
+        [self.port] = await_that("a request is dropped", ports, pause=1)
 
+    def end_cut(self):
+        nft(f"delete element inet faults cut {{ {self.group} }}")
 
-def end_cuts():
-    nft("flush set inet faults cut")
-
-
-def await_delivery(*states):
-    """Waits until no socket in these states has unacknowledged bytes for a node."""
-    command = ["ss", "--tcp", "--numeric", "--info", *(word for state in states for word in ("state", state))]
-    await_that("no bytes are in flight", lambda: "unacked" not in run(*command, f"dport = {CLIENT_PORT}"), pause=0.5)
+    def is_sending(self, state="connected"):
+        """Returns whether the socket that started the cut has unacknowledged bytes. By default it may be closed."""
+        return "unacked" in run("ss", "--tcp", "--numeric", "--info", "state", state, f"sport = {self.port}")

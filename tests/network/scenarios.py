@@ -1,37 +1,35 @@
-"""The kinds of row in the table. Each sets up its servers and faults, and takes all clients through them at once."""
+"""The kinds of row in the table. Each sets up its server and faults, and takes all clients through them at once."""
 
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import drivers
-from network import MOVED_NODES, NODES, Network, await_delivery, end_cuts
-from nodes import AUTHORITY, SIGNS, Nodes, certify
 from servers import await_that
 
-NAMES = ["a.lock.test", "b.lock.test", "c.lock.test"]
+import drivers
+from network import NODE, OTHER_NODE, WITH_KEY, WITH_KEY_AND_LABEL, Network
+from node import AUTHORITY, SIGNS, Node, certify
 
 # Seconds in which a node handles a request that it has received.
 SETTLING_S = 2
 
 
 class Trial:
-    """One row's network, nodes and clients, and the verdict for each client."""
+    """One row's network, server and clients, and the verdict for each client."""
 
     def __init__(self):
         self.network = Network()
         self.clients, self.failures = [], {}
 
-    def start(self, columns, hosts, ips, trust):
-        self.nodes = Nodes(hosts, ips, trust)
-        self.clients = [drivers.client(name, self.nodes.client_settings) for name in columns]
+    def start(self, columns, node):
+        self.node = node
+        self.clients = [drivers.client(name, node.client_settings) for name in columns]
 
-    def start_by_name(self, count, tls=True):
-        for name, ip in zip(NAMES, NODES):
-            self.network.publish(name, [ip])
-        certify(",".join(f"DNS:{name}" for name in NAMES))
-        self.start(drivers.LOCKERS, NAMES[:count], NODES[:count], "root" if tls else None)
+    def start_lockers(self, columns=drivers.LOCKERS, tls=True, is_durable=False):
+        self.network.publish("lock.test", [NODE])
+        certify("DNS:lock.test")
+        self.start(columns, Node("lock.test", NODE, "root" if tls else None, is_durable))
 
     def each(self, step):
         """Runs a step for all clients that have not failed yet."""
@@ -41,17 +39,18 @@ class Trial:
             if error := result.exception():
                 self.failures[client.name] = f"{error!r}\n{client.log.read_text()}"
 
-    def require_free_keys(self):
-        """Lets the kernel deliver what closed sockets still have. No key may be held after that."""
-        end_cuts()
-        await_delivery("connected")
+    def require_free_key(self, client):
+        """Waits until the kernel has delivered what a closed socket still has. The key must be free after that."""
+        await_that("no bytes are in flight", lambda: not client.link.is_sending(), pause=1)
         time.sleep(SETTLING_S)
-        held = self.nodes.held_keys()
+        assert not any(key.startswith(client.key) for key in self.node.held_keys()), "the key is held for no caller"
 
-        def check(client):
-            assert not any(key.startswith(client.key) for key in held), "the key is held, but no caller has it"
-
-        self.each(check)
+    def require_discarded_acquire(self, client):
+        """A free key alone proves little, because a server that reads the FIN in time releases its grant."""
+        await_that("the connection is given up", lambda: not client.link.is_sending("established"), pause=1)
+        assert not client.link.is_sending(), "the closed socket still sends its acquire"
+        client.link.end_cut()
+        self.require_free_key(client)
 
 
 def connect(
@@ -59,7 +58,7 @@ def connect(
     host="lock.test",
     name="lock.test",
     addresses=None,
-    node=NODES[0],
+    node=NODE,
     certified="DNS:lock.test",
     trust="root",
     root=(AUTHORITY, SIGNS),
@@ -72,7 +71,7 @@ def connect(
     """
     trial.network.publish(name, addresses or [node])
     certify(certified, root)
-    trial.start(drivers.COLUMNS, [host], [node], trust)
+    trial.start(drivers.COLUMNS, Node(host, node, trust))
     if first_name_server_down:
         trial.network.lose_first_name_server()
 
@@ -84,69 +83,76 @@ def connect(
     trial.each(check)
 
 
-def retried_acquire(trial, tls=True, outage_s=None):
-    """An acquire is dropped. The call succeeds on a new connection and releases, and then the old one works again.
-
-    With `outage_s`, all of the client's connections to a cluster are dropped instead, for that long.
-    """
-    trial.start_by_name(3 if outage_s else 1, tls)
+def retried_acquire(trial, tls=True):
+    """A connection dies with an acquire. The call succeeds on a new one and releases, and the old one works again."""
 
     def work(client):
-        if outage_s:
-            client.link.mark_all()
-        client.link.cut_at_acquire(outage_s)
+        client.link.cut_at(WITH_KEY_AND_LABEL)
         assert client.is_served(), "it was not served"
         client.link.await_cut()
+        trial.require_discarded_acquire(client)
 
+    trial.start_lockers(tls=tls)
     trial.each(work)
-    trial.require_free_keys()
 
 
-def withdrawn_acquire(trial, closes):
-    """An acquire is dropped, and its call is cancelled. The client then closes, or finds the connection dead."""
-    trial.start_by_name(1)
+def outage(trial, seconds, tls):
+    """All of a client's packets are dropped for a while, beginning with its acquire."""
 
-    def withdraw(client):
+    def work(client):
         client.link.mark_all()
-        client.link.cut_at_acquire()
+        client.link.cut_at(WITH_KEY_AND_LABEL, seconds)
+        assert client.is_served(), "it was not served"
+        client.link.await_cut()
+        trial.require_free_key(client)
+
+    trial.start_lockers(tls=tls)
+    trial.each(work)
+
+
+def abandoned_acquire(trial, steps, columns=drivers.LOCKERS):
+    """An outage begins with an acquire. `steps` names the methods of the client that then end the call."""
+
+    def abandon(client):
+        client.link.mark_all()
+        client.link.cut_at(WITH_KEY_AND_LABEL)
         client.acquire()
         client.link.await_cut()
-        client.cancel()
-        if closes:
-            client.close()
+        for step in steps:
+            getattr(client, step)()
+        trial.require_discarded_acquire(client)
 
-    trial.each(withdraw)
-    await_delivery("established")
-    trial.require_free_keys()
+    trial.start_lockers(columns)
+    trial.each(abandon)
 
 
-def late_release(trial):
-    """A release is dropped, and the client exits. A reset would keep the kernel from delivering it."""
-    trial.start_by_name(1)
+def late_release(trial, columns):
+    """An outage begins with a release, and the client exits. A reset would keep the kernel from delivering it."""
 
     def release(client):
         client.link.mark_all()
-        client.acquire(retry=False)
+        client.acquire()
         assert client.is_granted(), "it got no lock"
-        client.link.cut()
+        client.link.cut_at(WITH_KEY)
         client.release()
         client.close()
+        client.link.await_cut()
+        client.link.end_cut()
+        trial.require_free_key(client)
 
-    # `once` keeps trying to record its run for the whole lease.
-    trial.clients = [client for client in trial.clients if client.name != "once"]
+    trial.start_lockers(columns)
     trial.each(release)
-    trial.require_free_keys()
 
 
-def moving_nodes(trial, java_security, java_warning=None):
-    """The nodes restart in turn at new addresses, and have no name meanwhile, like pods. Holders keep their locks.
+def moving_node(trial, java_security, java_warning=None):
+    """The node restarts at a new address, and has no name meanwhile, like a pod. Holders must keep their locks.
 
     With `java_warning`, Java must lose its lock instead, and log that.
     """
-    lease_s = 15
-    trial.start_by_name(3)
+    lease_s = 30
+    trial.start_lockers(is_durable=True)
     Path("java.security").write_text(java_security)
-    trial.nodes.client_settings["JAVA_TOOL_OPTIONS"] = "-Djava.security.properties=java.security"
+    trial.node.client_settings["JAVA_TOOL_OPTIONS"] = "-Djava.security.properties=java.security"
 
     def hold(client):
         client.acquire(lease_s=lease_s)
@@ -160,12 +166,10 @@ def moving_nodes(trial, java_security, java_warning=None):
             assert client.release(), "it lost its lock"
 
     trial.each(hold)
-    for index, (name, ip) in enumerate(zip(NAMES, MOVED_NODES)):
-        trial.network.publish(name, [])
-        trial.nodes.stop(index)
-        trial.nodes.start(index, ip)
-        trial.network.publish(name, [ip])
-        trial.nodes.await_ready()
+    trial.network.publish("lock.test", [])
+    trial.node.stop()
+    trial.node.start(OTHER_NODE)
+    trial.network.publish("lock.test", [OTHER_NODE])
     # Only a renewal at a new address keeps a lock for this long.
     time.sleep(lease_s)
     trial.each(check)

@@ -2,18 +2,27 @@
 
 from functools import partial as row
 
-from drivers import ADMIN_COMMANDS, COLUMNS
-from network import DEAD, DEAD_V6, FROZEN, NODE_V6, NODES, REFUSING, SLOW, run
-from nodes import AUTHORITY
+from drivers import ADMIN_COMMANDS, COLUMNS, LOCKERS
+from network import (
+    DEAD,
+    DEAD_V6,
+    FROZEN,
+    NODE,
+    NODE_V6,
+    OTHER_NODE,
+    REFUSING,
+    SLOW,
+    run,
+)
+from node import AUTHORITY
 from scenarios import (
+    abandoned_acquire,
     connect,
     late_release,
-    moving_nodes,
+    moving_node,
+    outage,
     retried_acquire,
-    withdrawn_acquire,
 )
-
-NODE = NODES[0]
 
 
 def by(*columns):
@@ -30,14 +39,17 @@ TABLE = {
     # Closing.
     "retried-acquire": retried_acquire,
     "retried-acquire-without-tls": row(retried_acquire, tls=False),
-    "withdrawn-acquire": row(withdrawn_acquire, closes=False),
-    "withdrawn-acquire-at-exit": row(withdrawn_acquire, closes=True),
-    "late-release": late_release,
+    "cancelled-acquire": row(abandoned_acquire, steps=["cancel"]),
+    "cancelled-acquire-and-exit": row(abandoned_acquire, steps=["cancel", "close"]),
+    # The other libraries ask for the reset only when they close. Node.js has no way to do it in advance.
+    "killed-during-acquire": row(abandoned_acquire, steps=["kill"], columns=["rust", "lock", "once"]),
+    # `once` does not exit, but keeps trying to record its run.
+    "late-release": row(late_release, columns=[name for name in LOCKERS if name != "once"]),
     # Resolving.
-    "moving-nodes": row(moving_nodes, java_security="networkaddress.cache.ttl=1\nnetworkaddress.cache.negative.ttl=1"),
+    "moving-node": row(moving_node, java_security="networkaddress.cache.ttl=1\nnetworkaddress.cache.negative.ttl=1"),
     # The JVM's cache belongs to the application, so Java can only name the setting.
-    "moving-nodes-with-jvm-cache": row(
-        moving_nodes, java_security="networkaddress.cache.ttl=-1", java_warning="was lost.*-Dsun.net.inetaddr.ttl=1"
+    "moving-node-with-jvm-cache": row(
+        moving_node, java_security="networkaddress.cache.ttl=-1", java_warning="was lost.*-Dsun.net.inetaddr.ttl=1"
     ),
     "first-name-server-down": row(connect, first_name_server_down=True),
     "search-domain": row(connect, host="lock", certified="DNS:lock"),
@@ -65,11 +77,11 @@ TABLE = {
     # The address that the name resolves to must not stand in for the name.
     "other-host": row(connect, certified=f"DNS:other.test,IP:{NODE}", refused=by(*COLUMNS)),
     "other-host-with-final-dot": row(connect, host="lock.test.", certified="DNS:other.test", refused=by(*COLUMNS)),
-    "other-address": row(connect, host=NODE, certified=f"DNS:localhost,IP:{NODES[1]}", refused=by(*COLUMNS)),
+    "other-address": row(connect, host=NODE, certified=f"DNS:localhost,IP:{OTHER_NODE}", refused=by(*COLUMNS)),
 }
 
 # Twenty outages of 4 to 17 s, every other one with TLS. They run only if they are named.
 OUTAGES = {
-    f"outage-{seconds:.1f}s": row(retried_acquire, outage_s=seconds, tls=index % 2 == 0)
+    f"outage-{seconds:.1f}s": row(outage, seconds=seconds, tls=index % 2 == 0)
     for index, seconds in enumerate(4 + 13 * step / 19 for step in range(20))
 }
