@@ -20,6 +20,9 @@ WRAPPERS = (
     "script -qec JOB /dev/null",
     "timeout 600 JOB",
     "flock -o JOB.lock JOB",
+    "./installer JOB",
+    "./database JOB",
+    "./agent JOB",
 )
 STOPS = ("--max-hold", "lost lease", "forced release", "TERM")
 PLACES = {"cron": STOPS, "terminal": (*STOPS, "Ctrl-C")}
@@ -55,6 +58,21 @@ patience = 600
 while signal.sigtimedwait([signal.SIGTERM], patience):
     print("got TERM", flush=True)
     patience = 1
+"""
+
+# Ignores TERM, locks a file for as long as it lives, and makes itself hard to see in /proc.
+ELUSIVE = """#!/usr/bin/python3
+import ctypes, fcntl, os, signal, sys, threading, time
+libc, PR_SET_PDEATHSIG, PR_SET_DUMPABLE = ctypes.CDLL(None), 1, 4
+signal.signal(signal.SIGTERM, signal.SIG_IGN)
+fcntl.flock(os.open(sys.argv[2], os.O_CREAT), fcntl.LOCK_EX)
+threading.Thread(target=time.sleep, args=[600]).start()
+if sys.argv[1] == "undumpable":
+    # A setgid exec does both.
+    libc.prctl(PR_SET_PDEATHSIG, 0)
+    libc.prctl(PR_SET_DUMPABLE, 0)
+else:
+    libc.pthread_exit(None)
 """
 
 
@@ -95,6 +113,17 @@ class Wrappers(unittest.TestCase):
             self.assertIn("exit 76", output)
             self.assertEqual(self.host.succeeds("pgrep -x sleep"), survives)
             self.assertEqual("not permitted to kill" in output and '"sleep"' in output, survives, output)
+
+    def test_work_that_proc_hides_or_shows_as_a_zombie_ends_with_the_lock(self) -> None:
+        self.host.write("/usr/local/bin/elusive", ELUSIVE, "755")
+        self.host.run("systemd-run ticketing serve; mount -o remount,hidepid=2 /proc")
+        forms = ("-- {}", "-c '{}; exit'", "-- setsid -w {}")
+        for number, (kind, form) in enumerate(itertools.product(("undumpable", "pthread_exit"), forms)):
+            with self.subTest(kind=kind, form=form):
+                file = f"/tmp/work-{number}"
+                line = f"ticketing lock --max-hold 8 --kill-after 2 job {form.format(f'elusive {kind} {file}')}"
+                self.assertIn("exit 76", self.host.run(f"runuser -u report -- {line} >log 2>&1 || echo exit $?; cat log"))
+                self.assertTrue(self.host.succeeds(f"flock --nonblock 9 9<{file}"))
 
     def test_two_hosts_do_not_overlap_when_a_job_under_su_hangs(self) -> None:
         hosts = [self.host, self.network.machine("web-2", "python3")]

@@ -29,6 +29,21 @@ sh -c 'trap "" HUP; trap "trap \\"\\" TERM; sleep 0.5; : >cleaned" TERM; exec 9>
 wait
 """
 
+# Each of these runs the job in another session, and still needs it for a moment after TERM.
+SHIELDS = {
+    # Like unattended-upgrade with dpkg, it waits until its child has finished.
+    "installer": """trap : TERM
+setsid sh -c '"$0" & until [ -e finish ]; do sleep 0.2; done' "$1" & child=$!
+wait; sleep 1; : >finish; wait $child && : >finished""",
+    # Like postgres with its backends, it later stops the child itself.
+    "database": """trap : TERM
+setsid "$1" & child=$!
+wait; sleep 1; kill -USR1 $child; wait $child; [ "$(kill -l $?)" = USR1 ] && : >finished""",
+    # Like ssh-agent, it starts a helper, and becomes a program that never stops it.
+    "agent": """setsid "$1" &
+exec sh -c 'trap : TERM; sleep 600 & wait $!; kill $!; sleep 2; [ -e cleaned ] || : >finished'""",
+}
+
 
 def await_that(condition: Callable[[], object]) -> None:
     until = time.monotonic() + PATIENCE
@@ -46,7 +61,9 @@ def observe(port: int, case: list[str]) -> str:
     words, place, stop = case
     folder = Path(tempfile.mkdtemp())
     (folder / "job").write_text(JOB)
-    for path in (folder, folder / "job"):
+    for name, script in SHIELDS.items():
+        (folder / name).write_text(f"#!/bin/sh\n{script}\n")
+    for path in (folder, *folder.iterdir()):
         path.chmod(0o777)
     address, admin = f"--addrs=127.0.0.1:{port}", f"127.0.0.1:{port + 1000}"
     is_gone = ["flock", "--nonblock", str(folder / "work"), "true"]
@@ -89,6 +106,8 @@ def observe(port: int, case: list[str]) -> str:
             in_time = successor.returncode == 0
         once.wait(PATIENCE)
         work = "overlaps" if not in_time else "cleans up" if (folder / "cleaned").exists() else "is killed"
+        if stop == "TERM" and any(name in words for name in SHIELDS) and not (folder / "finished").exists():
+            work += ", shutdown cut short"
         return f"{work}, daemon killed" if succeeds("flock", "--nonblock", folder / "daemon", "true") else work
 
 

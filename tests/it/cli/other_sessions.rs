@@ -2,11 +2,11 @@
 //!
 //! `tests/documents/machines_wrappers.py` has the wrappers that need root.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
 
-use super::{Running, client, code, gone, lock, ran, result_of, send};
+use super::{A_MOMENT, Running, client, code, gone, lock, ran, result_of, send};
 use crate::harness::Server;
 use crate::harness::process::{binary_path, is_alive, on_terminal};
 
@@ -68,6 +68,64 @@ fn a_signal_that_ends_the_command_lets_its_work_clean_up() {
         check_only_the_daemon_is_left(&mut running, exit);
         assert_eq!(running.count("cleaned"), 1, "{line}");
     }
+}
+
+/// Shields the work, as `postgres` does. After TERM it reads a line, and then exits 0.
+const SHIELDING: &str = r#"trap 'stopping=1' TERM; setsid sh -c "$WORK" &
+    until [ "$stopping" ]; do sleep 0.05; done; trap '' TERM; echo; echo stopping; read line"#;
+
+/// Forwards TERM, and checks that the shielded work does not get it.
+fn shutting_down(server: &Server, line: &str) -> Running {
+    let mut command = locked(server, PATIENT, line);
+    command.env("SHIELDING", SHIELDING).stdin(Stdio::piped());
+    let running = start(command, "exit");
+    running.process.signal(Signal::TERM);
+    running.said("stopping");
+    std::thread::sleep(2 * A_MOMENT);
+    assert_eq!(running.count("cleaned"), 0, "{line}");
+    running
+}
+
+/// The same below a shell, which dies of TERM at once.
+const BELOW_SHELL: &str = r#"sh -c "$SHIELDING"; exit"#;
+
+#[test]
+fn a_forwarded_term_reaches_the_work_when_the_command_has_ended() {
+    let server = Server::single(&[]);
+    for (line, exit) in [(SHIELDING, 0), (BELOW_SHELL, 143)] {
+        let mut running = shutting_down(&server, line);
+        running.process.type_in("\n");
+        check_only_the_daemon_is_left(&mut running, exit);
+        assert_eq!(running.count("cleaned"), 1, "{line}");
+    }
+}
+
+#[test]
+fn a_lock_that_is_lost_during_a_shutdown_stops_the_work() {
+    let server = Server::single(&[]);
+    for (line, exit) in [
+        (SHIELDING, code::LEASE_OVER),
+        (BELOW_SHELL, code::LOCK_LOST),
+    ] {
+        let mut running = shutting_down(&server, line);
+        let words = format!("job {}", running.said("token "));
+        assert_eq!(ran("release", &server.address, &words).0, 0);
+        running.said("cleaned");
+        running.process.type_in("\n");
+        check_only_the_daemon_is_left(&mut running, exit);
+    }
+}
+
+#[test]
+fn the_child_of_a_daemon_is_not_reported_as_unkillable() {
+    let server = Server::single(&[]);
+    let line = r#"sh -c 'sleep 600 & echo logger $!; echo daemon $$; exec setsid sleep 600' &
+        until read name </proc/$!/comm && [ $name = sleep ]; do sleep 0.05; done"#;
+    let mut running = Running::start(locked(&server, "--renew --kill-after=0.1", line));
+    let code = running.code();
+    let left = ["logger ", "daemon "].map(|word| has_survived(&running, word));
+    assert_eq!((code, left), (0, [true, true]));
+    assert!(!running.process.log().contains("not permitted"));
 }
 
 #[test]

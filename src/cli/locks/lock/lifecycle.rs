@@ -3,9 +3,14 @@
 //! [`Lifecycle`] gets events with their times and returns effects. Its rules:
 //!
 //! - a signal is passed on to the command;
+//! - after a forwarded TERM the command leads its own shutdown, because it may have given a child
+//!   a session in order to shield it. Signals for other sessions are *deferred* until the command's
+//!   own session is empty, or its time to finish has expired. The first process alone would not do:
+//!   the shell of `-c` dies at once. Waiting is safe, because the end of the lease cuts it short;
 //! - when the lease is about to end the command gets TERM, and KILL when its time for an end is
 //!   over; its own exit code is replaced by [`EXIT_LEASE_OVER`];
-//! - a renewal moves those times, but only until the command has got TERM or has ended;
+//! - a renewal moves those times, but only until the command has got that TERM, or has ended
+//!   with nothing deferred;
 //! - when the process that holds the lock is gone, everything is killed at once: no process is left
 //!   to release the lock after the command, or to end the command before the lease;
 //! - the command has ended when its first process has *and* no other one runs in its session, or
@@ -33,6 +38,9 @@ pub(super) enum CommandEvent {
     Ended(u8),
     /// Other processes of the command run, or none does; sent once the first one has ended.
     OthersRun(bool),
+    /// Takes the place of `Tick` once the first process has ended, while work in other sessions
+    /// awaits its deferred TERM. It `is_alone` if the command's own session is empty.
+    WorkWaits { is_alone: bool },
     /// Time passed.
     Tick,
 }
@@ -40,8 +48,10 @@ pub(super) enum CommandEvent {
 /// An act of the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommandEffect {
-    /// Sends the signal to all processes of the command.
+    /// Sends the signal to the processes of the command, except those for which it is deferred.
     PassOn(Signal),
+    /// Sends the deferred TERM to the work in other sessions.
+    TerminateWork,
     /// Sends TERM to all processes of the command, and lets stopped ones act on it.
     Terminate,
     /// Kills all descendants of the command, waits for them, and ends with this code.
@@ -55,6 +65,13 @@ pub(super) enum CommandEffect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CommandPhase {
     Runs,
+    /// It got a forwarded TERM, which is deferred for other sessions.
+    ShutsDown,
+    /// Its first process has ended in that shutdown; the rest of its session may run until then.
+    SessionFinishes {
+        code: u8,
+        until: Duration,
+    },
     /// It got TERM because the lease is about to end.
     Terminating,
     /// Its first process has ended; others may run until then.
@@ -88,7 +105,18 @@ impl Lifecycle {
 
     /// True if the command's first process has ended.
     pub(super) fn has_ended(&self) -> bool {
-        matches!(self.phase, CommandPhase::OthersFinish { .. })
+        matches!(
+            self.phase,
+            CommandPhase::SessionFinishes { .. } | CommandPhase::OthersFinish { .. }
+        )
+    }
+
+    /// True while work in other sessions must get no signal.
+    pub(super) fn is_deferring(&self) -> bool {
+        matches!(
+            self.phase,
+            CommandPhase::ShutsDown | CommandPhase::SessionFinishes { .. }
+        )
     }
 
     /// True if the command did not end by itself, but because of its lease.
@@ -98,7 +126,7 @@ impl Lifecycle {
 
     /// Moves the end of the lease to this time.
     pub(super) fn set_lease_end(&mut self, lease_end: Duration) {
-        if self.phase == CommandPhase::Runs {
+        if self.phase == CommandPhase::Runs || self.is_deferring() {
             self.schedule = self.policy.schedule(lease_end);
         }
     }
@@ -109,26 +137,57 @@ impl Lifecycle {
             (CommandEvent::Orphaned, _) => {
                 Some(CommandEffect::KillAll(signal_code(Signal::KILL.as_raw())))
             }
-            (CommandEvent::Signal(signal), _) => Some(CommandEffect::PassOn(signal)),
+            (CommandEvent::Signal(signal), phase) => {
+                if signal == Signal::TERM && phase == CommandPhase::Runs {
+                    self.phase = CommandPhase::ShutsDown;
+                }
+                Some(CommandEffect::PassOn(signal))
+            }
             (CommandEvent::Ended(code), CommandPhase::Runs) => {
-                let until = now + self.policy.kill_after;
-                let kill = self.schedule.map_or(until, |schedule| schedule.kill);
-                self.others_finish(code, until.min(kill))
+                self.others_finish(code, self.kill_time(now))
+            }
+            (CommandEvent::Ended(code), CommandPhase::ShutsDown) => {
+                let until = self.kill_time(now);
+                self.phase = CommandPhase::SessionFinishes { code, until };
+                None
+            }
+            (
+                CommandEvent::WorkWaits { is_alone },
+                CommandPhase::SessionFinishes { code, until },
+            ) => {
+                let is_lease_ending = self.schedule.is_some_and(|schedule| now >= schedule.term);
+                (is_alone || now >= until || is_lease_ending).then(|| {
+                    self.others_finish(code, self.kill_time(now));
+                    CommandEffect::TerminateWork
+                })
             }
             (CommandEvent::Ended(_), CommandPhase::Terminating) => {
                 let kill = self.schedule.map_or(now, |schedule| schedule.kill);
                 self.others_finish(EXIT_LEASE_OVER, kill)
             }
-            (CommandEvent::OthersRun(false), CommandPhase::OthersFinish { code, .. }) => {
-                Some(CommandEffect::Exit(code))
-            }
-            (CommandEvent::Tick, CommandPhase::OthersFinish { code, until }) => {
-                (now >= until).then_some(CommandEffect::KillOthers(code))
-            }
+            (
+                CommandEvent::OthersRun(false),
+                CommandPhase::SessionFinishes { code, .. }
+                | CommandPhase::OthersFinish { code, .. },
+            ) => Some(CommandEffect::Exit(code)),
+            (
+                CommandEvent::Tick,
+                CommandPhase::SessionFinishes { code, until }
+                | CommandPhase::OthersFinish { code, until },
+            ) => (now >= until).then_some(CommandEffect::KillOthers(code)),
             (CommandEvent::Tick, phase) => self.lease_end(now, phase),
-            (CommandEvent::Ended(_), CommandPhase::OthersFinish { .. })
-            | (CommandEvent::OthersRun(_), _) => None,
+            (
+                CommandEvent::Ended(_),
+                CommandPhase::SessionFinishes { .. } | CommandPhase::OthersFinish { .. },
+            )
+            | (CommandEvent::OthersRun(_) | CommandEvent::WorkWaits { .. }, _) => None,
         }
+    }
+
+    /// Returns the end of a time to finish that begins `now`.
+    fn kill_time(&self, now: Duration) -> Duration {
+        let until = now + self.policy.kill_after;
+        (self.schedule).map_or(until, |schedule| until.min(schedule.kill))
     }
 
     fn others_finish(&mut self, code: u8, until: Duration) -> Option<CommandEffect> {
@@ -321,6 +380,46 @@ mod tests {
             ),
         ];
         check(lifecycle(OnLeaseEnd::Warn), &story);
+    }
+
+    const WAITS: CommandEvent = CommandEvent::WorkWaits { is_alone: false };
+    const ALONE: CommandEvent = CommandEvent::WorkWaits { is_alone: true };
+
+    fn after_forwarded_term() -> Lifecycle {
+        let mut lifecycle = lifecycle(OnLeaseEnd::Term);
+        lifecycle.step(ms(0), CommandEvent::Signal(Signal::TERM));
+        assert!(lifecycle.is_deferring());
+        lifecycle
+    }
+
+    #[test]
+    fn deferred_work_gets_term_and_its_full_time_within_the_lease() {
+        for (ended, event, term) in [
+            (10_000, ALONE, 11_000),
+            (10_000, WAITS, 15_000),
+            (24_000, WAITS, 24_500),
+        ] {
+            let killed = Some(CommandEffect::KillOthers(3));
+            let story = [
+                (ended, CommandEvent::Tick, None),
+                (ended, CommandEvent::Ended(3), None),
+                (term - 1, WAITS, None),
+                (term, event, Some(CommandEffect::TerminateWork)),
+                (term + 4_999, CommandEvent::Tick, None),
+                (term + 5_000, CommandEvent::Tick, killed),
+            ];
+            check(after_forwarded_term(), &story);
+        }
+    }
+
+    #[test]
+    fn a_shutdown_lasts_as_long_as_the_lease_is_renewed() {
+        let mut lifecycle = after_forwarded_term();
+        lifecycle.set_lease_end(ms(40_000));
+        assert_eq!(lifecycle.step(ms(34_499), CommandEvent::Tick), None);
+        let term = lifecycle.step(ms(34_500), CommandEvent::Tick);
+        assert_eq!(term, Some(CommandEffect::Terminate));
+        assert!(!lifecycle.is_deferring());
     }
 
     #[test]

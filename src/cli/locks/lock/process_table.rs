@@ -2,6 +2,13 @@
 //!
 //! A reading is not of one moment: a process may begin or end meanwhile. To be sure that none is
 //! left, [`process_tree`](super::process_tree) reads again until the kernel has no child to report.
+//!
+//! Handles: *`hidepid`,* which hides even a user's own processes if they are undumpable, as after a
+//! setgid `exec`. Their parents' `children` files still list them. Those files only add to a
+//! reading, because some kernels lack them, and they can skip a child while another one exits.
+//!
+//! Handles: *a main thread that has exited.* Its process has the state of a zombie while the other
+//! threads work, so the threads are counted too.
 
 use std::collections::HashMap;
 use std::ffi::CStr;
@@ -9,10 +16,13 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::DirEntryExt as _;
 
-use rustix::process::{Pid, Signal, getpid};
+use rustix::process::{Pid, Signal, getpgid, getpid, getsid};
 
 /// The name that a supervisor gives its process. `pkill ticketing` must not match it.
 pub(super) const SUPERVISOR_NAME: &CStr = c"lease-reaper";
+
+/// Stands for the name of a process that `/proc` hides.
+const HIDDEN_NAME: &str = "(hidden)";
 
 /// One process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +46,26 @@ pub(super) struct Process {
 
 /// Reads all visible processes.
 pub(super) fn read() -> io::Result<Vec<Process>> {
-    Ok(list()?.filter_map(|(pid, _)| read_process(pid)).collect())
+    Ok(list("/proc")?
+        .filter_map(|(pid, _)| read_process(pid))
+        .collect())
+}
+
+/// Reads this process and its descendants, at a cost that does not grow with the host's other
+/// processes. It may miss some, and follows only main threads, of which ours adopts the orphans.
+/// Returns `None` if the kernel does not list children.
+pub(super) fn read_quickly() -> Option<Vec<Process>> {
+    let mut unread = vec![read_process(getpid())?];
+    let mut found = Vec::new();
+    while let Some(parent) = unread.pop() {
+        match children(parent.pid, parent.pid) {
+            Some(ids) => unread.extend(ids.into_iter().filter_map(|id| read_child(&parent, id))),
+            None if found.is_empty() => return None,
+            None => {}
+        }
+        found.push(parent);
+    }
+    Some(found)
 }
 
 /// Reads the table repeatedly. To keep that quick on a large host, it skips the processes that it
@@ -52,7 +81,7 @@ impl Poller {
     pub(super) fn read(&mut self) -> io::Result<Vec<Process>> {
         let (known, me) = (std::mem::take(&mut self.unrelated), getpid());
         let mut found = Vec::new();
-        for (pid, inode) in list()? {
+        for (pid, inode) in list("/proc")? {
             if known.get(&pid) == Some(&inode) {
                 self.unrelated.insert(pid, inode);
             } else if let Some(process) = read_process(pid) {
@@ -64,20 +93,74 @@ impl Poller {
                 }
             }
         }
+        add_hidden(&mut found, me);
         Ok(found)
     }
 }
 
+/// Adds the descendants of `ancestor` that only their parents list.
+fn add_hidden(all: &mut Vec<Process>, ancestor: Pid) {
+    let mut unread = Vec::from_iter(all.iter().find(|it| it.pid == ancestor).cloned());
+    unread.extend(descendants(all, ancestor));
+    // The ancestor comes last, so that it lists a child whose parent ends meanwhile.
+    while let Some(parent) = unread.pop() {
+        let threads = list(&format!("/proc/{}/task", parent.pid.as_raw_nonzero()));
+        let lists = (threads.into_iter().flatten()).filter_map(|(id, _)| children(parent.pid, id));
+        for id in lists.flatten() {
+            if let Some(known) = all.iter_mut().find(|it| it.pid == id) {
+                known.parent = Some(parent.pid);
+            } else if let Some(child) = read_child(&parent, id) {
+                unread.extend(descendants(all, id));
+                all.push(child);
+            }
+        }
+    }
+}
+
+/// Returns the children of one thread, if the kernel shows them.
+fn children(process: Pid, thread: Pid) -> Option<Vec<Pid>> {
+    let (process, thread) = (process.as_raw_nonzero(), thread.as_raw_nonzero());
+    let text = fs::read_to_string(format!("/proc/{process}/task/{thread}/children")).ok()?;
+    let ids = text.split_ascii_whitespace();
+    Some(Vec::from_iter(
+        ids.filter_map(|id| Pid::from_raw(id.parse().ok()?)),
+    ))
+}
+
+/// Reads a child, with system calls if `/proc` hides it. Returns `None` if it has ended.
+fn read_child(parent: &Process, pid: Pid) -> Option<Process> {
+    read_process(pid).or_else(|| {
+        let (group, session) = match parent.session {
+            Some(_) => (
+                Some(getpgid(Some(pid)).ok()?),
+                Some(getsid(Some(pid)).ok()?),
+            ),
+            // Those calls could return 0 here, which rustix does not allow for.
+            None => (parent.group, None),
+        };
+        Some(Process {
+            pid,
+            parent: Some(parent.pid),
+            group,
+            session,
+            is_zombie: false,
+            name: HIDDEN_NAME.to_owned(),
+            ignores_keys: false,
+            is_supervisor: false,
+        })
+    })
+}
+
 /// Lists the ids and inodes lazily, so that a process which starts during a reading is still found.
-fn list() -> io::Result<impl Iterator<Item = (Pid, u64)>> {
-    let entries = fs::read_dir("/proc")?.map_while(Result::ok);
+fn list(folder: &str) -> io::Result<impl Iterator<Item = (Pid, u64)> + use<>> {
+    let entries = fs::read_dir(folder)?.map_while(Result::ok);
     Ok(entries.filter_map(|entry| {
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
         Some((pid, entry.ino()))
     }))
 }
 
-/// Returns `None` if the process has ended.
+/// Returns `None` if the process has ended, or is hidden.
 fn read_process(pid: Pid) -> Option<Process> {
     parse(&fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?)
 }
@@ -98,16 +181,16 @@ fn parse(stat: &[u8]) -> Option<Process> {
     let [state, parent, group, session, ..] = fields[..] else {
         return None;
     };
-    // In proc(5), the state is field 3, and the mask of ignored signals is field 33.
-    let ignored = fields.get(33 - 3).and_then(|mask| mask.parse::<u64>().ok());
-    let ignored = ignored.unwrap_or_default();
+    // In proc(5), the state is field 3, the number of threads 20, and the ignored signals 33.
+    let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
+    let [threads, ignored] = [20, 33].map(|field| number(field).unwrap_or_default());
     let is_ignored = |signal: Signal| (ignored >> (signal.as_raw() - 1)) & 1 == 1;
     Some(Process {
         pid: pid(std::str::from_utf8(&stat[..id_end]).ok()?)?,
         parent: pid(parent),
         group: pid(group),
         session: pid(session),
-        is_zombie: state == "Z" || state == "X",
+        is_zombie: matches!(state, "Z" | "X") && threads <= 1,
         name: String::from_utf8_lossy(name).into_owned(),
         ignores_keys: is_ignored(Signal::INT) && is_ignored(Signal::QUIT),
         is_supervisor: name == SUPERVISOR_NAME.to_bytes(),
@@ -186,6 +269,14 @@ mod tests {
             b"(sh) S 1 2 3",
         ] {
             assert_eq!(parse(wrong), None);
+        }
+    }
+
+    #[test]
+    fn a_process_is_no_zombie_while_one_of_its_threads_runs() {
+        for (threads, is_zombie) in [(1, true), (2, false)] {
+            let line = format!("9 (job) Z 1 9 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 555");
+            assert_eq!(parse(line.as_bytes()).unwrap().is_zombie, is_zombie);
         }
     }
 

@@ -27,7 +27,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, getpid, kill_process,
-    kill_process_group, set_child_subreaper, wait, waitid,
+    kill_process_group, set_child_subreaper, test_kill_process, wait, waitid,
 };
 
 use super::clock::SharedInstant;
@@ -56,6 +56,15 @@ pub(super) fn adopt_descendants() -> io::Result<()> {
              or a seccomp filter that blocks prctl"
         ))
     })
+}
+
+/// A selection of a command's members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    All,
+    /// Those in the session in which it started, or in one that its first process leads.
+    OwnSession,
+    OtherSessions,
 }
 
 /// The processes of a command that this process started.
@@ -125,8 +134,17 @@ impl ProcessTree {
 
     /// Keeps track of the command's sessions, if that is needed.
     pub(super) fn poll(&mut self) {
-        if self.sessions.needs_polling() {
-            self.read();
+        if !self.sessions.needs_polling() {
+            return;
+        }
+        // A quick reading may miss a process. So it decides neither that a session has ended, nor
+        // what the command has left behind.
+        let root = self.running_root();
+        match root.and_then(|_| process_table::read_quickly()) {
+            Some(all) if !self.sessions.would_forget(&all) => {
+                self.sessions.observe(self.started.elapsed(), &all, root);
+            }
+            _ => self.read(),
         }
     }
 
@@ -143,26 +161,33 @@ impl ProcessTree {
         self.sessions.stop(self.started.elapsed());
     }
 
-    /// Sends `signal` to the work that the command has left behind because of another signal.
-    pub(super) fn stop_abandoned_work(&mut self, signal: Signal) {
+    /// Makes the work that the command has left behind because of a signal a member, and sends it
+    /// `signal` if it is in `scope`.
+    pub(super) fn stop_abandoned_work(&mut self, scope: Scope, signal: Signal) {
         let now = self.started.elapsed();
         if self.sessions.has_abandoned_work(now, self.code != Some(0)) {
             let work = self.sessions.stop(now);
-            self.send(&work, None, signal);
-            self.send(&work, None, Signal::CONT);
+            self.send(&work, scope, None, signal);
+            self.send(&work, scope, None, Signal::CONT);
         }
     }
 
     /// Sends a signal to the members of the last reading: to the command's group in one step, so
     /// that no process that is just being started escapes, and to the others one by one.
-    pub(super) fn signal(&self, signal: Signal) {
-        self.send(&self.sessions.members(), self.own_group(), signal);
+    pub(super) fn signal(&self, scope: Scope, signal: Signal) {
+        let group = self.own_group().filter(|_| scope != Scope::OtherSessions);
+        self.send(&self.sessions.members(), scope, group, signal);
+    }
+
+    /// True if the last reading has a member in this scope.
+    pub(super) fn runs_in(&self, scope: Scope) -> bool {
+        (self.sessions.members().iter()).any(|it| self.is_in(scope, it))
     }
 
     /// Sends a signal of the terminal to a command that has left the terminal's foreground group,
     /// as `timeout` and `setsid` do.
     pub(super) fn signal_if_missed(&self, signal: Signal) {
-        self.send(&[], self.own_group(), signal);
+        self.send(&[], Scope::All, self.own_group(), signal);
     }
 
     /// True while a member runs, or a process that may yet turn out to be one.
@@ -186,13 +211,33 @@ impl ProcessTree {
         Leftovers::new(&kill_children(&mut self.table, is_member))
     }
 
-    /// Returns the members that are still running after they were to be killed.
-    pub(super) fn survivors(&mut self) -> Leftovers {
-        self.read();
-        Leftovers::new(&self.sessions.members())
+    /// Kills all descendants and waits for them.
+    pub(super) fn kill_all(&mut self) {
+        // This works even where `/proc` shows the command in no way.
+        self.send(&[], Scope::All, self.own_group(), Signal::KILL);
+        if let Some(root) = self.running_root() {
+            let _ = kill_process(root, Signal::KILL);
+        }
+        kill_children(&mut self.table, |_| true);
     }
 
-    fn send(&self, processes: &[Process], group: Option<Pid>, signal: Signal) {
+    /// Returns the members that this process is not permitted to kill.
+    pub(super) fn survivors(&mut self) -> Leftovers {
+        self.read();
+        unkillable(self.sessions.members())
+    }
+
+    fn is_in(&self, scope: Scope, process: &Process) -> bool {
+        let is_own =
+            self.sessions.is_in_first_session(process) || process.session == Some(self.root);
+        match scope {
+            Scope::All => true,
+            Scope::OwnSession => is_own,
+            Scope::OtherSessions => !is_own,
+        }
+    }
+
+    fn send(&self, processes: &[Process], scope: Scope, group: Option<Pid>, signal: Signal) {
         if let Some(group) = group {
             // An error means that the group has ended.
             let _ = kill_process_group(group, signal);
@@ -200,7 +245,7 @@ impl ProcessTree {
         let relays = (processes.iter())
             .filter(|it| signal == Signal::TERM && RELAYS.contains(&it.name.as_str()));
         let relays: Vec<_> = relays.map(|relay| Some(relay.pid)).collect();
-        for process in processes {
+        for process in processes.iter().filter(|it| self.is_in(scope, it)) {
             let is_relayed =
                 relays.contains(&process.parent) && !self.sessions.is_in_first_session(process);
             if !is_relayed && (group.is_none() || process.group != group) {
@@ -234,11 +279,17 @@ pub(super) fn kill_descendants() {
     kill_children(&mut Poller::default(), |_| true);
 }
 
-/// Returns the descendants of this process that are still running.
+/// Returns the descendants of this process that it is not permitted to kill.
 pub(super) fn surviving_descendants() -> Leftovers {
-    let all = process_table::read().unwrap_or_default();
-    let mut left = process_table::descendants(&all, getpid());
-    left.retain(|process| !process.is_zombie);
+    let all = Poller::default().read().unwrap_or_default();
+    unkillable(process_table::descendants(&all, getpid()))
+}
+
+/// Asks the kernel, because a member also survives if its parent is a daemon.
+fn unkillable(mut left: Vec<Process>) -> Leftovers {
+    left.retain(|it| {
+        !it.is_zombie && test_kill_process(it.pid).is_err_and(|error| error != Errno::SRCH)
+    });
     Leftovers::new(&left)
 }
 

@@ -96,12 +96,18 @@ impl Sessions {
         self.stopped.is_some()
     }
 
+    /// Returns true if a noted id is missing from this reading.
+    pub(super) fn would_forget(&self, all: &[Process]) -> bool {
+        let others = self.others.iter().map(|session| &session.id);
+        let mut noted = others.chain(self.stopped.iter().flatten());
+        noted.any(|&id| !is_used(all, id))
+    }
+
     /// Handles a reading of the process table.
     pub(super) fn observe(&mut self, now: Duration, all: &[Process], root: Option<Pid>) {
-        let is_used = |id: &Pid| (all.iter()).any(|it| it.pid == *id || it.session == Some(*id));
-        self.others.retain(|session| is_used(&session.id));
+        self.others.retain(|session| is_used(all, session.id));
         if let Some(stopped) = &mut self.stopped {
-            stopped.retain(is_used);
+            stopped.retain(|&id| is_used(all, id));
         }
         self.root = root;
         self.processes = process_table::descendants(all, self.supervisor.pid);
@@ -227,6 +233,10 @@ impl Sessions {
     }
 }
 
+fn is_used(all: &[Process], id: Pid) -> bool {
+    all.iter().any(|it| it.pid == id || it.session == Some(id))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -294,6 +304,16 @@ mod tests {
             assert!(sessions.needs_polling());
             sessions.observe(ms(100), &table(rows), None);
             assert_eq!(sessions.members().len(), members, "{rows:?}");
+        }
+    }
+
+    #[test]
+    fn a_reading_that_lacks_a_noted_session_is_recognised() {
+        let mut sessions = seeing(&table(&[ROOT, ATTACHED]), false);
+        for _ in ["noted", "stopped"] {
+            assert!(sessions.would_forget(&table(&[ROOT])));
+            assert!(!sessions.would_forget(&table(&[ROOT, (11, 2, 10)])));
+            sessions.stop(ms(0));
         }
     }
 

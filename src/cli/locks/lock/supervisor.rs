@@ -33,7 +33,7 @@ use super::launch::{CommandArgs, LaunchArgs, own_binary};
 use super::leftovers::Leftovers;
 use super::lifecycle::{CommandEffect, CommandEvent, Lifecycle};
 use super::process_table::SUPERVISOR_NAME;
-use super::process_tree::{self, ProcessTree};
+use super::process_tree::{ProcessTree, Scope};
 use super::stop_signal;
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::signals::{QUEUED_MAX, REQUESTS, Received, listen};
@@ -252,13 +252,26 @@ impl Supervisor {
         }
         self.processes.poll();
         if self.lifecycle.has_ended() {
-            self.processes.stop_abandoned_work(self.stop_signal);
+            self.processes
+                .stop_abandoned_work(self.scope(), self.stop_signal);
             let others = CommandEvent::OthersRun(self.processes.has_members());
             if let Some(code) = self.handle(others) {
                 return Some(code);
             }
+            if self.lifecycle.is_deferring() && self.processes.runs_in(Scope::OtherSessions) {
+                let is_alone = !self.processes.runs_in(Scope::OwnSession);
+                return self.handle(CommandEvent::WorkWaits { is_alone });
+            }
         }
         self.handle(CommandEvent::Tick)
+    }
+
+    /// Returns the members that may get a signal now.
+    fn scope(&self) -> Scope {
+        match self.lifecycle.is_deferring() {
+            true => Scope::OwnSession,
+            false => Scope::All,
+        }
     }
 
     /// Applies the effect of one event; returns the exit code at the end.
@@ -266,23 +279,31 @@ impl Supervisor {
         match self.lifecycle.step(self.started.elapsed(), event)? {
             CommandEffect::PassOn(signal) => {
                 self.processes.note_signal(signal);
+                let scope = self.scope();
                 if signal == Signal::TERM {
                     self.processes.include_work();
-                    self.processes.signal(self.stop_signal);
+                    self.processes.signal(scope, self.stop_signal);
                 } else {
-                    self.processes.signal(signal);
+                    self.processes.signal(scope, signal);
                 }
+                None
+            }
+            CommandEffect::TerminateWork => {
+                // The work has continued, and may have started more.
+                self.processes.include_work();
+                self.processes
+                    .signal(Scope::OtherSessions, self.stop_signal);
                 None
             }
             CommandEffect::Terminate => {
                 self.processes.include_work();
-                self.processes.signal(self.stop_signal);
+                self.processes.signal(Scope::All, self.stop_signal);
                 // A stopped process can't act on it.
-                self.processes.signal(Signal::CONT);
+                self.processes.signal(Scope::All, Signal::CONT);
                 None
             }
             CommandEffect::KillAll(code) => {
-                process_tree::kill_descendants();
+                self.processes.kill_all();
                 self.survivors = self.processes.survivors();
                 Some(code)
             }
