@@ -13,7 +13,7 @@ use super::error::Error;
 use super::integrity::divergence;
 use super::integrity::incarnations::rounds::Incarnations;
 use super::leadership::failover::Failover;
-use super::leadership::tunnels;
+use super::leadership::{standstill, tunnels};
 use super::membership::admission;
 use super::operator::relay;
 use super::peers::control::{Answer, Request};
@@ -136,7 +136,9 @@ impl Responder {
             Request::Relay(bytes) => Ok(relay::answer(context, bytes).await),
             Request::WhoLeads => Ok(Answer::Leader(context.known_leader())),
             Request::ProveQuorum => Ok(rebuild::answer(context).await),
-            Request::SyncTime => Ok(step_down::answer(context)),
+            Request::SyncTime => Ok(
+                standstill::refusal(context, from).unwrap_or_else(|| step_down::answer(context))
+            ),
             Request::Confirm(cluster) => answers::confirm(context, cluster).await,
             Request::Decided { cluster } => answers::decided(context, cluster).await,
             Request::Join { peer, was_voter } => {

@@ -18,6 +18,7 @@ use openraft::Raft;
 use openraft::raft::SnapshotResponse;
 use openraft::storage::{RaftStateMachine, Snapshot};
 use openraft::type_config::alias::SnapshotOf;
+use support::metrics::Counter;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -41,7 +42,30 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Most snapshots that one node receives at the same time: one, and one more for a new leader while
 /// the old one's has not timed out.
-pub(super) const RECEIVED_AT_ONCE_MAX: usize = 2;
+const RECEIVED_AT_ONCE_MAX: usize = 2;
+
+/// The snapshots that this node is receiving, on all connections.
+pub(super) struct Reception {
+    permits: Semaphore,
+    chunks: Counter,
+    /// Lacks a permit for each snapshot that is being installed.
+    installs: Semaphore,
+}
+
+impl Reception {
+    pub(super) fn new() -> Self {
+        Self {
+            permits: Semaphore::new(RECEIVED_AT_ONCE_MAX),
+            chunks: Counter::default(),
+            installs: Semaphore::new(RECEIVED_AT_ONCE_MAX),
+        }
+    }
+
+    /// Returns the number of chunks received so far, or `None` during an installation.
+    pub(super) fn progress(&self) -> Option<u64> {
+        (self.installs.available_permits() == RECEIVED_AT_ONCE_MAX).then(|| self.chunks.get())
+    }
+}
 
 /// Sends one snapshot and waits until the peer has installed it.
 pub(super) async fn send(
@@ -93,7 +117,7 @@ pub(super) async fn serve<SM>(
     connection: &mut Connection,
     from: u64,
     raft: &Raft<TypeConfig, SM>,
-    permits: &Semaphore,
+    reception: &Reception,
     idle_timeout: Duration,
 ) -> Result<(), Error>
 where
@@ -102,18 +126,19 @@ where
     while let Some(frame) = with_timeout(idle_timeout, connection.next_frame()).await? {
         let content = content_of(MessageKind::SnapshotBegin, &frame)?;
         let begin = messages::decode_snapshot_begin(from, &content)?;
-        let Ok(_permit) = permits.try_acquire() else {
+        let Ok(_permit) = reception.permits.try_acquire() else {
             answer::<()>(connection, MessageKind::SnapshotBegin, Err(Denial::Busy)).await?;
             continue;
         };
         answer(connection, MessageKind::SnapshotBegin, Ok(())).await?;
-        let data = receive(connection, begin.bytes).await?;
+        let data = receive(connection, begin.bytes, &reception.chunks).await?;
         let last = begin.meta.last_log_id;
         let snapshot = Snapshot {
             meta: begin.meta,
             snapshot: data,
         };
         let installing = async {
+            let _installing = reception.installs.try_acquire();
             let installed = raft.install_full_snapshot(begin.vote, snapshot).await.ok();
             if installed
                 .as_ref()
@@ -131,7 +156,11 @@ where
 }
 
 /// Receives all chunks of a snapshot. The last one is not answered here.
-async fn receive(connection: &mut Connection, bytes: u64) -> Result<Bytes, Error> {
+async fn receive(
+    connection: &mut Connection,
+    bytes: u64,
+    chunks: &Counter,
+) -> Result<Bytes, Error> {
     let mut data = Vec::new();
     let mut hasher = crc32fast::Hasher::new();
     loop {
@@ -151,6 +180,7 @@ async fn receive(connection: &mut Connection, bytes: u64) -> Result<Bytes, Error
             ));
         }
         data.extend_from_slice(&chunk.data);
+        chunks.add_one();
         if received == bytes {
             return Ok(data.into());
         }

@@ -283,6 +283,7 @@ mod tests {
             Topic::Replacement,
             Topic::Versions,
             Topic::Damage,
+            Topic::Replication,
             Topic::StickyPlaces,
             Topic::OrphanedLocks,
         ] {

@@ -5,6 +5,7 @@ mod copies;
 mod crash;
 mod diverged;
 pub(crate) mod flood;
+mod large_packets;
 mod memory;
 mod pause;
 mod queues;

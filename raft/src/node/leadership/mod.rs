@@ -11,6 +11,7 @@
 //! | [`monitor`] | what this node sees of the cluster, several times per heartbeat |
 //! | [`proposals`] | what enters the log, and in which order |
 //! | [`catch_up`] | whether this node has applied what the cluster has committed |
+//! | [`standstill`] | whether a member is behind and makes no progress |
 //! | [`failover`] | whether a majority has lost the leader, so that it can be replaced at once |
 //! | [`silence`], [`patience`] | whether the leader's host has gone silent |
 //! | [`first_election`] | how a cluster whose nodes all restarted gets a leader early |
@@ -59,6 +60,7 @@ pub(crate) mod patience;
 pub(crate) mod proposals;
 mod reach;
 pub(crate) mod silence;
+pub(crate) mod standstill;
 pub(crate) mod tunnels;
 
 use std::sync::{Arc, Weak};
@@ -122,9 +124,12 @@ pub(crate) fn spawn(
         period: Duration::from_millis((inputs.heartbeat_ms / LOOKS_PER_HEARTBEAT).max(1)),
         progress: inputs.progress,
         catch_up: CatchUp::default(),
+        is_stuck: Arc::clone(&context.is_stuck),
         reserve: Arc::clone(reserve),
     };
     tasks.spawn("monitor", monitor.run());
+    let standstill = standstill::watch(Arc::clone(context), Weak::clone(&inputs.server));
+    tasks.spawn("standstill", standstill);
 
     let failover = Failover::new(raft.clone(), context.dialer.clone(), inputs.server);
     let heartbeat = Duration::from_millis(inputs.heartbeat_ms);

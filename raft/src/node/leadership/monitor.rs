@@ -1,6 +1,7 @@
 //! The task that looks at Raft and keeps the [`LeadershipRecord`] true to it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engine::lock_table::TokenFloor;
@@ -35,6 +36,8 @@ pub(crate) struct Monitor {
     /// How far the log is applied.
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) catch_up: CatchUp,
+    /// See [`standstill`](super::standstill).
+    pub(crate) is_stuck: Arc<AtomicBool>,
     /// The disk space that the log has set aside.
     pub(crate) reserve: Arc<storage::DiskReserve>,
 }
@@ -91,7 +94,9 @@ impl Monitor {
         let leader = core.leader.filter(|_| heard);
         let client = leader.and_then(|id| self.client_address(id));
         let applied = self.progress.borrow().last_applied.map(|id| id.index());
-        let committed = core.committed.filter(|_| leader.is_some());
+        // A follower that was stuck has to catch up again, like one that had lost its leader.
+        let is_stuck = !leading && self.is_stuck.load(Ordering::Relaxed);
+        let committed = core.committed.filter(|_| leader.is_some() && !is_stuck);
         let caught_up = self.catch_up.observe(committed, applied);
         Some(ClusterView {
             term: core.term,

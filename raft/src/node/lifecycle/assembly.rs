@@ -197,6 +197,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         log_metrics: storage.log_metrics(),
         reserve: storage.reserve(),
         stall: Default::default(),
+        is_stuck: Arc::default(),
         election_timeout: Duration::from_millis(config.election_timeout_ms),
         values,
         identity,

@@ -1,6 +1,7 @@
 //! The state that the tasks of one running node share.
 
 use std::future::ready;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -53,6 +54,8 @@ pub(crate) struct NodeContext {
     pub(crate) reserve: Arc<storage::DiskReserve>,
     /// The work that has waited longest without progress, as of the newest sample.
     pub(crate) stall: watch::Sender<Option<Stall>>,
+    /// True while this follower is behind and makes no progress.
+    pub(crate) is_stuck: Arc<AtomicBool>,
     /// Held while a membership change that this node began is under way.
     pub(crate) membership_change: Arc<Mutex<()>>,
 }

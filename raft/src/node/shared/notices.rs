@@ -23,6 +23,8 @@ pub enum Topic {
     Stalled,
     /// This node cannot form or join a cluster, or cannot reach a majority of it.
     Peers,
+    /// A member gets heartbeats, but is behind and makes no progress.
+    Replication,
     /// Most places for sticky locks and records are taken.
     StickyPlaces,
     /// Sticky locks belong to an identity that no longer exists.
@@ -33,7 +35,7 @@ pub enum Topic {
 
 impl Topic {
     /// The topics that a node of a cluster sets by itself. The server sets the others.
-    const OF_NODE: [Self; 7] = [
+    const OF_NODE: [Self; 8] = [
         Self::Quarantine,
         Self::Replacement,
         Self::Versions,
@@ -41,6 +43,7 @@ impl Topic {
         Self::OtherCluster,
         Self::Stalled,
         Self::Peers,
+        Self::Replication,
     ];
 
     /// Returns true if a node with this notice can't be relied on to grant locks.
@@ -58,6 +61,7 @@ impl Topic {
             Self::OtherCluster => "other_cluster",
             Self::Stalled => "stalled",
             Self::Peers => "peers",
+            Self::Replication => "replication",
             Self::StickyPlaces => "sticky_places",
             Self::OrphanedLocks => "orphaned_locks",
             Self::JobTable => "job_table",

@@ -87,7 +87,7 @@ where
     leader_streams: LeaderStreams,
     slots: ConnectionSlots,
     turned_away: Arc<Semaphore>,
-    snapshot_permits: Semaphore,
+    snapshots: snapshot::Reception,
     log: LogLimiter,
 }
 
@@ -116,7 +116,7 @@ where
                 grace_period: HANDSHAKE_GRACE_PERIOD,
             }),
             turned_away: Arc::new(Semaphore::new(TURNED_AWAY_MAX)),
-            snapshot_permits: Semaphore::new(snapshot::RECEIVED_AT_ONCE_MAX),
+            snapshots: snapshot::Reception::new(),
             log: LogLimiter::default(),
         });
         let (stop, stopped) = watch::channel(false);
@@ -145,6 +145,11 @@ where
     /// Returns true if the leader with this committed vote has an append stream open to this node.
     pub fn has_leader_stream(&self, vote: &Vote) -> bool {
         self.shared.leader_streams.has_open(vote)
+    }
+
+    /// Returns a number that grows while a snapshot arrives, or `None` while one is installed.
+    pub(crate) fn snapshot_progress(&self) -> Option<u64> {
+        self.shared.snapshots.progress()
     }
 
     /// Waits until no connection is accepted any more: after a shutdown, or by a defect.
@@ -292,8 +297,8 @@ where
                     .await
             }
             (ConnectionKind::Snapshot, Some(raft)) => {
-                let permits = &self.snapshot_permits;
-                snapshot::serve(&mut connection, node_id, raft, permits, IDLE_TIMEOUT).await
+                let snapshots = &self.snapshots;
+                snapshot::serve(&mut connection, node_id, raft, snapshots, IDLE_TIMEOUT).await
             }
             (ConnectionKind::Control, _) => {
                 let from = PeerIdentity {

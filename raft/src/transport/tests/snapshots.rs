@@ -100,9 +100,15 @@ async fn a_snapshot_of_entries_that_are_not_durable_yet_is_answered_when_they_ar
     let mut sending = std::pin::pin!(sending);
     let early = tokio::time::timeout(Duration::from_millis(300), &mut sending).await;
     assert!(early.is_err(), "the follower could still lose them");
+    let server = &follower.server.peer_server;
+    tokio::select! {
+        _ = &mut sending => panic!("it was answered early"),
+        () = eventually("it is being installed", || server.snapshot_progress().is_none()) => {}
+    }
 
     drop(stalled);
     sending.await.unwrap();
+    assert_eq!(server.snapshot_progress(), Some(1));
     assert_eq!(appending.await.unwrap(), 3);
     follower.stop().await;
 }
