@@ -169,6 +169,16 @@ END
     return 1
 }
 
+# Succeeds if all pods have been ready for minReadySeconds, and waits that long if need be.
+pods_have_settled() {
+    [ "${min_ready_seconds:-0}" -gt 0 ] && [ "${available:-0}" -lt "$replicas" ] || return 0
+    # Polling `available` could take twice as long, because Kubernetes rechecks it only once in that time.
+    echo "waiting $min_ready_seconds s for clients to learn the pods' addresses"
+    earlier=$pods
+    sleep "$min_ready_seconds"
+    read_pods && [ "$pods" = "$earlier" ]
+}
+
 # Evicts an outdated pod if all others are ready, or sets `finished` if none is left.
 advance() {
     read_pods || return 1
@@ -180,8 +190,8 @@ END
     if [ -n "$missing" ]; then
         awaited="these pods are ready: $missing"
         return 1
-    elif [ "$readiness" != unready ] && [ "${available:-0}" -lt "$replicas" ]; then
-        awaited="all pods have been ready for ${min_ready_seconds:-0} s"
+    elif [ "$readiness" != unready ] && ! pods_have_settled; then
+        awaited="all pods stay ready for $min_ready_seconds s"
         return 1
     fi
     check_voters || return 1

@@ -31,10 +31,11 @@ def helm_upgrade(*values: str) -> list[object]:
             *(f"--set={value}" for value in values)]
 
 
-def take_lock() -> int:
+def take_lock(lease_seconds: int = 10) -> int:
     """Returns the token of a grant. The client has TLS, and knows only the service's name."""
-    granted = ticketing("ticketing-0", "acquire", "--wait=120", "--lease=10", f"--addrs=ticketing.{NAMESPACE}.svc:5225",
-                        "--ca=/etc/ticketing/tls/ca.crt", f"--auth-token-file={SECRETS}/auth-token", "--output=token", "demo")
+    granted = ticketing("ticketing-0", "acquire", "--wait=120", f"--lease={lease_seconds}",
+                        f"--addrs=ticketing.{NAMESPACE}.svc:5225", "--ca=/etc/ticketing/tls/ca.crt",
+                        f"--auth-token-file={SECRETS}/auth-token", "--output=token", "demo")
     assert granted.returncode == 0, granted
     return int(granted.stdout)
 

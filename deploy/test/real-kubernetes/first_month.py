@@ -80,7 +80,8 @@ def grow(script: str = page.block("replicas=5")) -> None:
 
 
 def let_a_new_pod_lead() -> None:
-    page.shell(f"admin leader transfer --to {address(4)} --yes")
+    if leader() != 4:
+        page.shell(f"admin leader transfer --to {address(4)} --yes")
     until("pod 4 leads", lambda: status(0)["leader"] == address(4))
     take_lock()
 
@@ -108,7 +109,7 @@ def use_identities() -> None:
         rights = ["acquire", "release"]
     """)
     replace_all_pods(page.block("identitiesSecretName") + " --set minReadySeconds=0")
-    take_lock()
+    take_lock(lease_seconds=250)
     assert json.loads(page.shell("admin inspect --json demo"))["identity"] == "shop"
 
 
