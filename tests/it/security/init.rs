@@ -175,3 +175,28 @@ fn the_example_tokens_of_the_manual_cause_a_warning() {
         assert_eq!(said.matches("example from the manual").count(), count);
     }
 }
+
+#[test]
+fn an_underscore_in_a_name_for_clients_gets_a_warning() {
+    let site = Site::new();
+    for (arguments, name) in [
+        ("a:5000=peer_a", None),
+        ("--add lock_b", Some("lock_b")),
+        ("--renew --name all_locks", Some("all_locks, lock_b")),
+        ("--dir other lock_c", Some("lock_c")),
+    ] {
+        let said = site.succeed(&format!("ticketing init {arguments} 2>&1"));
+        let rest = said.split("Java clients cannot connect to ").nth(1);
+        assert_eq!(rest.and_then(|rest| rest.split(", because").next()), name);
+    }
+}
+
+#[test]
+fn all_keys_are_on_p256() {
+    let site = Site::new();
+    site.succeed("ticketing init a");
+    for path in ["ca/ca.key", "nodes/a/node.key"] {
+        let key = rcgen::KeyPair::from_pem(&fs::read_to_string(site.path(path)).unwrap());
+        assert_eq!(key.unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
+}

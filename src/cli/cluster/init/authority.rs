@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use raft::transport::{PeerTls, TlsMode};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -155,7 +155,7 @@ impl Authority {
 
 /// Generates an ECDSA key on P-256, which every client library supports.
 pub(super) fn new_key() -> Result<KeyPair, CliError> {
-    KeyPair::generate().map_err(CliError::failure)
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(CliError::failure)
 }
 
 pub(super) fn read_key(directory: &Directory, path: &Path) -> Result<KeyPair, CliError> {

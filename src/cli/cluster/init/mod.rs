@@ -22,6 +22,7 @@ mod hosts;
 mod names;
 mod next_steps;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -182,6 +183,7 @@ fn create(args: &InitArgs, nodes: Vec<Node>) -> Result<(), CliError> {
     }
     directory.add(&files)?;
     warn_of_privileged_ports(&nodes);
+    warn_of_underscores(&nodes, &cluster.names);
     next_steps::written(&args.dir, &cluster);
     next_steps::start(&args.dir, &absolute, &nodes, cluster.opens_admin);
     Ok(())
@@ -236,6 +238,7 @@ fn add(args: &InitArgs, added: &[Node]) -> Result<(), CliError> {
     }
     directory.add(&files)?;
     warn_of_privileged_ports(added);
+    warn_of_underscores(added, &cluster.names);
     for node in added {
         let path = directory.join(folder(node));
         match known.contains(node) {
@@ -296,6 +299,7 @@ fn renew(args: &InitArgs, named: &[Node]) -> Result<(), CliError> {
         files.push(NewFile::public(folder(node).join(CERTIFICATE), certificate));
     }
     let kept = directory.update(files)?;
+    warn_of_underscores(&nodes, &names);
     if end == authority.end {
         complain!(
             "warning: the certificates end early, because the CA expires then: run `ticketing \
@@ -407,5 +411,18 @@ fn warn_of_privileged_ports(nodes: &[Node]) {
     let mut addresses = nodes.iter().flat_map(|node| [&node.client, &node.peer]);
     if let Some(address) = addresses.find(|address| address.port < UNPRIVILEGED_PORT_MIN) {
         complain!("warning: the port of {address} needs a privilege that the systemd unit drops");
+    }
+}
+
+/// The hosts of peer addresses are left out, because only nodes connect to them.
+fn warn_of_underscores(nodes: &[Node], names: &SharedNames) {
+    let hosts = nodes.iter().map(|node| node.client.host.as_str());
+    let hosts = BTreeSet::from_iter(hosts.chain(names.all()).filter(|host| host.contains('_')));
+    if !hosts.is_empty() {
+        complain!(
+            "warning: Java clients cannot connect to {}, because Java's TLS refuses a host name \
+             with an underscore: use a name without one, or an IP address",
+            Vec::from_iter(hosts).join(", ")
+        );
     }
 }
