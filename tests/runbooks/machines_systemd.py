@@ -88,3 +88,61 @@ class Systemd(Runbooks, unittest.TestCase):
                 node.run("systemctl restart ticketing")
                 repeat(node, "systemctl show ticketing | grep -x ExecMainStatus=64" if error else "ticketing health")
             self.assertIn("run this as root", node.run("! sudo --user nobody ticketing config check 2>&1"))
+
+    def test_config_check_follows_links_sandboxes_and_environment_files(self) -> None:
+        fresh = r"""systemctl stop ticketing
+            rm -rf /etc/ticketing/node /etc/letsencrypt /etc/locks /etc/systemd/system/ticketing.service.d
+            install -D -m 0600 -t /etc/ticketing/node ticketing-cluster/nodes/*/*; cd /etc/ticketing/node
+            mkdir /etc/locks /etc/systemd/system/ticketing.service.d
+            unit() { printf '%s\n' '[Service]' "$@" >/etc/systemd/system/ticketing.service.d/test.conf; }
+            key_at() { install -D -m 644 node.key $1; echo TLS_KEY=$1 >>ticketing.env; }
+            certbot() {
+                install -D -m 644 node.key /etc/letsencrypt/archive/1.pem; mkdir /etc/letsencrypt/live
+                ln -s ../archive/1.pem /etc/letsencrypt/live/key.pem; ln -sf $2/live/key.pem node.key
+                chgrp backup /etc/letsencrypt/archive; chmod $1 /etc/letsencrypt/archive
+            }
+        """
+        wildcard = "unit 'EnvironmentFile=-/etc/locks/*.env'"
+        situations = [
+            ("certbot 755 /etc/letsencrypt", None),
+            ("certbot 700 /etc/letsencrypt", "permissions of /etc/letsencrypt/archive"),
+            ("certbot 750 /etc/letsencrypt; unit SupplementaryGroups=backup", None),
+            ("certbot 750 /etc/letsencrypt; unit SupplementaryGroups=mail", "may not read it"),
+            ("certbot 755 ../../letsencrypt", "finds nothing there"),
+            ("certbot 755 /run/keys; unit BindReadOnlyPaths=/etc/letsencrypt:/run/keys", None),
+            ("certbot 700 /run/keys; unit BindReadOnlyPaths=/etc/letsencrypt:/run/keys", "may not read it"),
+            ("mv node.key real.key; ln -s real.key node.key", None),
+            ("mv node.key real.key; ln -s $PWD/real.key node.key", "permissions of /etc/ticketing:"),
+            ("key_at /home/me/key", "ProtectHome hides /home"),
+            ("key_at /home/me/key; unit ProtectHome=read-only", None),
+            ("key_at /home/me/key; unit ProtectHome=tmpfs BindReadOnlyPaths=/home/me", None),
+            ("key_at /home/me/key; unit BindReadOnlyPaths=/home/me", "ProtectHome hides /home"),
+            ("printf '%s\\n' CLUSTER_PEER_TLS{=off,_KEY=/home/me/key} >>ticketing.env", None),
+            ("key_at /var/tmp/key", "PrivateTmp hides /var/tmp"),
+            ("key_at /srv/key; unit InaccessiblePaths=-/srv", "InaccessiblePaths hides /srv"),
+            ("key_at /srv/key; unit TemporaryFileSystem=/srv:ro", "TemporaryFileSystem hides /srv"),
+            ("key_at /var/lib/ticketing/key", None),
+            (r"""printf '# f\374r\nCLUSTER_PEERS="\n  node:5225\n"\n' >>ticketing.env""", None),
+            (r"printf 'NOTE=f\374r\n' >>ticketing.env", "rejects the whole file"),
+            # This systemd is older than 254, so the comment continues.
+            (r"printf '# \\\nLOG_FORMAT=jsno\n' >>ticketing.env", None),
+            ("echo LOG_FORMAT=jsno >>ticketing.env; unit UnsetEnvironment=LOG_FORMAT", None),
+            (wildcard, None),
+            (f"{wildcard}; echo LOG_FORMAT=jsno >/etc/locks/a.env", "jsno"),
+            (f"{wildcard}; for name in a Z; do echo DATA_DIR=/var/lib/ticketing/$name >/etc/locks/$name.env; done", None),
+        ]
+        with Network() as network:
+            node = network.machine("node")
+            node.run("ticketing init node && systemctl enable ticketing")
+            for situation, error in situations:
+                with self.subTest(situation):
+                    node.run(f"{fresh}{situation}; systemctl daemon-reload")
+                    said = node.run("ticketing config check 2>&1 && echo 0 || echo $?")
+                    node.run("systemctl start ticketing")
+                    repeat(node, "systemctl show ticketing | grep -x ExecMainStatus=64" if error else "ticketing health")
+                    self.assertRegex(said, f"{error}.*\n64$" if error else "\n0$")
+            node.run("systemctl stop ticketing")
+            self.assertEqual(node.run("ticketing data inspect"), node.run("ticketing data inspect /var/lib/ticketing/a"))
+            node.run(f"{fresh}unit RootDirectory=/srv; systemctl daemon-reload")
+            for command in ("config check", "data inspect"):
+                self.assertIn("cannot follow its RootDirectory", node.run(f"! ticketing {command} 2>&1"))

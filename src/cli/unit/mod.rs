@@ -3,20 +3,22 @@
 //! systemd is asked for them, so a drop-in that moves the data directory is honoured. A guess could
 //! restore a backup into a directory that the node never reads.
 
+mod environment_file;
 mod files;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{fs, io};
 
 use crate::config::{
-    Config, ConfigError, SETTINGS, Setting, Source, check_variables, from_variables,
-    overridden_variables,
+    Config, ConfigError, PEER_TLS, SETTINGS, Setting, Source, check_variables, from_variables,
+    is_own_variable, overridden_variables,
 };
 use crate::input::text;
 use crate::logging::LogFilter;
-use files::{Account, ServiceView};
+use files::{Account, Hidden, ServiceView};
+
+const BY_HAND: &str = "pass the node's settings as flags or variables";
 
 /// The properties of `ticketing.service`, as `systemctl show` prints them.
 pub(super) struct Unit(String);
@@ -54,6 +56,11 @@ impl Unit {
         assigned(&self.0, name).next().unwrap_or_default()
     }
 
+    fn list(&self, name: &'static str) -> Vec<String> {
+        let all = assigned(&self.0, name).flat_map(words);
+        all.filter(|word| !word.is_empty()).collect()
+    }
+
     /// Reads the variables. Fails if a flag overrides one of the `needed` settings.
     pub(super) fn variables(&self, needed: &[&Setting]) -> Result<Variables, String> {
         let has_flag = |line: &str| {
@@ -64,30 +71,44 @@ impl Unit {
         if assigned(&self.0, "ExecStart").any(has_flag) {
             return Err("its ExecStart has flags that override its variables".to_owned());
         }
+        for name in ["RootDirectory", "RootImage"] {
+            if !self.property(name).is_empty() {
+                return Err(format!("this command cannot follow its {name}: {BY_HAND}"));
+            }
+        }
+        if self
+            .list("PassEnvironment")
+            .iter()
+            .any(|name| is_own_variable(name))
+        {
+            return Err(format!(
+                "this command cannot follow its PassEnvironment: {BY_HAND}"
+            ));
+        }
         let mut variables = Variables::default();
-        for line in assigned(&self.0, "Environment") {
-            words(line).iter().for_each(|word| variables.assign(word));
+        for word in self.list("Environment") {
+            if let Some((name, value)) = word.split_once('=') {
+                variables.values.insert(name.to_owned(), value.to_owned());
+            }
         }
         // As in systemd, the files override `Environment`, and a later file an earlier one.
         for line in assigned(&self.0, "EnvironmentFiles") {
-            let (path, options) = line.rsplit_once(" (").unwrap_or((line, ""));
-            let content = match fs::read_to_string(path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    if options.contains("ignore_errors=no") {
-                        variables.missing_file = Some(path.to_owned());
-                    }
-                    continue;
+            let (pattern, options) = line.rsplit_once(" (").unwrap_or((line, ""));
+            let count_before = variables.files.len();
+            for path in environment_file::expand(pattern)? {
+                if let Some(assignments) = environment_file::read(&path)? {
+                    variables.values.extend(assignments);
+                    variables.files.push(path);
                 }
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                    return Err(format!("cannot read {path}: run this as root"));
-                }
-                read => read.map_err(|error| format!("cannot read {path}: {error}"))?,
-            };
-            for line in content.replace("\\\n", "").lines() {
-                variables.assign(line);
             }
-            variables.files.push(path.to_owned());
+            if variables.files.len() == count_before && options.contains("ignore_errors=no") {
+                variables.missing_file = Some(pattern.to_owned());
+            }
         }
+        let unset = self.list("UnsetEnvironment");
+        variables.values.retain(|name, value| {
+            !unset.contains(name) && !unset.contains(&format!("{name}={value}"))
+        });
         Ok(variables)
     }
 
@@ -106,7 +127,12 @@ impl Unit {
             return Err(format!("its EnvironmentFile {path} is missing"));
         }
         let view = self.view(&systemctl("cat")?);
+        let peer_tls = variables.value(PEER_TLS).unwrap_or_default();
+        let is_peer_tls_off = text::clean(&peer_tls).eq_ignore_ascii_case("off");
         for setting in SETTINGS.iter().filter(|one| one.placeholder() == "FILE") {
+            if is_peer_tls_off && setting.flag.starts_with(PEER_TLS.flag) {
+                continue;
+            }
             if let Some((source, path)) = variables.lookup(setting) {
                 let name = source.name(setting);
                 let found = view
@@ -121,30 +147,47 @@ impl Unit {
     /// Takes the credentials from `unit_files`, because `systemctl show` cannot print them.
     fn view(&self, unit_files: &str) -> ServiceView {
         let binds = ["BindPaths", "BindReadOnlyPaths"].map(|name| self.property(name));
-        let (user, group) = (self.property("User"), self.property("Group"));
-        // What a further group or a capability permits is not worked out.
-        let is_plain = ["", user].contains(&group)
-            && self.property("SupplementaryGroups").is_empty()
-            && self.property("AmbientCapabilities").is_empty();
+        let groups = [self.list("Group"), self.list("SupplementaryGroups")].concat();
+        let ignores_modes = self.property("AmbientCapabilities").contains("cap_dac_");
         let is_dynamic = self.property("DynamicUser") == "yes";
         ServiceView::new(
             self.property("WorkingDirectory"),
             binds.into_iter().flat_map(str::split_whitespace),
             assigned(unit_files, "LoadCredential"),
-            Account::find(user, is_dynamic).filter(|_| is_plain),
+            self.hidden_paths(),
+            Account::find(self.property("User"), &groups, is_dynamic).filter(|_| !ignores_modes),
         )
+    }
+
+    fn hidden_paths(&self) -> Vec<Hidden> {
+        let mut hidden = Vec::new();
+        for (property, paths) in [
+            ("ProtectHome", &["/home", "/root", "/run/user"][..]),
+            ("PrivateTmp", &["/tmp", "/var/tmp"]),
+        ] {
+            let value = self.property(property);
+            if !["", "no", "read-only"].contains(&value) {
+                let allows_binds = (property, value) != ("ProtectHome", "yes");
+                hidden.extend(
+                    paths
+                        .iter()
+                        .map(|path| Hidden::new(path, property, allows_binds)),
+                );
+            }
+        }
+        for (property, allows_binds) in
+            [("InaccessiblePaths", false), ("TemporaryFileSystem", true)]
+        {
+            for entry in self.list(property) {
+                let path = entry.split(':').next().unwrap_or_default();
+                hidden.push(Hidden::new(path, property, allows_binds));
+            }
+        }
+        hidden
     }
 }
 
 impl Variables {
-    /// A comment gets a name that begins with `#`, which is never looked up.
-    fn assign(&mut self, assignment: &str) {
-        if let Some((name, value)) = assignment.split_once('=') {
-            let value = text::clean(value).to_owned();
-            self.values.insert(text::trim(name).to_owned(), value);
-        }
-    }
-
     fn get(&self, name: &str) -> Option<String> {
         self.values.get(name).cloned()
     }
@@ -217,6 +260,8 @@ pub(super) fn state_directory(dir: PathBuf) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::config::{CLUSTER_PEERS, CLUSTER_SELF, DATA_DIR};
 
