@@ -164,14 +164,18 @@ spec:
           annotations:
             summary: A limit is reached
             description: New requests are answered "busy" for want of room for {{ $labels.gate }}.
+        # Only the nodes know a certificate's lifetime, so their notices decide whether a renewal is
+        # late. There is no `for`, because a short-lived certificate may have only minutes left.
         - alert: TicketingCertificateEnding
-          expr: ticketing_certificate_remaining_seconds < 14 * 86400
-          for: 5m
+          expr: |
+            ticketing_certificate_remaining_seconds < 14 * 86400
+            unless ignoring (file)
+            max without (topic) (ticketing_notice{topic=~"certificate_expiring|certificate_expired"}) == 0
           labels:
             severity: warning
           annotations:
             summary: A certificate ends within two weeks
-            description: Renew --{{ $labels.file }} of {{ $labels.pod }}{{ $labels.instance }}.
+            description: Renew --{{ $labels.file }} of {{ $labels.pod }}{{ $labels.instance }} if "ticketing status" names that node.
         - alert: TicketingReloadRefused
           expr: ticketing_reloads_refused > 0
           for: 5m

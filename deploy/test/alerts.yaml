@@ -249,7 +249,7 @@ tests:
           - exp_labels: {severity: warning, pod: ticketing-0, file: tls-cert}
             exp_annotations:
               summary: A certificate ends within two weeks
-              description: Renew --tls-cert of ticketing-0.
+              description: Renew --tls-cert of ticketing-0 if "ticketing status" names that node.
       - {eval_time: 22m, alertname: TicketingReloadRefused, exp_alerts: []}
       - eval_time: 28m
         alertname: TicketingReloadRefused
@@ -260,6 +260,38 @@ tests:
               description: The log of ticketing-0 says what is wrong with it.
       - {eval_time: 35m, alertname: TicketingCertificateEnding, exp_alerts: []}
       - {eval_time: 35m, alertname: TicketingReloadRefused, exp_alerts: []}
+
+  - name: a certificate of one hour is renewed early, then late, and then not at all
+    interval: 1m
+    input_series:
+      - series: ticketing_certificate_remaining_seconds{pod="ticketing-0", file="tls-cert"}
+        values: 3600-60x39 3600-60x56 3600-60x70
+      - series: ticketing_certificate_remaining_seconds{pod="ticketing-0", file="peer-tls-ca"}
+        values: 300000000-60x167
+      - series: ticketing_notice{pod="ticketing-0", topic="certificate_expiring"}
+        values: 0x154 1x2 0x9
+      - series: ticketing_notice{pod="ticketing-0", topic="certificate_expired"}
+        values: 0x157 1x9
+      - series: ticketing_notice{pod="ticketing-0", topic="versions"}
+        values: 1x167
+    alert_rule_test:
+      - {eval_time: 39m, alertname: TicketingCertificateEnding, exp_alerts: []}
+      - {eval_time: 96m, alertname: TicketingCertificateEnding, exp_alerts: []}
+      - {eval_time: 154m, alertname: TicketingCertificateEnding, exp_alerts: []}
+      - eval_time: 155m
+        alertname: TicketingCertificateEnding
+        exp_alerts:
+          - exp_labels: {severity: warning, pod: ticketing-0, file: tls-cert}
+            exp_annotations:
+              summary: A certificate ends within two weeks
+              description: Renew --tls-cert of ticketing-0 if "ticketing status" names that node.
+      - eval_time: 165m
+        alertname: TicketingCertificateEnding
+        exp_alerts:
+          - exp_labels: {severity: warning, pod: ticketing-0, file: tls-cert}
+            exp_annotations:
+              summary: A certificate ends within two weeks
+              description: Renew --tls-cert of ticketing-0 if "ticketing status" names that node.
 
   - name: a disk that fills
     interval: 30s

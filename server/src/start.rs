@@ -163,10 +163,12 @@ pub async fn serve(
     let mut stop_signal = pin!(stop_signal);
     let history = config.history.clone();
     let history = history.map(|history| Arc::new(History::new(history.log_prefixes)));
+    let mut is_new = false;
     let node = match &config.cluster {
         Some(cluster) => {
             let start = async {
                 let storage = open_storage(cluster, host).await?;
+                is_new = storage.cluster_id().is_none();
                 start_node(cluster, storage, history.clone(), host).await
             };
             // Replaying a long log takes seconds, and a node may be given up at any step of it.
@@ -231,7 +233,8 @@ pub async fn serve(
     let timed_node = node.clone().zip(election_timeout);
     let view = server.view().clone();
     let of_node = crate::conditions::log(view.clone(), timed_node, notices);
-    let of_files = crate::conditions::watch_files(own, view, node.clone(), files, file_notices);
+    let of_files =
+        crate::conditions::watch_files(own, is_new, view, node.clone(), files, file_notices);
     let conditions = async { tokio::join!(of_node, of_files) };
     tokio::select! {
         (never, _) = conditions => match never {},

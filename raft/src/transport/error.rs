@@ -6,6 +6,7 @@ use std::time::Duration;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use serde::{Deserialize, Serialize};
 use support::codec;
+use support::tls::explain_io;
 
 use super::frame::FrameTooLong;
 use crate::format_version::Versions;
@@ -29,10 +30,10 @@ pub enum Error {
     #[error("no answer within {0:?}")]
     Timeout(Duration),
     /// The connection failed, or ended inside a message or before an answer.
-    #[error("connection lost: {0}")]
+    #[error("connection lost: {}", explain_io(.0))]
     Lost(#[from] io::Error),
     /// No TLS session came about.
-    #[error("TLS failed: {0}")]
+    #[error("TLS failed: {}", explain_io(.0))]
     Tls(io::Error),
     /// One of the two refuses the other.
     #[error("refused: {0}")]

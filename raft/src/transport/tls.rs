@@ -116,7 +116,7 @@ impl PeerTls {
 }
 
 /// Returns true if the certificate is for the host of `address` (`host:port`).
-pub(super) fn is_for(certificate: &CertificateDer<'_>, address: &str) -> bool {
+pub fn is_certificate_for(certificate: &CertificateDer<'_>, address: &str) -> bool {
     ParsedCertificate::try_from(certificate)
         .and_then(|parsed| verify_server_name(&parsed, &host(address)?))
         .is_ok()

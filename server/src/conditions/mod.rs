@@ -15,7 +15,7 @@ mod sticky;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raft::Node;
 use raft::node::Notices;
@@ -25,21 +25,33 @@ use tokio::time::{sleep, timeout};
 use crate::reload::ReloadStatus;
 use crate::sessions::ServerView;
 use cluster::ClusterWarnings;
-use files::{FileNotices, NodeFiles};
+use files::{Evidence, FileNotices, MismatchWatch, NodeFiles};
 use gates::GateWarnings;
 use interval::POLL_INTERVAL;
 pub(crate) use sticky::notices;
 
-/// Keeps `notices` up to date until the future is dropped. `address` is this node's client address.
+/// Keeps `notices` up to date until the future is dropped. `address` is this node's client address,
+/// and `is_new` is true if it started without data.
 pub(crate) async fn watch_files(
     address: String,
+    is_new: bool,
     server: ServerView,
     node: Option<Arc<Node>>,
     files: Reloadable<ReloadStatus>,
     notices: Arc<FileNotices>,
 ) -> Infallible {
+    let mut mismatch = MismatchWatch::default();
     loop {
-        let own = NodeFiles::new(&address, server.identities().get().hash(), &files.get());
+        let (files, now) = (files.get(), SystemTime::now());
+        let evidence = Evidence {
+            authenticated: server.metrics().authenticated.get(),
+            refusals: server.metrics().certificate_refusals.get(),
+            is_new_among_matching: is_new && notices.most_certificates_match(),
+        };
+        let mut own = NodeFiles::new(&address, server.identities().get().hash(), &files, now);
+        own.mismatch = mismatch
+            .poll(&files.certificates, evidence, now)
+            .map(str::to_owned);
         let members = node
             .as_ref()
             .map(|node| node.overview().members)

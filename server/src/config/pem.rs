@@ -7,13 +7,13 @@ use std::time::SystemTime;
 
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use support::tls::crypto_provider;
+use support::tls::{SUPPORTED_KEYS, crypto_provider};
 
 use super::certificate::CertificateFields;
 use super::reader::{ConfigError, Reader};
 use super::settings::Setting;
 use crate::input::pem::{PemCertificate, PemFile};
-use crate::reload::CertificateEnd;
+use crate::reload::{CertificateFile, Validity};
 
 /// The advice for a node's certificate that expires.
 pub const RENEW_CERTIFICATE: &str =
@@ -29,6 +29,10 @@ pub(super) struct OwnCertificate {
     pub(super) key: PrivateKeyDer<'static>,
     /// The reason why rustls refuses it at the other end of a connection, whatever that trusts.
     pub(super) fault: Option<&'static str>,
+    pub(super) fields: CertificateFields,
+    /// The period of its direct issuer, if that is in the chain.
+    pub(super) issuer: Option<Validity>,
+    pub(super) file: CertificateFile,
 }
 
 /// The authorities of a bundle that have not expired.
@@ -47,29 +51,66 @@ struct Certificate {
 impl Certificate {
     /// Returns half a sentence if it has expired.
     fn expiry(&self) -> Option<String> {
-        let (line, end) = (self.line, self.fields.end);
+        let (line, end) = (self.line, self.fields.validity.end);
         let at = humantime::format_rfc3339_seconds(end);
         (end < SystemTime::now()).then(|| format!("the certificate in line {line} expired at {at}"))
     }
 }
 
-/// Reads a chain in which no certificate has expired, and the key of its first certificate.
+/// Reads a chain whose first certificate has not expired, and that certificate's key.
+///
+/// An expired issuer gets only a warning. It may be a cross-signature of a CA that the clients
+/// trust directly, and nothing in the file tells the two apart.
 pub(super) fn own_certificate(
     reader: &Reader<'_>,
     chain_setting: &Setting,
     key_setting: &Setting,
 ) -> Result<OwnCertificate, ConfigError> {
     let chain = certificates(reader, chain_setting)?;
-    if let Some(expiry) = chain.iter().find_map(Certificate::expiry) {
+    if let Some(expiry) = chain[0].expiry() {
         return Err(reader.refuse(chain_setting, format_args!("{expiry}: {RENEW_CERTIFICATE}")));
     }
     let path = reader.secret_path(key_setting)?.unwrap_or_default();
     let key = PemFile::read(&path).and_then(|file| file.private_key());
     let key = key.map_err(|error| reader.refuse(key_setting, error))?;
     check_pair(reader, (chain_setting, &chain), (key_setting, &key))?;
-    let fault = fault(chain[0].fields);
-    let chain = in_use(reader, chain_setting, chain);
-    Ok(OwnCertificate { chain, key, fault })
+    let (fields, now) = (chain[0].fields.clone(), SystemTime::now());
+    for (index, one) in chain.iter().enumerate() {
+        if let Some(fault) = one.fields.validity.fault(now) {
+            let advice = match index {
+                0 => "clients will refuse it until then, unless this machine's clock is wrong",
+                _ => {
+                    "remove it if no client needs it, as with an old cross-signature, or else \
+                      replace it"
+                }
+            };
+            let doubt = format_args!("the certificate in line {} {fault}: {advice}", one.line);
+            reader.warn(chain_setting, doubt);
+        }
+    }
+    let rest = chain[1..].iter().map(|one| &one.fields);
+    // A cross-signed issuer can be there twice, and clients need only one of the two.
+    let issuers = rest.clone().filter(|one| one.subject == fields.issuer);
+    let issuer = issuers
+        .map(|one| one.validity)
+        .max_by_key(|one| (one.fault(now).is_none(), one.end));
+    let (mut needed, others): (Vec<_>, _) = rest
+        .map(|one| one.validity)
+        .partition(|one| Some(*one) == issuer && one.fault(now).is_none());
+    needed.push(fields.validity);
+    Ok(OwnCertificate {
+        chain: chain.into_iter().map(|one| one.der).collect(),
+        key,
+        fault: fault(&fields),
+        fields,
+        issuer,
+        file: CertificateFile {
+            flag: chain_setting.flag,
+            needed,
+            others,
+            served: None,
+        },
+    })
 }
 
 /// Reads a bundle of authorities. One that has expired gets a warning and is left out, since
@@ -95,7 +136,12 @@ pub(super) fn authorities(
             format_args!("{expiry} and is not trusted: remove it"),
         );
     }
-    let valid = in_use(reader, setting, valid);
+    reader.certificates.borrow_mut().push(CertificateFile {
+        flag: setting.flag,
+        needed: valid.iter().map(|one| one.fields.validity).collect(),
+        ..CertificateFile::default()
+    });
+    let valid = valid.into_iter().map(|one| one.der).collect();
     Ok(Authorities { valid, expired })
 }
 
@@ -117,19 +163,6 @@ fn certificates(reader: &Reader<'_>, setting: &Setting) -> Result<Vec<Certificat
     certificates.into_iter().map(parse).collect()
 }
 
-/// Notes when these certificates expire, for the metric and the notices.
-fn in_use(
-    reader: &Reader<'_>,
-    setting: &Setting,
-    certificates: Vec<Certificate>,
-) -> Vec<CertificateDer<'static>> {
-    let (flag, ends) = (setting.flag, certificates.iter().map(|one| one.fields.end));
-    let range = ends.clone().min().zip(ends.max());
-    let end = range.map(|(at, last)| CertificateEnd { flag, at, last });
-    reader.certificates.borrow_mut().extend(end);
-    certificates.into_iter().map(|one| one.der).collect()
-}
-
 /// Checks that the key belongs to the first certificate of the chain.
 fn check_pair(
     reader: &Reader<'_>,
@@ -140,8 +173,7 @@ fn check_pair(
         .key_provider
         .load_private_key(key.clone_key());
     let signer = signer.map_err(|_| {
-        let allowed = "the key is malformed or unsupported: use RSA with 2048 to 4096 bits, \
-                       ECDSA on P-256 or P-384, or Ed25519";
+        let allowed = format_args!("the key is malformed or unsupported: use {SUPPORTED_KEYS}");
         reader.refuse(key_setting, allowed)
     })?;
     let matches =
@@ -167,20 +199,20 @@ fn check_pair(
             reader.refuse(key_setting, why)
         }
         // Such as version 1, which `openssl x509 -req` makes when it is given no extensions.
-        _ => match fault(chain[0].fields) {
+        _ => match fault(&chain[0].fields) {
             Some(fault) => reader.refuse(chain_setting, fault),
             None => reader.refuse(chain_setting, format_args!("cannot use it: {error}")),
         },
     })
 }
 
-fn fault(own: CertificateFields) -> Option<&'static str> {
+fn fault(own: &CertificateFields) -> Option<&'static str> {
     if own.is_authority {
         Some(
             "the certificate is a CA certificate (CA:TRUE), the default of `openssl req -x509`: \
              reissue it with `-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST`",
         )
-    } else if !own.has_names {
+    } else if own.names.is_empty() {
         Some(
             "the certificate has no subjectAltName, and clients ignore its common name: reissue \
              it with `-addext subjectAltName=DNS:HOST`, or IP:ADDRESS",

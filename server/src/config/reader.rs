@@ -17,7 +17,7 @@ use super::settings::{ALLOW_READABLE_SECRETS, PREFIX, SETTINGS, Setting, Setting
 use crate::input::duration::{self, Unit};
 use crate::input::secrets::{self, WrittenSecret};
 use crate::input::{text, value};
-use crate::reload::{CertificateEnd, Loaded, WatchedFiles};
+use crate::reload::{CertificateFile, Loaded, WatchedFiles};
 
 /// Shortest token, or secret of a cluster, that is accepted beyond loopback, in bytes.
 pub(super) const SECRET_BYTES_MIN: usize = 16;
@@ -60,8 +60,8 @@ pub(super) struct Reader<'a> {
     lookup: Lookup<'a>,
     /// The files behind the values that [`reloadable`](Self::reloadable) has made.
     pub(super) watched: RefCell<Vec<WatchedFiles>>,
-    /// The ends of the certificates that were read.
-    pub(super) certificates: RefCell<Vec<CertificateEnd>>,
+    /// The certificates that were read.
+    pub(super) certificates: RefCell<Vec<CertificateFile>>,
     /// A line about each value that is allowed but probably not meant.
     pub(super) warnings: RefCell<Vec<String>>,
 }

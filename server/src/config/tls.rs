@@ -1,13 +1,16 @@
 //! The settings of TLS.
 
-use raft::transport::{PeerTls, TlsMode};
+use raft::transport::{PeerTls, TlsMode, is_certificate_for};
 use rustls::{CertificateError, ServerConfig};
 use support::reloadable::Reloadable;
-use support::tls::crypto_provider;
+use support::tls::{crypto_provider, explain, unsupported_signature};
 
 use super::pem::{OwnCertificate, authorities, own_certificate};
 use super::reader::{ConfigError, Reader};
-use super::settings::{PEER_TLS, PEER_TLS_CA, PEER_TLS_CERT, PEER_TLS_KEY, TLS_CERT, TLS_KEY};
+use super::settings::{
+    CLUSTER_SELF, PEER_TLS, PEER_TLS_CA, PEER_TLS_CERT, PEER_TLS_KEY, TLS_CERT, TLS_KEY,
+};
+use crate::reload::ServedChain;
 
 /// Reads the certificate for clients, who present none; `None` if they are served in plaintext.
 pub(super) fn for_clients(
@@ -24,12 +27,16 @@ pub(super) fn for_clients(
 }
 
 fn server_config(reader: &Reader<'_>) -> Result<ServerConfig, ConfigError> {
-    let OwnCertificate { chain, key, fault } = own_certificate(reader, TLS_CERT, TLS_KEY)?;
-    // Clients that use OpenSSL accept such a certificate, so it may be in use.
-    if let Some(fault) = fault {
-        let doubt = format_args!("the command line and the Rust client will refuse it: {fault}");
-        reader.warn(TLS_CERT, doubt);
-    }
+    let own = own_certificate(reader, TLS_CERT, TLS_KEY)?;
+    let served = examine(reader, &own);
+    let OwnCertificate {
+        chain,
+        key,
+        mut file,
+        ..
+    } = own;
+    file.served = Some(served);
+    reader.certificates.borrow_mut().push(file);
     ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
@@ -38,6 +45,55 @@ fn server_config(reader: &Reader<'_>) -> Result<ServerConfig, ConfigError> {
             let why = format_args!("cannot use it with the certificate {certificate}: {error}");
             reader.refuse(TLS_KEY, why)
         })
+}
+
+/// Warns of each reason for clients to refuse a certificate. None is an error, because other TLS
+/// libraries are more lenient, and a proxy may verify another name, or nothing.
+fn examine(reader: &Reader<'_>, own: &OwnCertificate) -> ServedChain {
+    const RUSTLS_REFUSES: &str = "the command line and the Rust client will refuse it";
+    let mut mismatch = None;
+    let mut warn = |summary, doubt: &str| {
+        reader.warn(TLS_CERT, doubt);
+        mismatch.get_or_insert(summary);
+    };
+    if let Some(fault) = own.fault {
+        warn(
+            "is a CA certificate, or names no host",
+            &format!("{RUSTLS_REFUSES}: {fault}"),
+        );
+    }
+    if !own.fields.is_for_servers {
+        let doubt = "the certificate is not for servers, so clients will refuse it: reissue it \
+                     with extendedKeyUsage=serverAuth";
+        warn("is not for servers (serverAuth)", doubt);
+    }
+    let mut supported = crypto_provider()
+        .signature_verification_algorithms
+        .all
+        .iter();
+    if !supported.any(|one| one.signature_alg_id().as_ref() == own.fields.signature_algorithm) {
+        let doubt = format!("{RUSTLS_REFUSES}: {}", unsupported_signature());
+        warn("has an unsupported signature", &doubt);
+    }
+    let address = reader.given(CLUSTER_SELF);
+    let has_own_host = address
+        .as_ref()
+        .is_some_and(|address| is_certificate_for(&own.chain[0], address));
+    if let Some(address) = address.filter(|_| !has_own_host) {
+        let doubt = format!(
+            "the certificate is not for the host of {address}, so clients will refuse it there: \
+             add that host to its subjectAltName, unless all clients use another name, such as a \
+             proxy's"
+        );
+        warn("is not for that host", &doubt);
+    }
+    ServedChain {
+        own: own.fields.validity,
+        issuer: own.issuer,
+        names: own.fields.names.clone(),
+        has_own_host,
+        mismatch,
+    }
 }
 
 /// Reads the certificates of the node at the peer address `own`; `None` if their TLS is off.
@@ -60,15 +116,24 @@ pub(super) fn for_peers(
         return Err(reader.refuse(missing, "--peer-tls needs it"));
     }
     let read = move |reader: &Reader<'_>| {
-        let OwnCertificate { chain, key, fault } =
-            own_certificate(reader, PEER_TLS_CERT, PEER_TLS_KEY)?;
+        let OwnCertificate {
+            chain,
+            key,
+            fault,
+            file,
+            ..
+        } = own_certificate(reader, PEER_TLS_CERT, PEER_TLS_KEY)?;
         if let Some(fault) = fault {
             return Err(reader.refuse(PEER_TLS_CERT, fault));
         }
+        reader.certificates.borrow_mut().push(file);
         let authorities = authorities(reader, PEER_TLS_CA)?;
         PeerTls::new(mode, &own, chain, key, authorities.valid).map_err(|error| {
             let allowed = requirement(&error, &own, &authorities.expired);
-            reader.refuse(PEER_TLS_CERT, format_args!("{allowed}: {error}"))
+            reader.refuse(
+                PEER_TLS_CERT,
+                format_args!("{allowed}: {}", explain(&error)),
+            )
         })
     };
     reader.reloadable(&files, read).map(Some)
@@ -76,7 +141,10 @@ pub(super) fn for_peers(
 
 /// Returns the requirement that a node's certificate has failed with `error`.
 fn requirement(error: &rustls::Error, own: &str, expired: &[String]) -> String {
-    use CertificateError::{BadSignature, InvalidPurpose, InvalidPurposeContext, UnknownIssuer};
+    use CertificateError::{
+        BadSignature, ExpiredContext, InvalidPurpose, InvalidPurposeContext, NotValidYetContext,
+        UnknownIssuer,
+    };
     match error {
         rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
             let expired = expired.iter().map(|expiry| format!(" (there, {expiry})"));
@@ -88,6 +156,9 @@ fn requirement(error: &rustls::Error, own: &str, expired: &[String]) -> String {
         }
         rustls::Error::InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. }) => {
             "it needs extendedKeyUsage=serverAuth,clientAuth".to_owned()
+        }
+        rustls::Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. }) => {
+            "it and the issuers that lead to --peer-tls-ca must be valid now".to_owned()
         }
         _ => format!(
             "it must be signed by --peer-tls-ca, and be for the host of {own} as server and client"

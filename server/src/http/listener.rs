@@ -94,7 +94,10 @@ async fn open(
     };
     let failure = match timeout_at(deadline, Box::pin(tls.accept(socket))).await {
         Ok(Ok(stream)) => return Some(Box::new(stream)),
-        Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => ClientFailure::Tls,
+        Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
+            server.metrics().count_if_certificate_refused(&error);
+            ClientFailure::Tls
+        }
         Ok(Err(_)) => ClientFailure::Lost,
         Err(_) => ClientFailure::HandshakeTimeout,
     };

@@ -8,6 +8,7 @@
 //! - *A half-written file.* Half a token is a token too, so the checks are not enough. The files
 //!   must be the same at two looks in a row, and again after they were checked. And a file that
 //!   ended with a line break must still do so.
+//! - *A certificate that is not valid yet.* A start has no other, but a reload keeps the old one.
 //!
 //! Not answered: a writer that stops for good exactly between two lines.
 
@@ -20,28 +21,18 @@ use std::time::SystemTime;
 
 use support::reloadable::Reloadable;
 
+use super::certificates::{CertificateFile, ServedChain};
 use crate::input::text;
 
 /// Most bytes of a file that are compared.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The first end among the certificates in one file.
-#[derive(Clone, Copy, Debug)]
-pub struct CertificateEnd {
-    /// The flag that names the file, without its dashes.
-    pub flag: &'static str,
-    /// The end, by the wall clock.
-    pub at: SystemTime,
-    /// The last end in the same file.
-    pub last: SystemTime,
-}
-
 /// A value that was made of files.
 pub struct Loaded<T> {
     /// The value.
     pub value: T,
-    /// The ends of the certificates in it.
-    pub certificates: Vec<CertificateEnd>,
+    /// The certificates in it.
+    pub certificates: Vec<CertificateFile>,
     /// A line about each part of the files that is allowed but probably not meant.
     pub warnings: Vec<String>,
 }
@@ -66,7 +57,7 @@ pub struct WatchedFiles {
     name: String,
     paths: Vec<PathBuf>,
     load: Arc<dyn Fn() -> Result<Loaded<Install>, String> + Send + Sync>,
-    certificates: Vec<CertificateEnd>,
+    certificates: Vec<CertificateFile>,
     warnings: Vec<String>,
     in_use: Contents,
     last_seen: Contents,
@@ -110,7 +101,7 @@ impl WatchedFiles {
         &self.name
     }
 
-    pub(super) fn certificates(&self) -> &[CertificateEnd] {
+    pub(super) fn certificates(&self) -> &[CertificateFile] {
         &self.certificates
     }
 
@@ -135,7 +126,9 @@ impl WatchedFiles {
         if !is_due && occasion == Occasion::Timer {
             return None;
         }
-        let loaded = self.check_complete(&seen).and_then(|()| (self.load)());
+        let loaded = self
+            .check_complete(&seen)
+            .and_then(|()| self.load_replacement());
         if contents(&self.paths) != seen {
             return None;
         }
@@ -152,6 +145,15 @@ impl WatchedFiles {
                 is_news.then_some(Err(error))
             }
         }
+    }
+
+    fn load_replacement(&self) -> Result<Loaded<Install>, String> {
+        let loaded = (self.load)()?;
+        let old = ServedChain::among(&self.certificates);
+        if let Some((new, old)) = ServedChain::among(&loaded.certificates).zip(old) {
+            new.check_replaces(old, SystemTime::now())?;
+        }
+        Ok(loaded)
     }
 
     fn check_complete(&self, seen: &Contents) -> Result<(), String> {

@@ -7,6 +7,7 @@
 //!
 //! New values count for new connections. Those that have authenticated stay.
 
+mod certificates;
 mod files;
 #[cfg(test)]
 mod tests;
@@ -18,7 +19,9 @@ use std::{io, thread};
 use support::reloadable::Reloadable;
 use tokio::signal::unix::{SignalKind, signal};
 
-pub use files::{CertificateEnd, Loaded, WatchedFiles};
+pub use certificates::CertificateFile;
+pub(crate) use certificates::{ServedChain, Validity};
+pub use files::{Loaded, WatchedFiles};
 
 use files::Occasion;
 
@@ -30,8 +33,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub struct ReloadStatus {
     /// The number of groups whose present files were refused.
     pub refused: usize,
-    /// The ends of the certificates that are in use.
-    pub certificates: Vec<CertificateEnd>,
+    /// The certificates that are in use.
+    pub certificates: Vec<CertificateFile>,
 }
 
 /// Watches the files for as long as the current runtime runs. Fails if the system refuses the
@@ -87,6 +90,6 @@ fn status(groups: &[WatchedFiles]) -> ReloadStatus {
     let certificates = groups.iter().flat_map(WatchedFiles::certificates);
     ReloadStatus {
         refused: groups.iter().filter(|group| group.is_refused()).count(),
-        certificates: certificates.copied().collect(),
+        certificates: certificates.cloned().collect(),
     }
 }

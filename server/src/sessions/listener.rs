@@ -180,6 +180,7 @@ async fn accept_tls<S: Socket>(
     match accepted {
         Ok(Ok(stream)) => return Some((stream, inbox)),
         Ok(Err((error, mut stream))) => {
+            context.metrics.count_if_certificate_refused(&error);
             // A TCP probe closes or resets the connection before the server has anything to say.
             let is_probe = stream.bytes_taken() == 0 && error.kind() != io::ErrorKind::InvalidData;
             let failure = match is_probe {

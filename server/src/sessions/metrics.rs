@@ -5,9 +5,11 @@
 //! the number of lines that were dropped. What a client *sent* is never logged: it may be a secret,
 //! or half of one.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use rustls::AlertDescription;
 use support::log_limiter::LogLimiter;
 use support::metrics::Counter;
 use wire::AuthToken;
@@ -45,6 +47,10 @@ pub struct ServerMetrics {
     pub panicked: Counter,
     /// The connections of each named identity.
     pub by_identity: ConnectionQuotas,
+    /// Connections to the client or HTTP port that proved a token, and so accepted the certificate.
+    pub(crate) authenticated: Counter,
+    /// TLS handshakes in which the client refused the certificate.
+    pub(crate) certificate_refusals: Counter,
     turned_away_log: LogLimiter,
     quota_log: LogLimiter,
     handshake_log: LogLimiter,
@@ -89,6 +95,7 @@ impl ServerMetrics {
         token: &AuthToken,
         may_use_spare: bool,
     ) -> Result<Option<CountedConnection>, Arc<str>> {
+        self.authenticated.add_one();
         let counted = self.by_identity.admit(identities, token, may_use_spare);
         let over_quota = match &counted {
             Ok(counted) => counted.as_ref().and_then(CountedConnection::over_quota),
@@ -101,6 +108,25 @@ impl ServerMetrics {
             tracing::warn!(identity, %client, reason, dropped, "a connection is denied");
         }
         counted
+    }
+
+    /// Counts a failed TLS handshake if the client blames the certificate. An unknown CA does not
+    /// count, because any stranger reports that.
+    pub(crate) fn count_if_certificate_refused(&self, error: &io::Error) {
+        use AlertDescription::{
+            BadCertificate, CertificateExpired, CertificateUnknown, DecryptError,
+            UnsupportedCertificate,
+        };
+        if let Some(rustls::Error::AlertReceived(
+            BadCertificate
+            | CertificateExpired
+            | CertificateUnknown
+            | DecryptError
+            | UnsupportedCertificate,
+        )) = error.get_ref().and_then(|cause| cause.downcast_ref())
+        {
+            self.certificate_refusals.add_one();
+        }
     }
 
     /// Counts a failure of `client`, and may log it.

@@ -264,7 +264,10 @@ where
             if let Some(certificate) = &certificate {
                 let addresses = self.handler.peer_addresses(node_id);
                 let addresses = addresses.ok_or(Refusal::NotReady)?;
-                if !addresses.iter().any(|one| tls::is_for(certificate, one)) {
+                if !addresses
+                    .iter()
+                    .any(|one| tls::is_certificate_for(certificate, one))
+                {
                     return Err(Refusal::CertificateName);
                 }
             }

@@ -15,11 +15,14 @@ pub(super) fn add(page: &mut Page, files: &ReloadStatus) {
         Ok(left) => left.as_secs_f64(),
         Err(past) => -past.duration().as_secs_f64(),
     };
-    let ends = files.certificates.iter();
+    let ends = files.certificates.iter().filter_map(|file| {
+        let first = file.watched(SystemTime::now()).map(|one| one.end).min()?;
+        Some((file.flag, seconds_until(first)))
+    });
     page.labelled_gauge(
         "ticketing_certificate_remaining_seconds",
         "Time until the first of the certificates in use ends, by the flag that names their file.",
         "file",
-        ends.map(|end| (end.flag, seconds_until(end.at))),
+        ends,
     );
 }

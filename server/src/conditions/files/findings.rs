@@ -5,12 +5,43 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{PEER_TLS_CA, RENEW_AUTHORITY, RENEW_CERTIFICATE};
-use crate::reload::ReloadStatus;
+use crate::reload::{ReloadStatus, ServedChain, Validity};
 
 const DAY_SECONDS: u64 = 24 * 60 * 60;
 
-/// The warning begins this long before an expiry.
-const WARNING_SECONDS: u64 = 30 * DAY_SECONDS;
+/// The warning begins at most this long before an expiry.
+const WARNING_SECONDS_MAX: u64 = 30 * DAY_SECONDS;
+
+/// The warning takes the last of this many parts of a lifetime, about 4 %. That is after a timely
+/// renewal: cert-manager and step-ca renew with a third left, and Vault's agent with about a tenth,
+/// less some jitter. And it leaves the two years of `init` their 30 days.
+const LIFETIME_PARTS: u64 = 24;
+
+/// The time in which an expiry is announced.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Warning {
+    start: u64,
+    end: u64,
+}
+
+impl Warning {
+    /// Returns the most urgent of the warnings that have begun, or else the next to begin.
+    fn first(periods: impl Iterator<Item = Validity>, now: SystemTime) -> Option<Self> {
+        let warnings = periods.map(|period| {
+            let end = unix(period.end);
+            let part = end.saturating_sub(unix(period.start)) / LIFETIME_PARTS;
+            let start = end - part.min(WARNING_SECONDS_MAX);
+            Self { start, end }
+        });
+        warnings.min_by_key(|warning| (warning.start.max(unix(now)), warning.end))
+    }
+}
+
+fn unix(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs()
+}
 
 /// The facts about one node's files. Nodes exchange them as JSON, so a new field must be optional.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -27,24 +58,41 @@ pub(crate) struct NodeFiles {
     /// True if it has refused the present content of a file.
     #[serde(default)]
     pub(super) reload_failed: bool,
+    /// The first warning about its own chains.
+    pub(super) certificate_warning: Option<Warning>,
+    /// The first warning about its CAs.
+    pub(super) ca_warning: Option<Warning>,
+    /// True if it has a certificate for clients that fits its address.
+    #[serde(default)]
+    pub(super) certificate_matches: bool,
+    /// Half a sentence about that certificate, if clients probably refuse it.
+    pub(crate) mismatch: Option<String>,
 }
 
 impl NodeFiles {
-    pub(crate) fn new(address: &str, identities_hash: Option<&str>, files: &ReloadStatus) -> Self {
-        let ends = &files.certificates;
-        let unix = |time: SystemTime| {
-            time.duration_since(UNIX_EPOCH)
-                .unwrap_or_default()
-                .as_secs()
+    pub(crate) fn new(
+        address: &str,
+        identities_hash: Option<&str>,
+        files: &ReloadStatus,
+        now: SystemTime,
+    ) -> Self {
+        let periods = |of_cas: bool| {
+            let files = files.certificates.iter();
+            let files = files.filter(move |file| (file.flag == PEER_TLS_CA.flag) == of_cas);
+            files.flat_map(move |file| file.watched(now))
         };
-        let authorities = ends.iter().find(|end| end.flag == PEER_TLS_CA.flag);
-        let chains = ends.iter().filter(|end| end.flag != PEER_TLS_CA.flag);
+        let (chains, authorities) = (|| periods(false), || periods(true));
+        let served = ServedChain::among(&files.certificates);
         Self {
             address: address.to_owned(),
             identities_hash: identities_hash.map(str::to_owned),
-            certificate_end: chains.map(|end| unix(end.at)).min(),
-            first_ca_end: authorities.map(|end| unix(end.at)),
-            last_ca_end: authorities.map(|end| unix(end.last)),
+            certificate_end: chains().map(|one| unix(one.end)).min(),
+            first_ca_end: authorities().map(|one| unix(one.end)).min(),
+            last_ca_end: authorities().map(|one| unix(one.end)).max(),
+            certificate_warning: Warning::first(chains(), now),
+            ca_warning: Warning::first(authorities(), now),
+            certificate_matches: served.is_some_and(|chain| chain.mismatch.is_none()),
+            mismatch: None,
             reload_failed: files.refused > 0,
         }
     }
@@ -57,34 +105,49 @@ impl NodeFiles {
 
 pub(super) fn expiring(nodes: &[&NodeFiles], now: u64) -> Option<String> {
     let valid = Vec::from_iter(nodes.iter().copied().filter(|node| !node.has_expired(now)));
-    let (facts, cure) = ends_before(&valid, |node| node.first_ca_end, now + WARNING_SECONDS, now)?;
+    let due = |warning: Option<Warning>, end: Option<u64>| match warning {
+        Some(Warning { start, end }) => (start <= now).then_some(end),
+        // The node, or the leader that relayed its files, is older than 0.5.0.
+        None => end.filter(|end| *end < now + WARNING_SECONDS_MAX),
+    };
+    let (facts, cure) = describe_ends(
+        &valid,
+        &|node| due(node.certificate_warning, node.certificate_end),
+        &|node| due(node.ca_warning, node.first_ca_end),
+        now,
+    )?;
     Some(format!(
         "{facts}. To keep clients and peers connecting, {cure}"
     ))
 }
 
 pub(super) fn expired(nodes: &[&NodeFiles], now: u64) -> Option<String> {
-    let (facts, cure) = ends_before(nodes, |node| node.last_ca_end, now, now)?;
+    let (facts, cure) = describe_ends(
+        nodes,
+        &|node| node.certificate_end.filter(|end| *end < now),
+        &|node| node.last_ca_end.filter(|end| *end < now),
+        now,
+    )?;
     Some(format!(
         "{facts}. New connections fail, and a stopped node cannot start. Do not restart: {cure}"
     ))
 }
 
-/// Reads one of a node's expiries.
-type End = fn(&NodeFiles) -> Option<u64>;
+/// Returns one of a node's expiries, if it is to be reported.
+type End<'a> = &'a dyn Fn(&NodeFiles) -> Option<u64>;
 
-/// Describes the CAs and certificates that end before `limit`, and names the cure.
-fn ends_before(
+/// Describes the expiries of certificates and CAs, and names the cure.
+fn describe_ends(
     nodes: &[&NodeFiles],
-    ca_end: End,
-    limit: u64,
+    certificate_end: End<'_>,
+    ca_end: End<'_>,
     now: u64,
 ) -> Option<(String, &'static str)> {
-    let describe = |what: &str, end: End| {
+    let describe = |what: &str, end: End<'_>| {
         let ends = nodes
             .iter()
             .filter_map(|node| Some((&*node.address, end(node)?)));
-        let (addresses, ends): (Vec<_>, Vec<_>) = ends.filter(|(_, end)| *end < limit).unzip();
+        let (addresses, ends): (Vec<_>, Vec<_>) = ends.unzip();
         let (first, addresses) = (ends.into_iter().min()?, addresses.join(", "));
         let at = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(first));
         Some(
@@ -95,13 +158,27 @@ fn ends_before(
             },
         )
     };
-    let certificates = describe("the certificate", |node| node.certificate_end);
+    let certificates = describe("the certificate", certificate_end);
     match (describe("a CA", ca_end), certificates) {
         // No certificate from `init` outlasts its CA, so `--renew` would not help.
         (Some(ca), Some(certificates)) => Some((format!("{certificates}; {ca}"), RENEW_AUTHORITY)),
         (Some(ca), None) => Some((ca, RENEW_AUTHORITY)),
         (None, certificates) => Some((certificates?, RENEW_CERTIFICATE)),
     }
+}
+
+pub(super) fn mismatches(nodes: &[&NodeFiles]) -> Option<String> {
+    let facts = nodes.iter().filter_map(|node| {
+        let reason = node.mismatch.as_ref()?;
+        Some(format!("the certificate of {} {reason}", node.address))
+    });
+    let facts = Vec::from_iter(facts).join("; ");
+    (!facts.is_empty()).then(|| {
+        format!(
+            "{facts}. Clients that verify it cannot connect: replace the file in TLS_CERT. If it \
+             is intended, as behind a proxy, restart the node to clear this notice"
+        )
+    })
 }
 
 pub(super) fn identities(nodes: &[&NodeFiles]) -> Option<String> {
@@ -138,15 +215,77 @@ pub fn failed_reload(addresses: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reload::CertificateEnd;
+    use crate::reload::CertificateFile;
+
+    /// The day of the tests' clock.
+    const TODAY: u64 = 4000;
+
+    fn period(lifetime: u64, end: u64) -> Validity {
+        let [start, end] = [end - lifetime, end].map(|at| UNIX_EPOCH + Duration::from_secs(at));
+        Validity { start, end }
+    }
+
+    fn node(chain: &[Validity], others: &[Validity], cas: &[Validity], now: u64) -> NodeFiles {
+        let files = [("tls-cert", chain, others), ("peer-tls-ca", cas, &[])];
+        let files = files.map(|(flag, needed, others)| CertificateFile {
+            flag,
+            needed: needed.into(),
+            others: others.into(),
+            served: None,
+        });
+        let files = ReloadStatus {
+            refused: 0,
+            certificates: files.into(),
+        };
+        NodeFiles::new("a:1", None, &files, UNIX_EPOCH + Duration::from_secs(now))
+    }
+
+    #[test]
+    fn the_warning_begins_only_after_an_issuer_should_have_renewed() {
+        let now = TODAY * DAY_SECONDS;
+        for lifetime in [300, 3600, DAY_SECONDS, 30 * DAY_SECONDS, 90 * DAY_SECONDS] {
+            for (percent_left, warns) in [(100, false), (33, false), (5, false), (4, true)] {
+                let one = [period(lifetime, now + lifetime * percent_left / 100)];
+                for node in [node(&one, &[], &[], now), node(&[], &[], &one, now)] {
+                    assert_eq!(expiring(&[&node], now).is_some(), warns, "{node:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_cross_signature_is_announced_behind_a_short_certificate_but_its_expiry_is_no_failure() {
+        let now = TODAY * DAY_SECONDS;
+        let with = |end| {
+            node(
+                &[period(3600, now + 3600)],
+                &[period(now / 2, end)],
+                &[],
+                now,
+            )
+        };
+        let text = expiring(&[&with(now + 9 * DAY_SECONDS)], now).unwrap();
+        assert!(text.contains("within 10 days"), "{text}");
+        let nodes = [&with(now - 1)];
+        assert_eq!((expiring(&nodes, now), expired(&nodes, now)), (None, None));
+    }
+
+    #[test]
+    fn an_older_node_keeps_its_30_days() {
+        let node = serde_json::from_str(r#"{"address":"a:1","certificate_end":2592000}"#).unwrap();
+        assert_eq!(
+            [0, 1].map(|now| expiring(&[&node], now).is_some()),
+            [false, true]
+        );
+    }
 
     #[test]
     fn the_warning_begins_30_days_early_and_names_the_command_that_helps() {
-        let now = 10 * DAY_SECONDS + 1;
+        let now = (TODAY + 10) * DAY_SECONDS + 1;
         // The days on which the certificate, the first CA and the last CA end.
         for (days, warning, failure) in [
             ([41, 41, 41], None, None),
-            ([40, 99, 99], Some("within 30 days, at 1970-02-10"), None),
+            ([40, 99, 99], Some("within 30 days, at 1981-01-23"), None),
             ([11, 99, 99], Some("init --renew`"), None),
             ([10, 99, 99], None, Some("init --renew`")),
             ([99, 40, 40], Some("a CA of a:1 expires within 30"), None),
@@ -155,14 +294,8 @@ mod tests {
             ([99, 10, 99], Some("a CA of a:1 expired"), None),
         ] {
             let [own, first, last] =
-                days.map(|day| UNIX_EPOCH + Duration::from_secs(day * DAY_SECONDS));
-            let ends = [("tls-cert", own, own), ("peer-tls-ca", first, last)];
-            let ends = ends.map(|(flag, at, last)| CertificateEnd { flag, at, last });
-            let files = ReloadStatus {
-                refused: 0,
-                certificates: ends.into(),
-            };
-            let nodes = [&NodeFiles::new("a:1", None, &files)];
+                days.map(|day| period(730 * DAY_SECONDS, (TODAY + day) * DAY_SECONDS));
+            let nodes = [&node(&[own], &[], &[first, last], now)];
             for (text, part) in [
                 (expiring(&nodes, now), warning),
                 (expired(&nodes, now), failure),

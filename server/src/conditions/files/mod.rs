@@ -2,6 +2,7 @@
 //!
 //! - *Certificates that expire.* Open connections stay, so the cluster looks healthy while it
 //!   refuses every new client.
+//! - *A certificate that clients refuse.* `mismatch` weighs the evidence for that.
 //! - *A follower with another identities file.* Nothing fails until it becomes the leader.
 //! - *A changed file that is invalid.* Nothing fails until the node restarts.
 //!
@@ -10,12 +11,14 @@
 //! appears once a day. `findings` words them, and the admin endpoint collects the others' files.
 
 mod findings;
+mod mismatch;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(crate) use findings::NodeFiles;
 pub use findings::failed_reload;
+pub(crate) use mismatch::{Evidence, MismatchWatch};
 
 /// The topic of the notice that makes `ticketing status` fail.
 pub const CERTIFICATE_EXPIRED: &str = "certificate_expired";
@@ -23,11 +26,12 @@ pub const CERTIFICATE_EXPIRED: &str = "certificate_expired";
 /// The topic of the notice about a changed file that a node has refused.
 pub const RELOAD_FAILED: &str = "reload_failed";
 
-const TOPICS: [&str; 4] = [
+const TOPICS: [&str; 5] = [
     "certificate_expiring",
     CERTIFICATE_EXPIRED,
     "identities",
     RELOAD_FAILED,
+    "certificate_mismatch",
 ];
 
 /// The number of polls after which a silent member's files are forgotten. It may have been rolled
@@ -75,6 +79,7 @@ impl FileNotices {
             findings::expired(&all, now),
             findings::identities(&all),
             findings::failed_reloads(&all),
+            findings::mismatches(&all),
         ];
         for ((topic, notice), text) in TOPICS.into_iter().zip(&mut state.notices).zip(texts) {
             match &text {
@@ -93,6 +98,16 @@ impl FileNotices {
         if state.members.contains(&files.address) {
             state.known.insert(files.address.clone(), (files, 0));
         }
+    }
+
+    /// Returns true if most members are known to have a certificate that fits their address.
+    pub(super) fn most_certificates_match(&self) -> bool {
+        let state = self.state();
+        let matching = state
+            .known
+            .values()
+            .filter(|(files, _)| files.certificate_matches);
+        2 * matching.count() > state.members.len()
     }
 
     pub(crate) fn own(&self) -> NodeFiles {
