@@ -66,6 +66,6 @@ fn explain(error: io::Error) -> String {
         Some(rustls::Error::InvalidMessage(_)) => {
             "it does not use TLS: set ADMIN_TLS=true there, and restart it".to_owned()
         }
-        _ => format!("TLS: {error}"),
+        _ => format!("TLS: {}", support::tls::explain_io(&error)),
     }
 }

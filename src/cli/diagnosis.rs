@@ -304,7 +304,7 @@ fn refused_by_tls(error: &io::Error) -> Finding {
             let names: Vec<_> = presented.iter().map(|name| bare_name(name)).collect();
             return Finding::WrongName(names.join(", "));
         }
-        Some(other) => return Finding::Tls(other.to_string()),
+        Some(_) => return Finding::Tls(support::tls::explain_io(error)),
         None => {}
     }
     match tls_error(error) {

@@ -3,6 +3,7 @@
 mod escaping;
 mod file_notices;
 mod init;
+mod issuers;
 mod open_admin;
 mod peer_ports;
 mod peers;
