@@ -24,7 +24,10 @@ const RETRY_MS: Range<u64> = 200..1600;
 /// arrive long after an outage, and behind what the process has sent on its next connection.
 const CLOSED_RETRY_MS: Range<u64> = 200..6400;
 
-/// The same for the first packet of a connection.
+/// How long a host may delay an acknowledgement, as Linux does, in milliseconds.
+const DELAYED_ACK_MS: u64 = 40;
+
+/// The pause before the first packet of a connection is sent again.
 const DIAL_RETRY_MS: Range<u64> = 1000..4000;
 
 /// Time between two looks for connections whose other host is silent, in milliseconds.
@@ -293,10 +296,18 @@ impl NetworkState {
                 );
                 return;
             }
-            sender.retry_ms = 0;
+            let was_retransmitted = std::mem::take(&mut sender.retry_ms) > 0;
             let Some((_, packet)) = sender.sent.pop_front() else {
                 return;
             };
+            // TCP retransmits one segment, and sends the rest once that is acknowledged. So the
+            // receiver can act on late bytes before it learns that their sender has closed.
+            if was_retransmitted
+                && !sender.is_open
+                && let Some((due, _)) = sender.sent.front_mut()
+            {
+                *due = (now_ms() + DELAYED_ACK_MS).max(*due);
+            }
             let mut length = 0;
             match packet {
                 Packet::Reset => receiver.fail(io::ErrorKind::ConnectionReset),

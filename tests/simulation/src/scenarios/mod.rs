@@ -3,6 +3,7 @@
 //! Each scenario has one kind of fault, default timers, a fast network, and otherwise fast
 //! disks. The seed only varies the order of events.
 
+mod late_acquires;
 mod outages;
 mod world;
 
@@ -71,6 +72,8 @@ pub(crate) enum Scenario {
     DroppedConnection,
     /// The seed also chooses the kind of outage, the number of voters and the lengths.
     Outages,
+    /// The seed also chooses how the calls end, and the lengths of their outages.
+    LateAcquires,
 }
 
 impl Scenario {
@@ -90,6 +93,7 @@ impl Scenario {
             Self::RestartOfAll => restart_all(&mut world(3)?),
             Self::DroppedConnection => drop_connection(&mut world(3)?),
             Self::Outages => outages::sweep(seed),
+            Self::LateAcquires => late_acquires::sweep(seed),
         }
     }
 

@@ -222,7 +222,8 @@ fn cut(world: &World, links: &[(HostId, HostId)], is_on: bool) {
     }
 }
 
-fn isolate(world: &World, nodes: &[usize], is_on: bool) {
+/// Drops all packets between these hosts and the nodes, or ends that.
+pub(super) fn isolate(world: &World, nodes: &[usize], is_on: bool) {
     let all: Vec<_> = (0..world.cluster.size).collect();
     cut(world, &links(nodes, &all), is_on);
     cut(world, &links(&all, nodes), is_on);

@@ -36,7 +36,7 @@ pub(super) struct Observed {
 pub(super) struct World {
     pub(super) cluster: Cluster,
     pub(super) clients: Vec<Process<()>>,
-    client_host: HostId,
+    pub(super) client_host: HostId,
     pub(super) observed: Arc<Observed>,
     /// If set, every sync of a log takes so many milliseconds.
     pub(super) sync_ms: Option<u64>,

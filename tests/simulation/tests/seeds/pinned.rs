@@ -108,4 +108,6 @@ clean_runs! {
     service_returns_after_every_outage: "--seeds=0..28 --scenario=outages",
     // `dead-connection-trusted`
     a_dropped_connection_is_replaced_in_time: "--seed=1 --scenario=dropped-connection",
+    // `acquire-outlives-connection`
+    an_outage_leaves_no_grant_to_nobody: "--seeds=0..3 --scenario=late-acquires",
 }
