@@ -1,7 +1,7 @@
 //! Checks that a call which begins during an outage of its host leaves no grant behind.
 //!
 //! The acquire is written to a silent connection, which is then closed. If the kernel still
-//! delivered it after the outage, it would be granted to nobody. That takes a retransmission at the
+//! delivered it after the outage, its grant would be abandoned. That takes a retransmission at the
 //! right moment, so one seed plays many lengths. Any three seeds in a row play every [`Ending`].
 
 use std::future::pending;
@@ -20,7 +20,7 @@ use crate::settings::Settings;
 
 const KEY: &str = "late";
 
-/// Long enough that a grant to nobody does not expire before it is noticed.
+/// Long enough that an abandoned grant does not expire before it is noticed.
 const LEASE: Duration = Duration::from_secs(250);
 
 /// One length of an outage is drawn from each step of this range.

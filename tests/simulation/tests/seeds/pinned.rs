@@ -109,5 +109,5 @@ clean_runs! {
     // `dead-connection-trusted`
     a_dropped_connection_is_replaced_in_time: "--seed=1 --scenario=dropped-connection",
     // `acquire-outlives-connection`
-    an_outage_leaves_no_grant_to_nobody: "--seeds=0..3 --scenario=late-acquires",
+    an_outage_leaves_no_grant_behind: "--seeds=0..3 --scenario=late-acquires",
 }
