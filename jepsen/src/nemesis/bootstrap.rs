@@ -79,6 +79,7 @@ pub(super) async fn bootstrap(
     for host in hosts {
         address.lead(host, false).await?;
     }
+    address.remove_twin().await?;
     cluster.start_all()?;
     Ok(packets)
 }

@@ -41,6 +41,14 @@ impl SharedAddress {
         let shown = run(command.args(["-s", "link", "show", Host::Twin.device()])).await?;
         Ok(received_packets(&shown))
     }
+
+    /// Takes the twin's host off the network. Its kernel would otherwise keep answering ARP
+    /// requests for the address, and cut a spare node off from the first node.
+    pub(crate) async fn remove_twin(self) -> Result<(), Error> {
+        let mut command = Host::Twin.command("ip");
+        run(command.args(["link", "delete", Host::Twin.device()])).await?;
+        Ok(())
+    }
 }
 
 async fn hardware_address(host: Host) -> Result<String, Error> {
