@@ -278,7 +278,7 @@ impl Stream {
         };
         match self {
             Self::Plain(tcp) => set_linger(tcp),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => set_linger(tls.get_ref().0),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(memory) => memory.set_reset_on_close(resets),
