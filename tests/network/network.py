@@ -128,6 +128,11 @@ class Link:
             {self.rule} {packet} limit rate 1/day burst 1 packets {cut} add @port{self.group} {{ tcp sport }}
         """)
 
+    def delay_fin(self):
+        """Drops that connection's first FIN after the cut. On a real network it comes a round trip after the request."""
+        fin = f"tcp sport @port{self.group} tcp flags & fin == fin"
+        nft(f"add rule inet faults input {fin} limit rate 1/day burst 1 packets drop")
+
     def await_cut(self):
         def ports():
             listing = json.loads(run("nft", "--json", f"list set inet faults port{self.group}"))

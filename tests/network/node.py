@@ -79,6 +79,11 @@ class Node:
         headers = {"Authorization": f"Bearer {TOKENS['TICKETING_ADMIN_TOKEN']}"}
         request = urllib.request.Request(self.client_settings["TICKETING_ADMIN_ADDRS"] + "/v1/locks", headers=headers)
         tls = ssl.create_default_context(cafile="root.pem")
-        with urllib.request.urlopen(request, timeout=PATIENCE, context=tls) as page:
-            locks = json.load(page)["locks"]
+
+        def ask():
+            with urllib.request.urlopen(request, timeout=PATIENCE, context=tls) as page:
+                return json.load(page)
+
+        # On a busy machine, the admin endpoint may close a connection for being slow.
+        locks = await_that("the node lists its locks", ask)["locks"]
         return [lock["key"] for lock in locks if not lock["sticky"]]

@@ -102,6 +102,7 @@ def outage(trial, seconds, tls):
     def work(client):
         client.link.mark_all()
         client.link.cut_at(WITH_KEY_AND_LABEL, seconds)
+        client.link.delay_fin()
         assert client.is_served(), "it was not served"
         client.link.await_cut()
         trial.require_free_key(client)
