@@ -7,9 +7,8 @@ import subprocess
 import threading
 from pathlib import Path
 
-from servers import BINARY, PATIENCE, ROOT, TARGET
-
 from network import Link, run
+from servers import BINARY, PATIENCE, ROOT, TARGET
 
 CLIENTS = ROOT / "clients"
 OUT = TARGET / "network"

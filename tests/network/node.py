@@ -6,9 +6,8 @@ import subprocess
 import urllib.request
 from pathlib import Path
 
-from servers import BINARY, PATIENCE, await_that
-
 from network import ADMIN_PORT, CLIENT_PORT, run
+from servers import BINARY, PATIENCE, await_that
 
 TOKENS = {"TICKETING_AUTH_TOKEN": "the-token-of-the-clients", "TICKETING_ADMIN_TOKEN": "the-token-of-the-operator"}
 

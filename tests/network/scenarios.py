@@ -5,11 +5,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from servers import await_that
-
 import drivers
 from network import NODE, OTHER_NODE, WITH_KEY, WITH_KEY_AND_LABEL, Network
 from node import AUTHORITY, SIGNS, Node, certify
+from servers import await_that
 
 # Seconds in which a node handles a request that it has received.
 SETTLING_S = 2
