@@ -124,7 +124,8 @@ def place(pod: str, address: str) -> None:
 def add_volume() -> None:
     """Offers an empty ext4 file system to the next claim."""
     name = f"volume-{os.urandom(4).hex()}"
-    path = Path("/var/lib") / name
+    # In memory, so that a busy disk cannot stall all nodes at once.
+    path = Path("/run") / name
     path.mkdir()
     run("mkfs.ext4", "-q", f"{path}.ext4", "256M")
     run("mount", "--options=loop", f"{path}.ext4", path)
