@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
+use support::task::boxed;
 use tokio::sync::watch;
 
 thread_local! {
@@ -59,10 +60,10 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(async move {
+        TokioRuntime::spawn(boxed(async move {
             let _guard = PanicGuard;
             future.await
-        })
+        }))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

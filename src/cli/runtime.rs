@@ -1,9 +1,16 @@
 //! The async runtime of the client subcommands.
 
+use std::pin::{Pin, pin};
+
 use super::error::CliError;
 
 /// Runs a client subcommand to its end, on one thread: it waits more than it works.
 pub(super) fn block_on(work: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+    run(pin!(work))
+}
+
+/// Not generic, so that tokio's scheduler is compiled once for all subcommands.
+fn run(work: Pin<&mut dyn Future<Output = Result<(), CliError>>>) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -25,6 +25,7 @@ pub mod net;
 pub mod reloadable;
 #[cfg(feature = "system")]
 pub mod secret;
+pub mod task;
 #[cfg(feature = "system")]
 pub mod timer;
 #[cfg(feature = "system")]

@@ -15,6 +15,8 @@ mod simulation;
 
 use tokio::task::JoinHandle;
 
+use crate::task::boxed;
+
 pub use promise::Promise;
 #[cfg(feature = "simulation")]
 pub(crate) use simulation::simulated;
@@ -45,6 +47,7 @@ pub fn promise(promise: Promise) {
 /// Spawns a task of the thread that serves clients. A simulation has one thread for everything, so
 /// it stops this task to simulate that thread in a call that never returns.
 pub fn spawn_server_task(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    let task = boxed(task);
     #[cfg(feature = "simulation")]
     if let Some(machine) = simulated() {
         return tokio::spawn(simulation::unless_blocked(machine, task));
@@ -58,10 +61,10 @@ pub fn spawn_blocking<T: Send + 'static>(
 ) -> JoinHandle<T> {
     #[cfg(feature = "simulation")]
     if let Some(machine) = simulated() {
-        return tokio::spawn(async move {
+        return tokio::spawn(boxed(async move {
             tokio::time::sleep(machine.disk_time()).await;
             work()
-        });
+        }));
     }
     tokio::task::spawn_blocking(work)
 }

@@ -5,6 +5,7 @@ use std::thread;
 
 use engine::feed::Feed;
 use support::machine;
+use support::task::{BoxedTask, boxed};
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -35,7 +36,7 @@ impl NodeThread {
         if machine::is_simulated() {
             // There is no other thread, and the current runtime has this node only.
             tokio::spawn(async move {
-                run(config, origin, stopping, ready).await;
+                main_task(config, origin, stopping, ready).await;
                 stopped_sender.send_replace(true);
             });
         } else {
@@ -48,7 +49,7 @@ impl NodeThread {
                     }
                 };
                 // After a panic, which the hook has reported, the node ends in the same way.
-                let _ = runtime.block_on(runtime.spawn(run(config, origin, stopping, ready)));
+                let _ = runtime.block_on(runtime.spawn(main_task(config, origin, stopping, ready)));
                 // Drops every task, and with them sockets and storage. A name that is still being
                 // resolved is not waited for, nor is a write: it keeps the data directory until it
                 // is done.
@@ -72,6 +73,16 @@ impl NodeThread {
         // An error means that the thread is gone, and that is what is waited for.
         let _ = self.stopped.clone().wait_for(|stopped| *stopped).await;
     }
+}
+
+/// Without this box, each crate that starts a node would compile all of openraft.
+fn main_task(
+    config: Config,
+    origin: u64,
+    stopping: watch::Receiver<bool>,
+    ready: oneshot::Sender<Started>,
+) -> BoxedTask<()> {
+    boxed(run(config, origin, stopping, ready))
 }
 
 async fn run(

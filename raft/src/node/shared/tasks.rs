@@ -16,6 +16,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::future::pending;
 
+use support::task::boxed;
 use tokio::task::{Id, JoinSet};
 
 use crate::node::error::Error;
@@ -57,7 +58,7 @@ impl Tasks {
         name: &'static str,
         task: impl Future<Output = Option<Error>> + Send + 'static,
     ) {
-        let handle = self.running.spawn(task);
+        let handle = self.running.spawn(boxed(task));
         self.names.insert(handle.id(), name);
     }
 
