@@ -6,6 +6,7 @@
 //! 0.3.0 is built too, and older releases are not. For the switch from their formats,
 //! which their stored data still needs, a current server plays an older one.
 
+mod encryption;
 mod jobs;
 mod mixed;
 
