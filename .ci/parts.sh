@@ -58,6 +58,9 @@ part_build() {
         { echo "\`cargo ticketing\` and \`cargo test\` do not share their build" && false; }
     [ "$(server_library test --no-run "${checking_tools[@]}")" = "$(server_library test --no-run)" ] ||
         { echo "jepsen turns on a feature that \`cargo test\` lacks" && false; }
+    # The tests need ring for the client's fallback, so they would not notice it in the binary.
+    crates=$(cargo tree --locked --package ticketing --edges normal --prefix none)
+    ! grep '^ring ' <<<"$crates" || { echo "the binary contains a second TLS provider" && false; }
 }
 
 # server_library ARGUMENT...: prints the file of the server's crate that this cargo command uses.
@@ -548,7 +551,9 @@ on_oldest_glibc() {
     glibc=$(realpath --canonicalize-missing "$target/tools/glibc-$1")
     sysroot=$glibc/$1-conda-linux-gnu/sysroot
     [ -d "$sysroot" ] || obtain "glibc 2.28" from_conda "$glibc" "sysroot_$2=2.28"
-    run "${@:3}" tests/platforms/run "$target/dist/$1/ticketing" "$sysroot"
+    curl=$(realpath --canonicalize-missing "$target/tools/current-curl")
+    [ -x "$curl/bin/curl" ] || obtain "a current curl" from_conda "$curl" curl=8 'openssl>=3.5'
+    run env CURL="$curl/bin/curl" "${@:3}" tests/platforms/run "$target/dist/$1/ticketing" "$sysroot"
 }
 
 # The binary as it is shipped for x86-64, under the end-to-end tests.

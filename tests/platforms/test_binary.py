@@ -1,5 +1,6 @@
 """A cluster from `init`, a failover and `once`, with the binary that `run` has bound to an old glibc."""
 
+import os
 import subprocess
 import sys
 import unittest
@@ -24,6 +25,13 @@ class Binary(unittest.TestCase):
     def test_the_nodes_use_the_old_library(self):
         for process in self.cluster.processes.values():
             self.assertIn("/libc-2.28.so", Path(f"/proc/{process.pid}/maps").read_text())
+
+    def test_curl_gets_a_post_quantum_key_exchange(self):
+        url = f"https://127.0.0.1:{self.cluster.http_ports[0]}/"
+        curl = [os.environ["CURL"], "--verbose", "--cacert", self.cluster.client_settings["TICKETING_CA"], url]
+        log = subprocess.check_output(curl, stderr=subprocess.STDOUT, env={}, text=True, timeout=PATIENCE)
+        self.assertRegex(log, "SSL connection using TLSv1.3 .* X25519MLKEM768")
+        self.assertEqual(log.count("Client hello"), 1, log)
 
     def test_a_job_runs_once_across_failovers_and_a_restart(self):
         tokens = [int(self.once("first"))]
