@@ -39,6 +39,7 @@ use storage::{Options, Storage};
 use support::clock::{Clock, MonotonicClock};
 use support::net::BoundPort;
 use support::reloadable::Reloadable;
+use support::task::{BoxedTask, boxed};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
@@ -143,7 +144,13 @@ impl Host for System {
 }
 
 /// Runs a server until SIGTERM or SIGINT, or until it fails.
-pub async fn run(mut config: Config) -> Result<(), Error> {
+///
+/// The box keeps the command line from compiling the server's generic code again.
+pub fn run(config: Config) -> BoxedTask<Result<(), Error>> {
+    boxed(run_until_signal(config))
+}
+
+async fn run_until_signal(mut config: Config) -> Result<(), Error> {
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
