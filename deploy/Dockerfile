@@ -71,15 +71,16 @@ FROM ${BUILDER_BASE} AS build
 WORKDIR /workspace
 COPY --from=manifests /manifests .
 # The path of a profile, which release/image.sh mounts. With one, the dependencies are built later.
+# Without one, the binary is optimised like that of `cargo install`.
 ARG PGO_PROFILE
 COPY .cargo .cargo
 COPY deploy/release/compile.sh deploy/release/
-RUN [ -n "$PGO_PROFILE" ] || deploy/release/compile.sh /tmp/empty
+RUN [ -n "$PGO_PROFILE" ] || BUILD_PROFILE=release deploy/release/compile.sh /tmp/empty
 COPY . .
 ARG REVISION
 # The sources may be older than the empty ones that were compiled, and cargo goes by their times.
 RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
-    && if [ -n "$PGO_PROFILE" ]; then script=binary.sh; else script=compile.sh; fi \
+    && if [ -n "$PGO_PROFILE" ]; then script=binary.sh; else script=compile.sh; export BUILD_PROFILE=release; fi \
     && TICKETING_COMMIT=$REVISION deploy/release/$script /out/usr/local/bin/ticketing \
     && deploy/release/notices.sh /out/usr/share/doc/ticketing \
     && chmod -R u=rwX,go=rX /out

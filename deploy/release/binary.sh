@@ -14,7 +14,7 @@ profile=${PGO_PROFILE:-$file.profdata}
 
 # A function's name has a hash of how it was built, and LLVM silently ignores a profile with other names.
 is_profile_used() {
-    library=$(find "$built/$target/release/deps" -name 'libengine-*.rlib' -newer "$profile")
+    library=$(find "$built/$target/distribution/deps" -name 'libengine-*.rlib' -newer "$profile")
     grep --text --only-matching '_ZN6engine[[:alnum:]_]*17h[0-9a-f]\{16\}E' "$profile" |
         grep --quiet --fixed-strings --file - "$library"
 }

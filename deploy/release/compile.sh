@@ -2,13 +2,15 @@
 # Builds an optimised binary without debug information, and without the paths of this machine. Run it
 # in the root of the sources.
 #
-#   [GLIBC=VERSION] deploy/release/compile.sh FILE [TARGET]
+#   [GLIBC=VERSION] [BUILD_PROFILE=release] deploy/release/compile.sh FILE [TARGET]
 #
 # With GLIBC, it links against that version instead of this machine's, with the cargo-zigbuild of linker.txt.
+# Cargo's profile is `distribution`, unless BUILD_PROFILE names another.
 set -eu
 
 file=${1:?usage: compile.sh FILE [TARGET]}
 target=${2:-$(rustc --print host-tuple)}
+profile=${BUILD_PROFILE:-distribution}
 sources=$(pwd -P)
 crates=${CARGO_HOME:-$HOME/.cargo}
 built=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
@@ -20,10 +22,9 @@ for rename in "$sources=." "$crates=cargo" "$(rustc --print sysroot)=rust" "$bui
     CFLAGS="${CFLAGS-} -ffile-prefix-map=$rename"
 done
 export RUSTFLAGS CFLAGS
-export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=debuginfo
-cargo "${GLIBC:+zig}build" --locked --release --package ticketing --bin ticketing --target "$target${GLIBC:+.$GLIBC}"
+cargo "${GLIBC:+zig}build" --locked --profile "$profile" --package ticketing --bin ticketing --target "$target${GLIBC:+.$GLIBC}"
 
-binary=$built/$target/release/ticketing
+binary=$built/$target/$profile/ticketing
 for path in "$sources/src/" "$crates/registry/" "$built/"; do
     if grep --quiet --fixed-strings "$path" "$binary"; then
         echo "$binary contains the path $path" >&2

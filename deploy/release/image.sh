@@ -13,7 +13,7 @@ shift
 if [ -n "${PGO_PROFILE-}" ]; then
     set -- --volume "$(realpath "$PGO_PROFILE"):/ticketing.profdata:ro" --build-arg PGO_PROFILE=/ticketing.profdata "$@"
 elif ! echo "$*" | grep --quiet -e '--target.runtime'; then
-    echo "PGO_PROFILE is not set, so the binary is built without profile-guided optimisation" >&2
+    echo "PGO_PROFILE is not set, so the binary is built without link-time and profile-guided optimisation" >&2
 fi
 exec buildah build --file deploy/Dockerfile --identity-label=false --tag "$name" \
     --timestamp "$(git log -1 --format=%ct)" \
