@@ -20,6 +20,8 @@ part_clippy() {
     run cargo clippy --workspace --all-targets --locked -- -D warnings
     # As in a shipped server: without the hooks of the simulation.
     run cargo clippy --package support --features system --locked -- -D warnings
+    # Likewise without ring.
+    run cargo clippy --package ticketing-client --no-default-features --features tls-no-provider --locked -- -D warnings
 }
 
 part_tests_without_servers() {
