@@ -38,7 +38,7 @@ fn a_follower_without_entries_is_not_ready() {
         ));
         // Requests that arrive together make one large entry.
         let mut session = cluster.leader_session();
-        let burst = (0..100).flat_map(|owner| acquire(&format!("{owner:0100}"), 0, 250, owner));
+        let burst = (0..100).flat_map(|owner| acquire(format!("{owner:0100}"), 0, 250, owner));
         session.send(Vec::from_iter(burst));
 
         let notice = format!("replication to {} makes no", cluster.nodes[stuck].address);
