@@ -11,12 +11,12 @@ builders="build other_versions"
 quick_gate() {
     until_failure gate format clippy build
     # From here on a failure stops nothing, so that one run reports all of them.
-    # These assert times, or depend on a proxy's short timeouts, so no other part runs beside them.
-    in_turn heavy_tests proxies
+    # These assert times, or depend on the short timeouts of proxies and clients, so no other part runs beside them.
+    in_turn heavy_tests proxies network
     # The simulation uses all the CPU that it can get. It has virtual time, so it can yield to the others.
     side_by_side \
         "tests checking_tools" \
-        "python_client go_client network lint runbooks" \
+        "python_client go_client lint runbooks" \
         "java_client typescript_client recipes short_faults" \
         "simulation"
 }
