@@ -93,7 +93,9 @@ fn a_program_that_was_replaced_during_the_wait_still_runs_its_command() {
     let server = Server::single(&[]);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let program = dir.path().join("ticketing");
-    std::fs::copy(binary_path(), &program).expect("it can be copied");
+    // If this process wrote it, another test's fork could keep it open, and `exec` would fail.
+    let copied = Command::new("cp").arg(binary_path()).arg(&program).status();
+    assert!(copied.expect("cp is there").success());
     let mut holder = Raw::connect(&server.address);
     let token = holder.ask(acquire("job", 0, 250, 1)).token();
     let line = format!(
