@@ -21,7 +21,7 @@ part_clippy() {
     # As in a shipped server: without the hooks of the simulation.
     run cargo clippy --package support --features system --locked -- -D warnings
     # Likewise without ring.
-    run cargo clippy --package ticketing-client --no-default-features --features tls-no-provider --locked -- -D warnings
+    run cargo clippy --package ticketing-client --no-default-features --features tls-no-provider,tracing --locked -- -D warnings
 }
 
 part_tests_without_servers() {
