@@ -203,15 +203,12 @@ client() {
 part_python_client() {
     client python
     # Some of these need a newer Python than Debian's.
-    # By its path, because a version manager may have a shim of that name that only fails.
-    newer=$(realpath --canonicalize-missing "$target/tools/python3.13")
-    if [ -x "$newer/bin/python3.13" ] || obtain python3.13 from_conda "$newer" python=3.13; then
-        run env -C clients/python "$newer/bin/python3.13" -B -m unittest tests.test_runtime tests.test_once tests.test_loop
+    if conda_python 3.13; then
+        run env -C clients/python "$python" -B -m unittest tests.test_runtime tests.test_once tests.test_loop
     fi
     # The oldest supported version, whose tasks do not count their cancellations.
-    older=$(realpath --canonicalize-missing "$target/tools/python3.9")
-    if [ -x "$older/bin/python3.9" ] || obtain python3.9 from_conda "$older" python=3.9; then
-        run env -C clients/python "$older/bin/python3.9" -B -m unittest tests.test_once tests.test_loop
+    if conda_python 3.9; then
+        run env -C clients/python "$python" -B -m unittest tests.test_once tests.test_loop
     fi
 }
 
@@ -262,9 +259,8 @@ part_network() {
     # Python changed its rules for certificates in 3.13, so the table needs a version from each side.
     pythons=
     for version in 3.9 3.13; do
-        prefix=$(realpath --canonicalize-missing "$target/tools/python$version")
-        if [ -x "$prefix/bin/python$version" ] || obtain "python$version" from_conda "$prefix" "python=$version"; then
-            pythons+=${pythons:+:}$prefix/bin/python$version
+        if conda_python "$version"; then
+            pythons+=${pythons:+:}$python
         fi
     done
     PYTHONS=${pythons:-python3} SERVER_BINARY=$server optional "its tools" tests/network/run

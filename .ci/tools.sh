@@ -62,6 +62,14 @@ conda_tool() {
     command -v "$1" >/dev/null || obtain "$1" from_conda "$prefix" "${@:2}"
 }
 
+# conda_python VERSION: installs that Python, and sets `python` to its path. A version manager may have a shim of
+# the same name that only fails.
+conda_python() {
+    prefix=$(realpath --canonicalize-missing "$target/tools/python$1")
+    python=$prefix/bin/python$1
+    [ -x "$python" ] || obtain "python$1" from_conda "$prefix" "python=$1"
+}
+
 from_conda() {
     # micromamba refuses a folder that an interrupted attempt has left.
     rm -rf "$1"
