@@ -64,11 +64,7 @@ pub(crate) async fn measure(
                 && context.known_leader() != KnownLeader::None,
             finished,
         };
-        let log = Sample {
-            stage: Stage::Log,
-            has_work: context.reserve.has_unwritten(),
-            finished: context.log_metrics.bytes.get(),
-        };
+        let log = sample_log(&context);
         let admission = Sample {
             stage: Stage::Admission,
             has_work: context.reserve.is_low(),
@@ -84,9 +80,27 @@ pub(crate) async fn measure(
     }
 }
 
+fn sample_log(context: &NodeContext) -> Sample {
+    Sample {
+        stage: Stage::Log,
+        has_work: context.reserve.has_unwritten(),
+        finished: context.log_metrics.bytes.get(),
+    }
+}
+
+/// Returns the sampled stall, unless it is an outage from which the disk has since recovered.
+/// Voters without a leader wait for a majority of working disks, so they must hear of that at once.
+/// A shorter stall stays until the next sample, as a sign of a slow disk.
+fn current_stall(context: &NodeContext) -> Option<Stall> {
+    let stall = *context.stall.borrow();
+    stall.filter(|stall| {
+        !(stall.is_outage(context.election_timeout) && stall.is_ended_by(sample_log(context)))
+    })
+}
+
 /// Returns the stall that keeps this node from serving, if there is one.
 fn outage(context: &NodeContext) -> Option<Stall> {
-    let stall = *context.stall.borrow();
+    let stall = current_stall(context);
     stall.filter(|stall| stall.is_outage(context.election_timeout))
 }
 
@@ -100,7 +114,7 @@ pub(crate) fn answer(context: &NodeContext) -> Answer {
     }
     // Disks that have just turned slow together still have fast medians. So the newest sync counts
     // too, and one that has not returned yet.
-    let waiting = context.stall.borrow().map(|stall| stall.duration);
+    let waiting = current_stall(context).map(|stall| stall.duration);
     let syncs = &context.log_metrics.recent_syncs;
     let newest = syncs.newest().filter(|newest| *newest >= SLOW_SYNC);
     Answer::SyncTime(syncs.median().max(newest).max(waiting))

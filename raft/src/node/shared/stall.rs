@@ -44,6 +44,8 @@ const STAGES: usize = 4;
 pub(crate) struct Stall {
     pub(crate) stage: Stage,
     pub(crate) duration: Duration,
+    /// The count of finished work at which the stage stands.
+    finished: u64,
 }
 
 impl Stall {
@@ -54,6 +56,11 @@ impl Stall {
     /// Returns true if the node can't serve.
     pub(crate) fn is_outage(self, election_timeout: Duration) -> bool {
         self.duration >= election_timeout * Self::TIMEOUTS_MAX
+    }
+
+    /// Returns true if `later` shows that the stalled stage has made progress.
+    pub(crate) fn is_ended_by(self, later: Sample) -> bool {
+        later.stage == self.stage && (!later.has_work || later.finished != self.finished)
     }
 
     /// Returns the symptom, for people.
@@ -86,8 +93,11 @@ impl StallDetector {
                 _ => Duration::ZERO,
             };
             *waiting = sample.has_work.then_some((sample.finished, duration));
-            let stage = sample.stage;
-            (sample.has_work && !duration.is_zero()).then_some(Stall { stage, duration })
+            (sample.has_work && !duration.is_zero()).then_some(Stall {
+                stage: sample.stage,
+                duration,
+                finished: sample.finished,
+            })
         });
         stalls.max_by_key(|stall| stall.duration)
     }
@@ -170,5 +180,23 @@ mod tests {
     fn a_stall_lasts_until_its_own_stage_finishes_something() {
         let log = [(true, 5), (true, 5), (true, 5), (true, 6), (true, 6)];
         assert_eq!(stalls(&log), [0, 1, 2, 0, 1]);
+    }
+
+    #[test]
+    fn between_samples_only_progress_of_its_own_stage_ends_a_stall() {
+        let stall = Stall {
+            stage: Stage::Log,
+            duration: PERIOD,
+            finished: 5,
+        };
+        let later = |stage, has_work, finished| Sample {
+            stage,
+            has_work,
+            finished,
+        };
+        assert!(stall.is_ended_by(later(Stage::Log, true, 6)));
+        assert!(stall.is_ended_by(later(Stage::Log, false, 5)));
+        assert!(!stall.is_ended_by(later(Stage::Log, true, 5)));
+        assert!(!stall.is_ended_by(later(Stage::Commit, false, 6)));
     }
 }
