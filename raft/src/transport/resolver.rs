@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use support::task::boxed;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -135,10 +136,10 @@ impl Resolver {
     fn start_lookup(&self, address: &str, name: watch::Sender<NameState>) {
         let address = address.to_owned();
         let lookup = (self.look_up)(address.clone());
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let result = lookup.await;
             name.send_modify(|state| state.finish_lookup(&address, result));
-        });
+        }));
     }
 }
 

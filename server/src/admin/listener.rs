@@ -33,6 +33,7 @@ use hyper_util::service::TowerToHyperService;
 use support::accept::Acceptor;
 use support::admission::{ConnectionSlot, ConnectionSlots, SlotLimits};
 use support::reloadable::Reloadable;
+use support::task::boxed;
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::yield_now;
@@ -88,7 +89,7 @@ pub(super) async fn serve(
             other_answer: None,
         };
         let (routes, tls) = (routes.clone(), tls.clone());
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let answered = std::pin::pin!(async move {
                 let opened = timeout(HEAD_TIMEOUT, Channel::open(stream, client.ip(), tls));
                 let (channel, stream) = opened.await.ok()?.ok()?;
@@ -106,7 +107,7 @@ pub(super) async fn serve(
             // An error concerns this client only: it was too slow, or did not speak HTTP.
             let answered = eviction.run_until_evicted(answered);
             let _ = timeout(CONNECTION_TIMEOUT, answered).await;
-        });
+        }));
         // Lets the task read the request, if it has arrived, before the next connection can evict
         // it.
         yield_now().await;

@@ -56,6 +56,7 @@ use std::{io, thread};
 use raft::Node;
 use raft::node::Notices;
 use support::reloadable::Reloadable;
+use support::task::boxed;
 use tokio::sync::oneshot;
 
 pub use crate::conditions::files::{CERTIFICATE_EXPIRED, RELOAD_FAILED, failed_reload};
@@ -162,8 +163,14 @@ impl Admin {
             let _serving = serving;
             if let Some((requests, node)) = relayed.zip(view.node.clone()) {
                 let of_peers = file_exchange::route(Arc::clone(&view.file_notices));
-                tokio::spawn(relay::serve(requests, routes.clone().merge(of_peers)));
-                tokio::spawn(file_exchange::run(node, Arc::clone(&view.file_notices)));
+                tokio::spawn(boxed(relay::serve(
+                    requests,
+                    routes.clone().merge(of_peers),
+                )));
+                tokio::spawn(boxed(file_exchange::run(
+                    node,
+                    Arc::clone(&view.file_notices),
+                )));
             }
             tokio::select! {
                 () = listener::serve(listener, config.tls, slots, routes) => {}

@@ -23,6 +23,7 @@ use raft::Node;
 use raft::node::{RELAYED_BYTES_MAX, RelayedRequest};
 use serde::{Deserialize, Serialize};
 use support::codec;
+use support::task::boxed;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -128,14 +129,14 @@ pub(super) async fn serve(mut requests: mpsc::Receiver<RelayedRequest>, routes: 
             answers.join_next().await;
         }
         let routes = routes.clone();
-        answers.spawn(async move {
+        answers.spawn(boxed(async move {
             // The other node may have given up.
             if !request.answer.is_closed()
                 && let Some(bytes) = answer(&request.bytes, routes).await
             {
                 let _ = request.answer.send(bytes);
             }
-        });
+        }));
     }
 }
 

@@ -8,6 +8,7 @@
 
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
 use engine::lock_table::{Census, JobListing, Listing, Lock, Summary};
+use support::task::boxed;
 use tokio::sync::{mpsc, oneshot};
 use wire::level4::Level;
 use wire::{Key, Token};
@@ -154,10 +155,10 @@ pub(super) fn answer_later<T: Send + 'static>(
     mut answer: oneshot::Sender<T>,
     value: impl Future<Output = T> + Send + 'static,
 ) {
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         tokio::select! {
             value = value => drop(answer.send(value)),
             () = answer.closed() => {}
         }
-    });
+    }));
 }

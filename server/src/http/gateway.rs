@@ -15,6 +15,7 @@ use std::time::Duration;
 use engine::coordinator::uses_release_lane;
 use raft::Node;
 use raft::node::TunnelError;
+use support::task::boxed;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -148,11 +149,11 @@ impl Gateway {
             return;
         };
         let (gateway, caller) = (Arc::clone(self), Arc::clone(caller));
-        runtime.spawn(async move {
+        runtime.spawn(boxed(async move {
             let _permit = permit;
             let request = Request::Withdraw(what).into();
             let _ = gateway.retry(&caller, request, WITHDRAWAL_TIMEOUT).await;
-        });
+        }));
     }
 
     /// Tries until there is a reply, or no try may begin because `patience` has run out.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use support::accept::Acceptor;
 use support::net::{TcpListener, TcpStream};
 use support::reloadable::Reloadable;
+use support::task::boxed;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
@@ -51,7 +52,7 @@ pub(super) async fn accept_all(
         limit_unsent(&socket);
         let tls = tls.as_ref().map(|tls| TlsAcceptor::from(tls.get()));
         let (server, shared) = (server.clone(), Arc::clone(&shared));
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let served = pin!(async {
                 let (deadline, mut stop) = (Instant::now() + REQUEST_TIMEOUT, shared.stop.clone());
                 let opened = tokio::select! {
@@ -71,7 +72,7 @@ pub(super) async fn accept_all(
             if eviction.run_until_evicted(served).await.is_none() {
                 server.metrics().record(client, ClientFailure::Evicted);
             }
-        });
+        }));
         // Lets the task read a request that has arrived, before the next connection can evict it.
         yield_now().await;
     }

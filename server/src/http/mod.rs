@@ -45,6 +45,7 @@ use std::sync::Arc;
 use raft::Node;
 use support::net::TcpListener;
 use support::reloadable::Reloadable;
+use support::task::boxed;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -85,7 +86,7 @@ impl Http {
         if let Some(tunnels) = node.as_ref().and_then(|node| node.tunnels()) {
             let identities = view.identities().clone();
             let leader = relay::Leader::new(local.clone(), identities, stop.clone());
-            tasks.spawn(leader.serve(tunnels));
+            tasks.spawn(boxed(leader.serve(tunnels)));
         }
         if let Some(port) = port {
             let queries = view.driver().clone();
@@ -101,7 +102,12 @@ impl Http {
                 stop,
             });
             let view = view.clone();
-            tasks.spawn(listener::accept_all(port.listener, port.tls, view, shared));
+            tasks.spawn(boxed(listener::accept_all(
+                port.listener,
+                port.tls,
+                view,
+                shared,
+            )));
         }
         Self {
             _running: running,

@@ -17,6 +17,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use support::reloadable::Reloadable;
+use support::task::boxed;
 use tokio::signal::unix::{SignalKind, signal};
 
 pub use certificates::CertificateFile;
@@ -42,12 +43,12 @@ pub struct ReloadStatus {
 pub fn start(mut groups: Vec<WatchedFiles>) -> io::Result<Reloadable<ReloadStatus>> {
     let mut hangups = signal(SignalKind::hangup())?;
     let (ask, asked) = mpsc::sync_channel(1);
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         while hangups.recv().await.is_some() {
             // A full queue holds the same request already.
             let _ = ask.try_send(());
         }
-    });
+    }));
     let shared = Reloadable::from(status(&groups));
     let published = shared.clone();
     let watch = move || {

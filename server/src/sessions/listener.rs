@@ -24,6 +24,7 @@ use support::accept::Acceptor;
 use support::admission::Eviction;
 use support::net::TcpListener;
 use support::reloadable::Reloadable;
+use support::task::boxed;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
@@ -126,7 +127,7 @@ pub(super) fn admit<S: Socket>(
         return context.slots.turn_away(Box::new(socket), String::new());
     };
     let (context, inbox) = (Arc::clone(context), inbox.clone());
-    tokio::spawn(serve(socket, client, slot, eviction, context, inbox));
+    tokio::spawn(boxed(serve(socket, client, slot, eviction, context, inbox)));
 }
 
 /// Serves a connection from the accept to the end of its handshake. The state of TLS is in a box,
@@ -286,7 +287,7 @@ fn start_session<T: ClientStream>(
                 session.serve_holders_only();
             }
             let slots = context.slots();
-            tokio::spawn(async move {
+            tokio::spawn(boxed(async move {
                 let stream = session.run(token).await;
                 // In a box, because most of the time the task does not need it.
                 let closing = Box::pin(async move {
@@ -299,7 +300,7 @@ fn start_session<T: ClientStream>(
                     false => closing.await,
                 }
                 drop((slot, counted));
-            });
+            }));
         }
         Some(None) => {}
         Some(Some(_)) | None => context.metrics.record(client, ClientFailure::Evicted),

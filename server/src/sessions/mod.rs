@@ -44,6 +44,7 @@ use engine::coordinator::Limits;
 use support::clock::Clock;
 use support::net::TcpListener;
 use support::reloadable::Reloadable;
+use support::task::boxed;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -130,7 +131,11 @@ impl Server {
             history: config.history,
         };
         let local = LocalSessions::new(inbox.clone());
-        let accepting = tokio::spawn(listener::accept_all(listener, Arc::new(context), inbox));
+        let accepting = tokio::spawn(boxed(listener::accept_all(
+            listener,
+            Arc::new(context),
+            inbox,
+        )));
         Ok(Self {
             address,
             view,

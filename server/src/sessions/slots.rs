@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use support::admission::{ConnectionSlot, ConnectionSlots, Eviction, SlotLimits};
+use support::task::boxed;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -109,10 +110,10 @@ impl ClientSlots {
     /// holder out. Drops it if too many run.
     pub(crate) fn close_in_background(&self, closing: impl Future<Output = ()> + Send + 'static) {
         if let Ok(permit) = Arc::clone(&self.closing).try_acquire_owned() {
-            tokio::spawn(async move {
+            tokio::spawn(boxed(async move {
                 closing.await;
                 drop(permit);
-            });
+            }));
         }
     }
 }

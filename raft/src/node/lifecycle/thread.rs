@@ -35,10 +35,10 @@ impl NodeThread {
         let (ready, started) = oneshot::channel();
         if machine::is_simulated() {
             // There is no other thread, and the current runtime has this node only.
-            tokio::spawn(async move {
+            tokio::spawn(boxed(async move {
                 main_task(config, origin, stopping, ready).await;
                 stopped_sender.send_replace(true);
-            });
+            }));
         } else {
             let run_on_thread = move || {
                 let runtime = match Builder::new_current_thread().enable_all().build() {

@@ -6,6 +6,7 @@
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
+use support::task::boxed;
 use tokio::sync::watch;
 
 use crate::state_machine::RaftHandle;
@@ -15,7 +16,7 @@ pub(crate) fn watch(raft: &RaftHandle) -> watch::Receiver<()> {
     let mut metrics = raft.server_metrics();
     let mut seen = metrics.borrow_and_update().clone();
     let (changes, receiver) = watch::channel(());
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         while metrics.changed().await.is_ok() {
             let current = RaftServerMetrics {
                 last_leader_contact: None,
@@ -26,6 +27,6 @@ pub(crate) fn watch(raft: &RaftHandle) -> watch::Receiver<()> {
             }
             seen = current;
         }
-    });
+    }));
     receiver
 }

@@ -31,6 +31,7 @@ use openraft::raft::{
 use openraft::type_config::alias::SnapshotOf;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use support::task::boxed;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -148,7 +149,7 @@ impl PeerClient {
         let (shared, address) = (Arc::clone(&self.shared), self.address.clone());
         let (kind, node_id) = (self.kind, self.node_id);
         let (result, dial) = oneshot::channel();
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let dialled = shared.dialer.dial(&address, kind, Some(node_id)).await;
             // The client may be gone by now; then the next one gets the connection.
             if let Err(Ok(connection)) = result.send(dialled)
@@ -157,7 +158,7 @@ impl PeerClient {
                 let connection = PooledConnection::new(connection);
                 shared.pool.put(node_id, &address, connection);
             }
-        });
+        }));
         dial
     }
 

@@ -26,6 +26,7 @@ use support::accept::Acceptor;
 use support::admission::{ConnectionSlot, ConnectionSlots, Eviction, SlotLimits};
 use support::log_limiter::LogLimiter;
 use support::net::{BoundPort, TcpListener, TcpStream};
+use support::task::boxed;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
@@ -122,10 +123,10 @@ where
         let (stop, stopped) = watch::channel(false);
         let (opened, open) = watch::channel(());
         let accepting = shared.clone().accept(listener, stopped);
-        let accepting = tokio::spawn(async move {
+        let accepting = tokio::spawn(boxed(async move {
             let _opened = opened;
             accepting.await;
-        });
+        }));
         Ok((
             Self {
                 shared,
@@ -215,16 +216,16 @@ where
     /// Starts the task of a new connection, or turns the connection away.
     fn begin(self: Arc<Self>, stream: TcpStream, address: SocketAddr, tasks: &mut JoinSet<()>) {
         if let Some((slot, eviction)) = self.slots.admit(address.ip()) {
-            tasks.spawn(async move {
+            tasks.spawn(boxed(async move {
                 let ended = self.serve(stream, address, slot, eviction).await;
                 self.log_end(address, ended);
-            });
+            }));
         } else if let Ok(permit) = self.turned_away.clone().try_acquire_owned() {
-            tasks.spawn(async move {
+            tasks.spawn(boxed(async move {
                 let _permit = permit;
                 self.log_end(address, Err(Error::Refused(Refusal::Busy)));
                 let _ = timeout(HANDSHAKE_TIMEOUT, turn_away(stream)).await;
-            });
+            }));
         }
     }
 

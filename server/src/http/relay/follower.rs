@@ -9,6 +9,7 @@ use std::time::Duration;
 use raft::node::TunnelError;
 use raft::transport::Tunnel;
 use raft::{Node, Status};
+use support::task::boxed;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 use wire::level3::{Reply, Request, Watch};
@@ -132,14 +133,14 @@ impl Link {
             pending: Mutex::new(Some(BTreeMap::new())),
         });
         let own = Arc::clone(&link);
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let replaced = async {
                 replaced(status, leader).await;
                 sleep(HANDOVER_TIMEOUT).await;
             };
             own.carry(tunnel, &mut queued, replaced).await;
             *own.pending() = None;
-        });
+        }));
         link
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raft::transport::Tunnel;
 use support::reloadable::Reloadable;
+use support::task::boxed;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
@@ -77,7 +78,7 @@ impl Leader {
     pub(in crate::http) async fn serve(self, mut tunnels: mpsc::Receiver<Tunnel>) {
         while let Some(tunnel) = tunnels.recv().await {
             let leader = self.clone();
-            tokio::spawn(async move {
+            tokio::spawn(boxed(async move {
                 let mut calls = Calls::default();
                 leader.carry(tunnel, &mut calls).await;
                 calls.wanted.clear();
@@ -86,7 +87,7 @@ impl Leader {
                         leader.local.give_back(&reply.message);
                     }
                 }
-            });
+            }));
         }
     }
 
@@ -135,7 +136,7 @@ impl Leader {
                     Request::Watch(_) => &mut calls.watches,
                     _ => &mut calls.tasks,
                 };
-                tasks.spawn(async move {
+                tasks.spawn(boxed(async move {
                     if !is_known {
                         return (id, Some(Reply::Error(Reason::AuthFailed).into()));
                     }
@@ -144,7 +145,7 @@ impl Leader {
                         reply = local.call(client, request) => (id, reply),
                         _ = cancelled => (id, None),
                     }
-                });
+                }));
             }
             ToLeader::Cancel { id } => drop(calls.wanted.remove(&id)),
             ToLeader::GiveBack { reply } => self

@@ -14,6 +14,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
+use support::task::boxed;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 
@@ -131,8 +132,8 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
         processes.insert(address.clone(), process);
         let (stop_in, stop) = mpsc::channel(1);
         stops.push(stop_in);
-        tokio::spawn(guard(number, child, stop, ends_in.clone()));
-        tokio::spawn(leader::watch(address.clone(), leaders_in.clone()));
+        tokio::spawn(boxed(guard(number, child, stop, ends_in.clone())));
+        tokio::spawn(boxed(leader::watch(address.clone(), leaders_in.clone())));
     }
     let mut running = addresses.len();
     let mut leader = String::new();
