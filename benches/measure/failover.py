@@ -3,12 +3,15 @@
 import json
 import random
 import signal
+import ssl
 import statistics
 import subprocess
 import time
 import urllib.request
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
 
 from servers import PATIENCE, Servers
 
@@ -16,7 +19,7 @@ from . import callers, report
 from .holders import LOCKS, Holders
 from .others import Etcd
 from .processes import program
-from .ticketing import Cluster, Session
+from .ticketing import Cluster, InitCluster, Session, Single
 
 FAULTS = 10
 
@@ -31,11 +34,17 @@ SILENT_SECONDS = 2
 Request = Callable[[int, int], bool]
 
 
-def acquire(port: int, number: int) -> bool:
-    session = Session(port)
+def acquire(port: int, number: int, tls: ssl.SSLContext | None = None, token: bytes = b"") -> bool:
+    session = Session(port, tls=tls, token=token)
     session.socket.settimeout(REQUEST_TIMEOUT)
     session.ask([number], wait=0, lease=1)
     return bool(session.answer() == b"A")
+
+
+def acquire_with_tls(cluster: InitCluster) -> Request:
+    settings = cluster.client_settings
+    tls = ssl.create_default_context(cafile=settings["TICKETING_CA"])
+    return partial(acquire, tls=tls, token=Path(settings["TICKETING_AUTH_TOKEN_FILE"]).read_bytes().strip())
 
 
 def put(port: int, _: int) -> bool:
@@ -76,7 +85,7 @@ def outage(servers: Servers, request: Request, is_silent: bool) -> float:
     else:
         servers.kill(leader)
         servers.start(leader)
-    if isinstance(servers, Cluster):
+    if isinstance(servers, Single):
         servers.settle()
     return 1e3 * (ended - began)
 
@@ -102,23 +111,29 @@ def crash_under_load(cluster: Cluster) -> list[float]:
 def run() -> None:
     callers.commands()
     times = {}
-    with Cluster(http=True) as cluster, Etcd(3) as etcd:
+    with Cluster(http=True) as cluster, InitCluster("--open-admin") as encrypted, Etcd(3) as etcd:
         cluster.settle()
+        encrypted.settle()
+        services: dict[str, tuple[Servers, Request]] = {
+            "Ticketing": (cluster, acquire),
+            "Ticketing from `init`, with TLS": (encrypted, acquire_with_tls(encrypted)),
+            "etcd": (etcd, put),
+        }
 
         def take_turns(is_silent: bool) -> list[tuple[float, ...]]:
-            pairs = [(outage(cluster, acquire, is_silent), outage(etcd, put, is_silent)) for _ in range(FAULTS)]
-            return list(zip(*pairs))
+            rounds = [[outage(*service, is_silent) for service in services.values()] for _ in range(FAULTS)]
+            return list(zip(*rounds))
 
         with Holders(cluster) as holders:
             times["goes silent"] = take_turns(is_silent=True)
             lost = holders.release()
         times["crashes"] = take_turns(is_silent=False)
-    medians = [[fault, *map(statistics.median, both)] for fault, both in times.items()]
-    report.table("failover-short", ["median ms without service when the leader", "Ticketing", "etcd"], medians)
+    medians = [[fault, *map(statistics.median, each)] for fault, each in times.items()]
+    report.table("failover-short", ["median ms without service when the leader", *services], medians)
     rows = [
         [fault, service, min(measured), statistics.median(measured), max(measured)]
-        for fault, both in times.items()
-        for service, measured in zip(["Ticketing", "etcd"], both)
+        for fault, each in times.items()
+        for service, measured in zip(services, each)
     ]
     report.table("failover", ["the leader", "service", "best, ms", "median, ms", "worst, ms"], rows)
     report.table("failover-holders", ["", *lost], [[f"locks lost, of {LOCKS}", *lost.values()]])

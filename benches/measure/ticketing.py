@@ -5,6 +5,7 @@ import hashlib
 import socket
 import struct
 
+import init_cluster
 import servers
 from servers import PATIENCE, await_that
 
@@ -31,6 +32,12 @@ class Single(servers.Single):
     def binary(self):
         return program("ticketing")
 
+    def settle(self):
+        """Waits until all nodes are ready and have written their spare segments. Returns the leader."""
+        self.await_all("ready", 1)
+        self.await_all("log_reserve_missing_bytes", 0)
+        return self.leader()
+
 
 class Cluster(servers.Cluster, Single):
     """Nodes as they are shipped."""
@@ -41,22 +48,20 @@ class Cluster(servers.Cluster, Single):
         result = figures(program("ticketing"), "bench", "--json", f"--addrs={address}", *flags)
         return {**result, "cpu": 1e6 * (cpu_seconds(self) - before) / result["operations"]}
 
-    def settle(self):
-        """Waits until all nodes are ready and have written their spare segments. Returns the leader."""
-        self.await_all("ready", 1)
-        self.await_all("log_reserve_missing_bytes", 0)
-        return self.leader()
+
+class InitCluster(init_cluster.InitCluster, Single):
+    """Nodes as they are shipped, with the TLS and the identities of `ticketing init`."""
 
 
 class Session:
     """An authenticated connection to a node. Its keys are numbers, written with `key_bytes` digits."""
 
-    def __init__(self, port, key_bytes=16, tls=None):
+    def __init__(self, port, key_bytes=16, tls=None, token=b""):
         plain = socket.create_connection(("127.0.0.1", port), PATIENCE)
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
-        self.socket = tls.wrap_socket(plain, server_hostname="localhost") if tls else plain
+        self.socket = tls.wrap_socket(plain, server_hostname="127.0.0.1") if tls else plain
         self.input, self.key_bytes = self.socket.makefile("rb"), key_bytes
-        digest = hashlib.sha256(self.input.readline().split()[1]).digest()
+        digest = hashlib.sha256(token + self.input.readline().split()[1]).digest()
         self.socket.sendall(base64.urlsafe_b64encode(digest).rstrip(b"=") + b"\n")
 
     def ask(self, keys, wait=255, lease=250):

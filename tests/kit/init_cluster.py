@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from servers import BINARY, PATIENCE, Single, free_port
+from servers import PATIENCE, Single, free_port
 
 # From a node's client port to its peer, admin and HTTP ports.
 OFFSETS = (0, 1000, 2000, 3000)
@@ -29,7 +29,8 @@ class InitCluster(Single):
         ports = [free_port(OFFSETS) for _ in self.indexes]
         self.ports, self.peer_ports, self.admin_ports, self.http_ports = ([port + by for port in ports] for by in OFFSETS)
         self.addresses = [f"127.0.0.1:{port}" for port in ports]
-        subprocess.check_output([BINARY, "init", *flags, *self.addresses], cwd=self.folder, env={}, timeout=PATIENCE)
+        init = [str(self.binary()), "init", *flags, *self.addresses]
+        subprocess.check_output(init, cwd=self.folder, env={}, timeout=PATIENCE)
         self.directory = self.folder / "ticketing-cluster"
         self.clients = self.directory / "clients"
         self.client_settings = sourced(self.clients / "env.sh")
@@ -44,4 +45,4 @@ class InitCluster(Single):
     def command(self, index: int) -> list[str]:
         # Read at each start, as systemd does, so that a test can edit the file.
         settings = {"DATA_DIR": str(self.data(index))} | variables((self.node(index) / "ticketing.env").read_text())
-        return ["env", f"--chdir={self.node(index)}", *map("=".join, settings.items()), str(BINARY), "serve"]
+        return ["env", f"--chdir={self.node(index)}", *map("=".join, settings.items()), str(self.binary()), "serve"]
