@@ -111,8 +111,10 @@ fn parse_and_dispatch() -> Result<(), CliError> {
             Err(error) => refuse(&error),
         };
     }
-    let mut program = help::arranged(definition());
-    let parsed = program.try_get_matches_from_mut(std::env::args_os());
+    let mut program = definition();
+    // Arranging the help takes longer than a TLS handshake, so it is done only if it may be shown.
+    let parsed = (program.try_get_matches_from_mut(std::env::args_os()))
+        .or_else(|_| help::arranged(definition()).try_get_matches());
     match parsed.and_then(|matches| Ok((CommandLine::from_arg_matches(&matches)?, matches))) {
         Ok((line, matches)) => {
             doubtful_values::warn(&program, &matches);
