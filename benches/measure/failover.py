@@ -33,18 +33,15 @@ SILENT_SECONDS = 2
 # Makes one request to a port. True if it was committed.
 Request = Callable[[int, int], bool]
 
+# Takes the survivors' ports before a fault. Its result waits for the next commit, and returns that moment.
+Observer = Callable[[list[int]], Callable[[], float]]
 
-def acquire(port: int, number: int, tls: ssl.SSLContext | None = None, token: bytes = b"") -> bool:
-    session = Session(port, tls=tls, token=token)
+
+def acquire(port: int, number: int) -> bool:
+    session = Session(port)
     session.socket.settimeout(REQUEST_TIMEOUT)
     session.ask([number], wait=0, lease=1)
     return bool(session.answer() == b"A")
-
-
-def acquire_with_tls(cluster: InitCluster) -> Request:
-    settings = cluster.client_settings
-    tls = ssl.create_default_context(cafile=settings["TICKETING_CA"])
-    return partial(acquire, tls=tls, token=Path(settings["TICKETING_AUTH_TOKEN_FILE"]).read_bytes().strip())
 
 
 def put(port: int, _: int) -> bool:
@@ -71,14 +68,39 @@ def first_commit(ports: list[int], request: Request) -> float:
     return min(succeeded)
 
 
-def outage(servers: Servers, request: Request, is_silent: bool) -> float:
+def polling(request: Request) -> Observer:
+    return lambda ports: partial(first_commit, ports, request)
+
+
+def connected(cluster: InitCluster, ports: list[int]) -> Callable[[], float]:
+    """Connects in advance, as the libraries do. A TLS handshake for each request would starve the nodes."""
+    tls = ssl.create_default_context(cafile=cluster.client_settings["TICKETING_CA"])
+    token = Path(cluster.client_settings["TICKETING_AUTH_TOKEN_FILE"]).read_bytes().strip()
+    sessions = {b"L127.0.0.1:%d\n" % port: Session(port, tls=tls, token=token) for port in ports}
+    first = next(iter(sessions.values()))
+
+    def first_grant() -> float:
+        announcement = next(line for line in first.input if line in sessions)
+        leader = sessions[announcement]
+        # A follower may name the new leader before that one serves.
+        if leader is not first:
+            next(line for line in leader.input if line == announcement)
+        leader.ask([random.getrandbits(48)], wait=0, lease=1)
+        assert leader.answer() == b"A"
+        return time.perf_counter()
+
+    return first_grant
+
+
+def outage(servers: Servers, observer: Observer, is_silent: bool) -> float:
     """Stops or kills the leader, and brings it back later. Returns the milliseconds without service."""
     # So that the fault meets any phase of the heartbeats.
     time.sleep(random.uniform(1, 2))
     leader = servers.leader()
+    await_commit = observer([port for index, port in enumerate(servers.ports) if index != leader])
     began = time.perf_counter()
     servers.processes[leader].send_signal(signal.SIGSTOP if is_silent else signal.SIGKILL)
-    ended = first_commit([port for index, port in enumerate(servers.ports) if index != leader], request)
+    ended = await_commit()
     if is_silent:
         time.sleep(max(0, began + SILENT_SECONDS - time.perf_counter()))
         servers.processes[leader].send_signal(signal.SIGCONT)
@@ -114,10 +136,10 @@ def run() -> None:
     with Cluster(http=True) as cluster, InitCluster("--open-admin") as encrypted, Etcd(3) as etcd:
         cluster.settle()
         encrypted.settle()
-        services: dict[str, tuple[Servers, Request]] = {
-            "Ticketing": (cluster, acquire),
-            "Ticketing from `init`, with TLS": (encrypted, acquire_with_tls(encrypted)),
-            "etcd": (etcd, put),
+        services: dict[str, tuple[Servers, Observer]] = {
+            "Ticketing": (cluster, polling(acquire)),
+            "Ticketing from `init`, with TLS": (encrypted, partial(connected, encrypted)),
+            "etcd": (etcd, polling(put)),
         }
 
         def take_turns(is_silent: bool) -> list[tuple[float, ...]]:
