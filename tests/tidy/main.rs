@@ -12,6 +12,7 @@ mod circles;
 mod lexer;
 mod log_lines;
 mod modules;
+mod profiles;
 mod words;
 
 use std::fmt;
