@@ -70,7 +70,12 @@ fn on_a_leader_and_on_a_follower() {
             "acquire",
             json!({"key": key, "holder": "ci-812", "lease": 250}),
         ));
-        let refusal = refusal(caller, &json!({"key": key, "holder": "ci-813"}));
+        // The name comes in a second log entry, which a follower may not have applied yet.
+        let refusal = eventually("this node knows the holder's name", SETTLE, || {
+            let refusal = refusal(caller, &json!({"key": key, "holder": "ci-813"}));
+            let is_named = refusal["holders"][0]["holder"].is_string();
+            is_named.then_some(refusal)
+        });
         assert_eq!(refusal["holders"][0]["holder"], "ci-812");
         assert!(detail(&refusal).contains("held by ci-812"), "{refusal}");
     }
