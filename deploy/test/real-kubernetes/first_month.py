@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 import holders
+import image
 import operators
 import page
 import runbooks
@@ -34,7 +35,8 @@ def connect() -> None:
     write("report.yaml", page.block("kind: CronJob"))
     output = page.follow("admin jobs")
     print(output)
-    assert page.shell("k exec ticketing-0 -- ticketing --version") in output
+    # The application has this build's image, even while the nodes run a released one.
+    assert run(image.SERVER_ROOT / "usr/local/bin/ticketing", "--version") in output
     jobs = json.loads(page.shell("admin jobs --json"))["jobs"]
     assert [(job["key"], job["state"]) for job in jobs] == [("shop/report", "ok")], jobs
     for kind in ("CronJob", "Pod"):

@@ -15,6 +15,9 @@ RELEASED = "docker.io/library/ticketing:released"
 SANDBOX = "docker.io/library/sandbox:local"
 DATA_DIR = "/var/lib/ticketing"
 
+# The files of the image SERVER, in the scenario's folder.
+SERVER_ROOT = Path("server-root")
+
 # The settings of deploy/Dockerfile that a pod relies on.
 SERVER_CONFIG = {"Entrypoint": ["/usr/local/bin/ticketing"], "Cmd": ["serve"], "User": "65532:65532",
                  "Env": ["PATH=/usr/local/bin:/bin", "SOCKET_BIND=0.0.0.0", f"DATA_DIR={DATA_DIR}"]}
@@ -37,7 +40,7 @@ def layer(server: Path, root: Path) -> bytes:
 
 def write_archive(server: Path, released: Path, path: Path) -> None:
     """Writes all images in the format of `docker save`."""
-    files = {"new.tar": layer(server, path.with_suffix(".new")), "old.tar": layer(released, path.with_suffix(".old"))}
+    files = {"new.tar": layer(server, SERVER_ROOT), "old.tar": layer(released, path.with_suffix(".old"))}
     images = [(SERVER, SERVER_CONFIG, "new.tar"), (RELEASED, SERVER_CONFIG, "old.tar"), (SANDBOX, SANDBOX_CONFIG, "new.tar")]
     architecture = run("dpkg", "--print-architecture").strip()
     manifest = []
