@@ -93,7 +93,8 @@ def start(server: Path, released: Path, tools: Path) -> None:
     # Without the lifecycle controller, nodes that have no kubelet stay schedulable.
     spawn("kube-controller-manager", controllers="*,-node-lifecycle-controller", service_account_private_key_file=key,
           root_ca_file="certificates/apiserver.crt", flex_volume_plugin_dir="/run/volume-plug-ins", **alone)
-    spawn("kube-scheduler", **alone)
+    # The scheduler can miss that a claim was just bound (kubernetes#73216). By default it retries after five minutes.
+    spawn("kube-scheduler", pod_max_in_unschedulable_pods_duration="10s", **alone)
     name_server.start()
     # The zeros leave the machine's connection tracking alone.
     spawn("kube-proxy", kubeconfig=config, masquerade_all="true", oom_score_adj=0, conntrack_max_per_core=0,
