@@ -27,8 +27,9 @@ use crate::process::Process;
 /// Small segments, so that the log often goes on to the next one.
 const SEGMENT_BYTES: u32 = 32 << 10;
 
-/// More than the snapshot of any workload.
-const SNAPSHOT_BYTES: u64 = 16 << 10;
+/// More than any snapshot while a disk is full, as on a real node. The records of jobs add about
+/// 32 KiB a minute, and faults begin in the first minute.
+const SNAPSHOT_BYTES: u64 = 96 << 10;
 
 /// The pause between two health checks.
 const HEALTH_PAUSE: Duration = Duration::from_millis(500);

@@ -6,12 +6,17 @@ use std::process::{Command, Output};
 
 fn simulate(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
-    let output = command.arg("--brief").args(arguments).output();
+    let output = command.args(arguments).output();
     output.expect("the program was built with this test")
 }
 
-/// Returns the output of a run, which must be clean.
+/// Returns the output of a brief run, which must be clean.
 fn assert_clean(run: &str) -> String {
+    assert_clean_with(&format!("--brief {run}"))
+}
+
+/// The same, with only these arguments.
+fn assert_clean_with(run: &str) -> String {
     let output = simulate(&run.split(' ').collect::<Vec<_>>());
     let said = String::from_utf8_lossy(&output.stdout);
     println!("{said}");
@@ -27,7 +32,7 @@ fn clusters_survive_the_faults_of_two_seeds() {
 
 #[test]
 fn a_seed_repeats_itself_to_the_byte() {
-    let run = || simulate(&["--seed", "7", "--trace"]).stdout;
+    let run = || simulate(&["--brief", "--seed", "7", "--trace"]).stdout;
     let first = run();
     assert!(first.len() > 10_000, "{}", String::from_utf8_lossy(&first));
     assert!(run() == first, "two runs of one seed differ");

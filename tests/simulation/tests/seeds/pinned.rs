@@ -1,7 +1,7 @@
 //! Runs that every gate repeats. Without optimisation they take minutes, so `.ci/run simulation`
 //! runs them, and a plain `cargo test` does not.
 
-use crate::assert_clean;
+use crate::{assert_clean, assert_clean_with};
 
 /// Makes a test of each run, so that they spread over all cores. After `=>` come the situations
 /// that its checkers must have judged.
@@ -91,6 +91,13 @@ clean_runs! {
         => ["without a tick", "older runs", "behind a success", "backfills", "peeks"],
     // `future-tick-believed`
     clock_days_ahead: "--seed=4 --faults=kill --workload=jobs" => ["ticks in the future"],
+}
+
+/// A brief run ends while its snapshots are still small.
+#[test]
+#[ignore = "needs an optimised build"]
+fn snapshots_with_many_records_fit_on_a_full_disk() {
+    assert_clean_with("--seed=2 --faults=full-disk --workload=jobs");
 }
 
 // Time limits.
