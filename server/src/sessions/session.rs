@@ -70,6 +70,7 @@ use engine::coordinator::{SessionId, uses_release_lane};
 use support::timer::LazyTimer;
 use tokio::io::ReadBuf;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+use tokio::task::unconstrained;
 use wire::level3::{Decode, Reason, Reply, Request};
 use wire::level4::{Envelope, Level, decode_request};
 use wire::{AuthToken, Key, Token};
@@ -425,6 +426,12 @@ impl<T: ClientStream> Session<T> {
             return Poll::Ready(event);
         }
         match self.timeouts.next(too_many_unsent) {
+            // Endless input uses up the task's budget, and without one tokio's timers stay pending.
+            // The other limits need that: they must not expire before the socket has been tried.
+            Some((at, timeout @ (SessionTimeout::Spare | SessionTimeout::Flush))) => {
+                let reached = pin!(unconstrained(self.timer.wait(Some(at)))).poll(cx);
+                reached.map(|()| SessionEvent::TimedOut(timeout))
+            }
             Some((at, timeout)) => {
                 let reached = self.timer.poll(at, cx);
                 reached.map(|()| SessionEvent::TimedOut(timeout))

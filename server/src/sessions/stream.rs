@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use support::net::TcpStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::server::TlsStream;
 
 /// Most bytes that are given to the stream between two flushes. A TLS record holds them all, so the
@@ -170,6 +170,7 @@ pub(super) async fn shut_down<T: ClientStream>(stream: &mut T, flushed: bool) {
 pub(crate) async fn discard<R: AsyncRead + Unpin>(raw: &mut R) {
     // On the heap, else it would be a part of every connection's task.
     let mut bytes = vec![0; DISCARD_BYTES];
-    let until = Instant::now() + DISCARD_TIMEOUT;
-    while let Ok(Ok(1..)) = timeout_at(until, raw.read(&mut bytes)).await {}
+    // One timeout for all reads. One for each would never expire while there is input.
+    let closed = async { while let Ok(1..) = raw.read(&mut bytes).await {} };
+    let _ = timeout(DISCARD_TIMEOUT, closed).await;
 }

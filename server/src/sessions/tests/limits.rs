@@ -184,7 +184,7 @@ async fn a_session_reads_ahead_of_a_busy_driver_by_a_few_reads_only() {
 }
 
 /// Returns a server with two slots, which a holder of `job` and a waiter have taken.
-async fn crowded() -> (TestServer, u64, [TestClient<DuplexStream>; 2]) {
+pub(super) async fn crowded() -> (TestServer, u64, [TestClient<DuplexStream>; 2]) {
     let server = TestServer::single_with(config(2, None));
     let (mut first, mut waiter) = (
         server.client(LARGE_PIPE).await,

@@ -9,6 +9,7 @@
 
 mod cluster;
 mod ends;
+mod floods;
 mod frames;
 mod handshake;
 mod limits;
