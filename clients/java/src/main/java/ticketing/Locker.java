@@ -84,7 +84,7 @@ public interface Locker {
     Watch<List<Holder>> watch(String key);
 
     /**
-     * Waits without end until this candidate leads the election {@code key}. Candidates are served in order of arrival.
+     * Waits without end until this candidate leads the election {@code key}. Candidates queue like other waiters.
      * The label tells others who leads, for example by its address. If a leader dies, the next one takes over within
      * the lease; choose one that outlasts a failover of the cluster. The leadership counts as lost a third of the lease
      * before that ends.
