@@ -17,8 +17,8 @@ type LeaderUpdate struct {
 	Err    error
 }
 
-// Elect waits until this candidate leads the election key, or until ctx ends. Candidates are served in order of
-// arrival. The label tells others who leads, for example by its address. If a leader dies, the next one takes over
+// Elect waits until this candidate leads the election key, or until ctx ends. Candidates queue like other
+// waiters. The label tells others who leads, for example by its address. If a leader dies, the next one takes over
 // within the lease; choose one that outlasts a failover of the cluster, such as 10 s. The leadership counts as lost a
 // third of the lease before that ends.
 func (c *Client) Elect(ctx context.Context, key, label string, lease time.Duration) (*Leadership, error) {

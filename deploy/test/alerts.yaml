@@ -1,6 +1,6 @@
 # `promtool test rules` with the rules of deploy/monitoring/alerts.yaml: an ordinary day, a lost
 # quorum, a total outage, a cluster bootstrapped anew.
-rule_files: [rules.yaml]
+rule_files: [rules.yaml, suggested.yaml]
 evaluation_interval: 5s
 tests:
   - name: an election is no reason to wake anybody
@@ -292,6 +292,22 @@ tests:
             exp_annotations:
               summary: A certificate ends within two weeks
               description: Renew --tls-cert of ticketing-0 if "ticketing status" names that node.
+
+  - name: of two certificates of 90 days, one is renewed with 30 days left, and one is five days late
+    interval: 1m
+    input_series:
+      - series: ticketing_certificate_remaining_seconds{pod="ticketing-0", file="tls-cert"}
+        values: 2592300-60x9 7776000-60x20
+      - series: ticketing_certificate_remaining_seconds{pod="ticketing-1", file="tls-cert"}
+        values: 2160600-60x19 7776000-60x10
+    alert_rule_test:
+      - {eval_time: 9m, alertname: CertificateNotRenewed, exp_alerts: []}
+      - eval_time: 11m
+        alertname: CertificateNotRenewed
+        exp_alerts:
+          - exp_labels: {severity: warning, pod: ticketing-1, file: tls-cert}
+      - {eval_time: 11m, alertname: TicketingCertificateEnding, exp_alerts: []}
+      - {eval_time: 21m, alertname: CertificateNotRenewed, exp_alerts: []}
 
   - name: a disk that fills
     interval: 30s

@@ -244,6 +244,47 @@ class Recipes(ServerTest):
         hosts = [self.start(f"exec {line}") for _ in range(4)]
         self.assertEqual((sorted(host.wait(PATIENCE) for host in hosts), self.runs()), ([1, 3, 3, 3], [0, 300, 600]))
 
+    def test_only_max_attempts_keeps_a_job_from_following_a_failed_one(self) -> None:
+        line = due_at(block("guide/RECIPES.md", "A job that needs another's success"), hours_ago=1)
+        self.script("import.sh", "echo 1 >>runs; exit 3")
+        self.script("make-report", "echo 2 >>runs")
+        hosts = [self.start(line) for _ in range(3)]
+        self.assertEqual((sorted(host.wait(PATIENCE) for host in hosts), self.runs()), ([1, 1, 3], [1]))
+        self.assertEqual((self.code(line.replace("--max-attempts 3", "")), self.runs()), (0, [1, 2]))
+
+    def test_a_job_follows_once_when_another_host_has_taken_the_first_over(self) -> None:
+        line = due_at(block("guide/RECIPES.md", "A job that needs another's success"), hours_ago=1)
+        self.script("import.sh", 'echo 1 >>runs; [ "$TICKETING_ATTEMPT" = 2 ] || kill $$')
+        self.script("make-report", "echo 2 >>runs")
+        hosts = [self.start(line) for _ in range(3)]
+        self.assertEqual((sorted(host.wait(PATIENCE) for host in hosts), self.runs()), ([0, 0, 143], [1, 1, 2]))
+        self.assertNotIn("cron/report", "".join(host.stderr.read() for host in hosts))
+
+    def test_a_quieter_monitor_leaves_out_only_pauses_and_jobs_with_a_recent_success(self) -> None:
+        require("jq", shutil.which("jq"))
+        monitor = block("guide/RECIPES.md", "A quieter monitor")
+        pause, resume = block("guide/RECIPES.md", "Pausing a job").splitlines()
+        self.use_admin_ports()
+
+        def await_mail(minutes_later: int, *lines: str) -> None:
+            later = monitor.replace("| jq", f"| jq '.now_unix_ms += {minutes_later * 60000}' | jq")
+            await_that(f"it prints {lines}", lambda: self.shell(f"exec 2>&1; {later}").stdout.splitlines() == list(lines))
+
+        await_mail(0, "jobs are missing: run ticketing jobs --check")
+        calls = ["--id 1 good true", "--id 1 often true", "--id 2 often false", "--per 1 --grace 1 cron/report true"]
+        self.assertEqual([self.code(f"ticketing once --wait 1m {call}") for call in calls], [0, 0, 1, 0])
+        self.assertEqual(self.code(pause), 0)
+        await_that("the job is overdue", lambda: ("cron/report", "overdue") in self.jobs())
+        await_mail(20)
+        await_mail(30, "often needs attention: exit 1")
+        self.assertEqual(self.code(resume), 0)
+        await_mail(30, "cron/report needs attention: overdue", "often needs attention: exit 1")
+        self.assertEqual(self.code("ticketing once --id 1 new false"), 1)
+        await_mail(0, "new needs attention: exit 1")
+        self.cluster.kill(*self.cluster.indexes)
+        outage = self.shell(monitor)
+        self.assertEqual((outage.returncode, "no node responded" in outage.stderr), (69, True))
+
     def test_a_failed_job_is_run_again(self) -> None:
         line = due_at(self.follow("cron") + "\n" + block("guide/RECIPES.md", "Running a job now"), hours_ago=3)
         line, forget, again = line.splitlines()
