@@ -62,6 +62,8 @@ class Leases(unittest.TestCase):
         async def check(take, lost_at):
             with clock_at(0.0) as now:
                 async with MemoryClient() as client:
+                    # Its thread could notice the loss first, and log it outside the block below.
+                    client._binding.standby = None
                     ticket = await take(client)
                     now.return_value = lost_at - 0.01
                     self.assertIsNone(ticket.loss)
