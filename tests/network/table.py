@@ -78,6 +78,7 @@ TABLE = {
     "other-host": row(connect, certified=f"DNS:other.test,IP:{NODE}", refused=by(*COLUMNS)),
     "other-host-with-final-dot": row(connect, host="lock.test.", certified="DNS:other.test", refused=by(*COLUMNS)),
     "other-address": row(connect, host=NODE, certified=f"DNS:localhost,IP:{OTHER_NODE}", refused=by(*COLUMNS)),
+    "other-ipv6-address": row(connect, host=NODE_V6, node=NODE_V6, certified=f"IP:{DEAD_V6}", refused=by(*COLUMNS)),
 }
 
 # Twenty outages of 4 to 17 s, every other one with TLS. They run only if they are named.

@@ -8,6 +8,7 @@ import "./dead-connection.test.js";
 import "./dispatcher.test.js";
 import "./imports.test.js";
 import "./input.test.js";
+import "./ipv6.test.js";
 import "./level2.test.js";
 import "./max-hold.test.js";
 import "./memory.test.js";

@@ -37,9 +37,9 @@ export class Service {
   }
 
   /** Begins to listen and returns the address. */
-  async listen(): Promise<string> {
-    await new Promise<void>((resolve) => this.server.listen(0, "127.0.0.1", resolve));
-    return `127.0.0.1:${this.server.address().port}`;
+  async listen(ip = "127.0.0.1"): Promise<string> {
+    await new Promise<void>((resolve) => this.server.listen(0, ip, resolve));
+    return `${ip}:${this.server.address().port}`;
   }
 
   close(): void {

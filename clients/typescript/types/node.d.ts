@@ -80,7 +80,8 @@ declare module "node:crypto" {
     digest(encoding: "base64url"): string;
   }
   export class X509Certificate {
-    constructor(pem: string);
+    constructor(certificate: string | Uint8Array);
+    checkIP(address: string): string | undefined;
   }
   export function randomFillSync(bytes: Uint8Array): Uint8Array;
   export function createHash(algorithm: "sha256"): Hash;
@@ -136,7 +137,15 @@ declare module "node:tls" {
     readonly cert?: string;
     readonly key?: string;
     readonly servername?: string;
+    readonly checkServerIdentity?: typeof checkServerIdentity;
   }): Socket;
+  export interface PeerCertificate {
+    readonly raw: Buffer;
+  }
+  export function checkServerIdentity(
+    name: string,
+    certificate: PeerCertificate,
+  ): (Error & { readonly code?: string }) | undefined;
   export const rootCertificates: readonly string[];
   export function createSecureContext(options: object): unknown;
   export function createServer(

@@ -1,5 +1,6 @@
 /** From one IP address to an authenticated connection: TCP, TLS and the handshake. */
 
+import { X509Certificate } from "node:crypto";
 import * as net from "node:net";
 import * as tls from "node:tls";
 
@@ -105,8 +106,18 @@ function startTls(socket: net.Socket, host: string, options: TlsOptions): net.So
   // Proxies route by the server name, which Node.js sends only if asked to. RFC 6066 allows neither an IP address
   // nor a final dot.
   const name = net.isIP(host) ? {} : { servername: host.replace(/\.$/, "") };
+  const check = net.isIP(host) === 6 ? { checkServerIdentity } : {};
   // As in the other clients, a given authority is trusted even if it is an intermediate.
-  return tls.connect({ ...name, allowPartialTrustChain: Boolean(options.ca), ...options, host, socket });
+  return tls.connect({ ...name, ...check, allowPartialTrustChain: Boolean(options.ca), ...options, host, socket });
+}
+
+/** Some releases of Node.js take an IPv6 address for a host name, and refuse its certificate: nodejs/node#64144. */
+function checkServerIdentity(name: string, certificate: tls.PeerCertificate): Error | undefined {
+  const error = tls.checkServerIdentity(name, certificate);
+  // `name` is the program's own `servername`, if it has given one.
+  if (error?.code !== "ERR_TLS_CERT_ALTNAME_INVALID" || !net.isIP(name)) return error;
+  // A zone, as in `fe80::1%eth0`, is not certified, and `checkIP` would throw.
+  return new X509Certificate(certificate.raw).checkIP(name.replace(/%.*/, "")) ? undefined : error;
 }
 
 /** Tells a server that does not speak TLS, or whose certificate is refused, from one that is away. */
