@@ -21,14 +21,13 @@ import asyncio
 import atexit
 import contextlib
 import contextvars
-import os
 import sys
 import weakref
 from _thread import RLock
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
-from . import _eager, _threads
+from . import _eager, _forks, _threads
 from ._errors import Closed, Indeterminate
 from ._loop import Loop
 
@@ -126,6 +125,7 @@ class Runner:
         if sys.is_finalizing():
             # The exit handler has sent the last releases, and the system closes the connections.
             return
+        _forks.check()
         if _is_runner():
             # Not through `threading`, whose locks the code that the collector has interrupted may hold.
             _threads.original("_thread", "start_new_thread")(self.stop, (close,))
@@ -181,6 +181,7 @@ class Call(Generic[Result]):
     _flow: _eager.Flow[Result]
 
     def __init__(self, runner: Runner, start: Callable[[], Coroutine[Any, Any, Result]]) -> None:
+        _forks.check()
         self._runner = runner
         self._start = start
 
@@ -251,6 +252,7 @@ async def _cancel_other_tasks(flows: set[asyncio.Future[Any]]) -> None:
 
 @atexit.register
 def _drain_at_exit() -> None:
+    _forks.check()
     for runner in list(_RUNNERS):
         if runner._running is not None and runner._drain is not None:
             with contextlib.suppress(Closed, Indeterminate):
@@ -265,5 +267,4 @@ def _forget_threads_in_child() -> None:
         runner._mutex, runner._running, runner._flows, runner._undoing = RLock(), None, set(), set()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget_threads_in_child)
+_forks.on_fork(_forget_threads_in_child)

@@ -23,6 +23,7 @@ import ssl
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from . import _forks
 from ._api import client as _client
 from ._api import settings as _settings
 from ._api import ticket as _ticket
@@ -347,6 +348,7 @@ class _Hold:
     def __init__(self, runner: Runner, ticket: _ticket.Hold) -> None:
         self._runner = runner
         self._ticket = ticket
+        self._unannounced_forks = _forks.check()
 
     @property
     def loss(self) -> Loss | None:
@@ -373,6 +375,9 @@ class _Hold:
 
     def release(self) -> ReleaseOutcome:
         """Releases the lock. It is tried for 5 s. After an error the lock ends with its lease."""
+        # A program can hand a ticket over with `os.fork`. But uWSGI's workers just inherit their master's exit handlers.
+        if _forks.check() != self._unannounced_forks:
+            raise Closed("the ticket belongs to the parent process, which alone may release it")
         return self._runner.clean_up(self._ticket.release)
 
     def __repr__(self) -> str:

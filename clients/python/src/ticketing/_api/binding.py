@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import weakref
 from collections import deque
 from collections.abc import Callable
 
+from .. import _forks
 from .._backend import Backend
 from .._call.nesting import Nesting
 from .._errors import Closed
@@ -38,6 +38,7 @@ class Binding:
         """Returns the backend of the running event loop."""
         if self.is_closed:
             raise Closed("the client is closed")
+        _forks.check()
         loop = asyncio.get_running_loop()
         if self._bound is not None:
             bound_loop, backend = self._bound
@@ -59,6 +60,7 @@ class Binding:
             await self.backend().drain()
 
     async def close(self) -> None:
+        _forks.check()
         try:
             if self._bound is not None and not self.is_closed:
                 await self.backend().close()
@@ -75,5 +77,4 @@ def _unbind_in_child() -> None:
         binding.standby = binding.standby and Standby(binding._create_backend)
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_unbind_in_child)
+_forks.on_fork(_unbind_in_child)

@@ -325,10 +325,10 @@ async def _combine(releases: list[asyncio.Future[ReleaseOutcome]]) -> ReleaseOut
 
 @contextlib.asynccontextmanager
 async def holding(ticket: Hold) -> AsyncIterator[None]:
-    """Cancels the block when the lock is lost, and releases the lock after it."""
+    """Cancels the block when the lock is lost, and releases the lock after it, except in a child forked meanwhile."""
     block = asyncio.current_task()
     assert block is not None
-    is_expired = False
+    is_expired, process = False, os.getpid()
     # An enclosing `once` tells its work's own cancellations from the caller's by their context.
     context = contextvars.copy_context()
 
@@ -343,6 +343,8 @@ async def holding(ticket: Hold) -> AsyncIterator[None]:
         yield
     except BaseException as error:
         stop_watching()
+        if os.getpid() != process:
+            raise
         ticket._release_in_background()
         if is_expired:
             if not _uncancel(block) and isinstance(error, asyncio.CancelledError):
@@ -354,7 +356,7 @@ async def holding(ticket: Hold) -> AsyncIterator[None]:
     stop_watching()
     if is_expired:
         _uncancel(block)
-    if not await ticket._finish():
+    if os.getpid() == process and not await ticket._finish():
         raise LockLost(ticket._explain("the lock was lost before the work was done"))
 
 

@@ -10,12 +10,13 @@ import struct
 import weakref
 from typing import Any, NamedTuple
 
-from .. import _threads
+from .. import _forks, _threads
 
 #: Seconds that resolving a name may take. If a host's first name server is down, the second is asked only after 5 s.
 RESOLVE_TIMEOUT = 30.0
 
-_SOCKETS: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+#: Each socket, with the file that its descriptor named at first, and the id of its event loop.
+_SOCKETS: weakref.WeakKeyDictionary[socket.socket, tuple[os.stat_result, int]] = weakref.WeakKeyDictionary()
 
 
 class Target(NamedTuple):
@@ -61,7 +62,9 @@ async def _getaddrinfo(host: str, port: int) -> list[Any]:
 
 async def connect(target: Target) -> socket.socket:
     connection = socket.socket(target.family, socket.SOCK_STREAM)
-    _SOCKETS.add(connection)
+    # This fails on Windows, which has no forks.
+    with contextlib.suppress(OSError):
+        _SOCKETS[connection] = os.fstat(connection.fileno()), id(asyncio.get_running_loop())
     try:
         connection.setblocking(False)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -86,12 +89,16 @@ def reset_on_close(connection: socket.socket) -> None:
 def _drop_inherited() -> None:
     """A child's copy of a socket would keep the parent's session open after the parent has gone. The descriptors
     are replaced, not closed, so that the objects that still name them cannot touch a file that reuses the number."""
-    with open(os.devnull, "rb") as nothing:
-        for connection in _SOCKETS:
-            if connection.fileno() >= 0:
-                os.dup2(nothing.fileno(), connection.fileno(), inheritable=False)
+    for connection, (file, loop) in list(_SOCKETS.items()):
+        # A child that runs its parent's loop could not unregister a replaced socket, and would spin on its EOF.
+        if loop == id(asyncio._get_running_loop()):
+            continue
+        # If the fork ran no hooks, the child may have closed the descriptor by now, and reused its number.
+        with contextlib.suppress(OSError):
+            if os.path.samestat(file, os.fstat(connection.fileno())):
+                with open(os.devnull, "rb") as nothing:
+                    os.dup2(nothing.fileno(), connection.fileno(), inheritable=False)
     _SOCKETS.clear()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_drop_inherited)
+_forks.on_fork(_drop_inherited)
