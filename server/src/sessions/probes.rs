@@ -15,6 +15,12 @@
 //! once more, and keep the connection's other waiters for twice as long. A session that may get
 //! such a reply, and sends no pings, therefore writes the protocol's keep-alive at each check. The
 //! oldest unacknowledged byte is then as old as the silence.
+//!
+//! Handles: *a reset that is lost in an outage.* Unlike a FIN it is never repeated, so the client's
+//! old connection would keep a slot that its new one needs. A host answers a probe of a connection
+//! that it has forgotten with another reset, so all connections are probed every few seconds. A
+//! host that stays silent still has minutes. While a reply is unacknowledged, its retransmissions
+//! take the place of the probes, and back off as those of a FIN would.
 
 use std::io;
 use std::time::Duration;
@@ -42,11 +48,13 @@ const FREQUENT: TcpKeepalive = TcpKeepalive::new()
     .with_interval(Duration::from_secs(1))
     .with_retries(3);
 
-/// For all others. A dead host is found after about seven minutes, so that its slot comes back.
+/// For all others. A dead host is found after seven minutes, so that its slot comes back. Linux
+/// allows at most 127 retries, so no shorter interval lasts that long. Only the idle time decides
+/// what a healthy connection costs.
 const RARE: TcpKeepalive = TcpKeepalive::new()
-    .with_time(Duration::from_secs(120))
-    .with_interval(Duration::from_secs(30))
-    .with_retries(10);
+    .with_time(Duration::from_secs(8))
+    .with_interval(Duration::from_secs(4))
+    .with_retries(103);
 
 /// Sets the options of a new connection.
 pub(crate) fn set_options(socket: &TcpStream) {
@@ -86,5 +94,26 @@ impl Probes {
 fn log_failure(result: io::Result<()>) {
     if let Err(error) = result {
         tracing::debug!("cannot set a connection's options: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use socket2::{Domain, Socket, Type};
+
+    use super::*;
+
+    #[test]
+    fn a_forgotten_connection_has_seconds_and_a_silent_one_seven_minutes() -> io::Result<()> {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.set_tcp_keepalive(&RARE)?;
+        let (idle, interval) = (
+            socket.tcp_keepalive_time()?,
+            socket.tcp_keepalive_interval()?,
+        );
+        assert!(idle.max(interval) < Duration::from_secs(10));
+        let silence = idle + interval * socket.tcp_keepalive_retries()?;
+        assert_eq!(silence, Duration::from_secs(7 * 60));
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Waiters of every kind whose host dies, pauses or freezes.
+//! Connections and waiters of every kind whose host dies, pauses or freezes.
 //!
 //! Leases and waits outlast the tests, so only the detection can remove a waiter. The tests that
 //! drop packets run in a network namespace of their own, where [`HOST`] stands for another machine.
@@ -9,9 +9,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 
-use super::{Caller, await_waiters, cluster, ok, single, token, waiting};
+use super::{
+    Caller, await_metric, await_waiters, cluster, ok, prepare_cluster, single, token, waiting,
+};
 use crate::harness::claims::{Claiming, Session};
 use crate::harness::own_machine::on_own_machine;
 use crate::harness::{Raw, SETTLE, acquire};
@@ -176,6 +178,55 @@ fn a_connection_that_has_stopped_waiting_survives_a_long_pause() {
         sleep(Duration::from_secs(5));
         caller.hold("free");
         session.ask(acquire("other", 0, 1, 2)).token();
+    });
+}
+
+#[test]
+#[ignore = "needs nftables and namespaces"]
+fn after_an_outage_only_connections_that_were_reset_lose_their_slots() {
+    let name = "after_an_outage_only_connections_that_were_reset_lose_their_slots";
+    with_packet_filter(name, || {
+        const TOKEN: &str = "secret-of-the-web";
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("identities.toml");
+        let identity = format!(
+            "[[identity]]\nname = 'web'\ntokens = ['{TOKEN}']\nprefixes = ['']\n\
+             rights = ['acquire', 'release']\nmax_connections = 2\n"
+        );
+        support::secret::write(&file, &identity).unwrap();
+        let mut with = prepare_cluster();
+        for node in &mut with.servers.nodes {
+            node.set_variable("IDENTITIES_FILE", file.to_str().unwrap());
+            node.start();
+        }
+        let nodes = &with.servers.nodes;
+        let connect = || {
+            Vec::from_iter(nodes.iter().map(|node| {
+                let mut session = Raw::over(from_host(&node.address)).unwrap();
+                session.authenticate(TOKEN).unwrap();
+                session.leads();
+                session
+            }))
+        };
+        let (_idle, abandoned) = (connect(), connect());
+        let await_open = |count| {
+            for node in nodes {
+                await_metric(node, "ticketing_connections", count);
+            }
+        };
+        // Lets the host acknowledge everything, or a retransmission would do the work of a probe.
+        sleep(Duration::from_secs(1));
+        await_open(2);
+        cut_off(20);
+        for session in abandoned {
+            let socket = session.writer();
+            SockRef::from(&socket)
+                .set_linger(Some(Duration::ZERO))
+                .unwrap();
+        }
+        await_open(1);
+        let _within_the_quota = connect();
+        await_open(2);
     });
 }
 
