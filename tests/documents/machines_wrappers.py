@@ -32,6 +32,18 @@ CASES = [
     for stop in PLACES[place]
 ]
 
+# A trap on TERM, one on EXIT, and a trapping script that waits for the wrapper's output.
+CASES += [
+    (f"-c '{caller}{wrapper.replace('JOB', script)}'", place, stop)
+    for caller, script in [("", "JOB.term"), ("", "JOB.exit"), ("exec ./capture ", "JOB.lines")]
+    for wrapper, place, stop in itertools.product(WRAPPERS[:6], PLACES, ("--max-hold", "TERM"))
+]
+# A program under a wrapper still shields its own children.
+CASES += [(f"-- {words}", place, "TERM") for words in ("su report -c './database JOB'", "sudo -u report ./installer JOB") for place in PLACES]
+
+# This `setsid` becomes the job, so nothing tells its caller from `installer`.
+SHIELDED = {("-c 'exec ./capture setsid -w JOB.lines'", place, "TERM"): "still holds the key" for place in PLACES}
+
 # In all other cases the work cleans up, and is gone in time.
 AFTER_CTRL_C = {
     # The worker got the INT itself, and ignores it.
@@ -91,7 +103,7 @@ class Wrappers(unittest.TestCase):
 
     def test_a_stop_ends_the_work_under_each_wrapper_and_spares_its_daemon(self) -> None:
         unusual = {case: result for case, result in self.table().items() if result != "cleans up"}
-        self.assertEqual(unusual, {(words, "terminal", "Ctrl-C"): result for words, result in AFTER_CTRL_C.items()})
+        self.assertEqual(unusual, SHIELDED | {(words, "terminal", "Ctrl-C"): result for words, result in AFTER_CTRL_C.items()})
 
     def test_a_wrapper_that_relays_term_does_not_double_it(self) -> None:
         self.host.write("/usr/local/bin/count", COUNTER, "755")

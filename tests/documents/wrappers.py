@@ -21,13 +21,26 @@ LEASE = 16
 
 # The job dies of any signal. Its worker cleans up after TERM, but must then be killed.
 # The worker and the daemon each lock a file for as long as they live.
-JOB = """#!/bin/sh
+DAEMON = """#!/bin/sh
 cd "$(dirname "$0")"
 setsid -f sh -c 'exec 9>daemon; flock 9; echo; exec sleep 600 >&-' </dev/null 2>&1 | read -r line
+"""
+JOB = DAEMON + """\
 sh -c 'trap "" HUP; trap "trap \\"\\" TERM; sleep 0.5; : >cleaned" TERM; exec 9>work; flock 9
     sleep 1; : >ready; while :; do sleep 1; done' >/dev/null 2>&1 &
 wait
 """
+
+# Scripts with a trap and a foreground command. Their cleanup counts only if that command has ended.
+TRAP = """cd "$(dirname "$0")"; trap 'flock --wait 1 work touch cleaned; exit'"""
+SCRIPTS = {
+    "job": JOB,
+    "job.plain": DAEMON + "exec 9>work; flock 9; sleep 1; : >ready; exec sleep 600\n",
+    "job.lines": '#!/bin/sh\ncd "$(dirname "$0")"; ./job.plain; : >continued\n',
+    "job.term": f"#!/bin/sh\n{TRAP} TERM; ./job.plain; : >continued\n",
+    "job.exit": f"#!/bin/bash\n{TRAP} EXIT; ./job.plain; : >continued\n",
+    "capture": f'#!/bin/sh\n{TRAP} TERM; x=$("$@"); : >continued\n',
+}
 
 # Each of these runs the job in another session, and still needs it for a moment after TERM.
 SHIELDS = {
@@ -60,7 +73,8 @@ def observe(port: int, case: list[str]) -> str:
     """Runs `once` with the shell words of a case, on a server of its own."""
     words, place, stop = case
     folder = Path(tempfile.mkdtemp())
-    (folder / "job").write_text(JOB)
+    for name, script in SCRIPTS.items():
+        (folder / name).write_text(script)
     for name, script in SHIELDS.items():
         (folder / name).write_text(f"#!/bin/sh\n{script}\n")
     for path in (folder, *folder.iterdir()):
@@ -108,6 +122,8 @@ def observe(port: int, case: list[str]) -> str:
         work = "overlaps" if not in_time else "cleans up" if (folder / "cleaned").exists() else "is killed"
         if stop == "TERM" and any(name in words for name in SHIELDS) and not (folder / "finished").exists():
             work += ", shutdown cut short"
+        if (folder / "continued").exists():
+            work += ", next line ran"
         return f"{work}, daemon killed" if succeeds("flock", "--nonblock", folder / "daemon", "true") else work
 
 

@@ -70,6 +70,19 @@ fn a_signal_that_ends_the_command_lets_its_work_clean_up() {
     }
 }
 
+#[test]
+fn a_forwarded_term_runs_the_trap_of_a_script_under_a_wrapper() {
+    let server = Server::single(&[]);
+    // Like the real one, which needs root, this `su` passes TERM only to its child.
+    let su = r#"printf su >/proc/$$/comm; trap 'kill $!' TERM; setsid sh -c "$JOB" & wait; wait"#;
+    let job = "trap 'echo cleaned; exit' TERM; sh -c 'echo work $$; exec sleep 600'";
+    let mut command = locked(&server, PATIENT, su);
+    command.env("JOB", format!("{job}; while :; do sleep 0.05; done"));
+    let mut running = start(command, "");
+    running.process.signal(Signal::TERM);
+    assert_eq!((running.code(), running.count("cleaned")), (0, 1));
+}
+
 /// Shields the work, as `postgres` does. After TERM it reads a line, and then exits 0.
 const SHIELDING: &str = r#"trap 'stopping=1' TERM; setsid sh -c "$WORK" &
     until [ "$stopping" ]; do sleep 0.05; done; trap '' TERM; echo; echo stopping; read line"#;

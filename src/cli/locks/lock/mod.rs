@@ -33,6 +33,7 @@ mod shell;
 mod stop_signal;
 mod supervised;
 pub(in crate::cli) mod supervisor;
+mod wrappers;
 
 use std::time::Duration;
 

@@ -36,6 +36,10 @@ pub(super) struct Process {
     pub(super) session: Option<Pid>,
     /// Ended, and not waited for by its parent yet.
     pub(super) is_zombie: bool,
+    /// True if it runs, or waits only for a processor or a disk.
+    pub(super) is_busy: bool,
+    /// True if its session has a controlling terminal.
+    pub(super) has_terminal: bool,
     /// The name of its program, which the kernel cuts to 15 bytes.
     pub(super) name: String,
     /// True if it ignores INT and QUIT, as it does if a script started it with `&`.
@@ -144,6 +148,8 @@ fn read_child(parent: &Process, pid: Pid) -> Option<Process> {
             group,
             session,
             is_zombie: false,
+            is_busy: false,
+            has_terminal: false,
             name: HIDDEN_NAME.to_owned(),
             ignores_keys: false,
             is_supervisor: false,
@@ -161,7 +167,7 @@ fn list(folder: &str) -> io::Result<impl Iterator<Item = (Pid, u64)> + use<>> {
 }
 
 /// Returns `None` if the process has ended, or is hidden.
-fn read_process(pid: Pid) -> Option<Process> {
+pub(super) fn read_process(pid: Pid) -> Option<Process> {
     parse(&fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?)
 }
 
@@ -181,9 +187,9 @@ fn parse(stat: &[u8]) -> Option<Process> {
     let [state, parent, group, session, ..] = fields[..] else {
         return None;
     };
-    // In proc(5), the state is field 3, the number of threads 20, and the ignored signals 33.
+    // In proc(5), the state is field 3, the terminal 7, the threads 20, and the ignored signals 33.
     let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-    let [threads, ignored] = [20, 33].map(|field| number(field).unwrap_or_default());
+    let [terminal, threads, ignored] = [7, 20, 33].map(|field| number(field).unwrap_or_default());
     let is_ignored = |signal: Signal| (ignored >> (signal.as_raw() - 1)) & 1 == 1;
     Some(Process {
         pid: pid(std::str::from_utf8(&stat[..id_end]).ok()?)?,
@@ -191,6 +197,8 @@ fn parse(stat: &[u8]) -> Option<Process> {
         group: pid(group),
         session: pid(session),
         is_zombie: matches!(state, "Z" | "X") && threads <= 1,
+        is_busy: matches!(state, "R" | "D"),
+        has_terminal: terminal != 0,
         name: String::from_utf8_lossy(name).into_owned(),
         ignores_keys: is_ignored(Signal::INT) && is_ignored(Signal::QUIT),
         is_supervisor: name == SUPERVISOR_NAME.to_bytes(),
@@ -247,6 +255,8 @@ mod tests {
                 group: Some(pid(40)),
                 session: Some(pid(30)),
                 is_zombie: false,
+                is_busy: false,
+                has_terminal: true,
                 name: name.to_owned(),
                 ignores_keys: true,
                 is_supervisor: false,

@@ -34,17 +34,19 @@ use super::clock::SharedInstant;
 use super::leftovers::Leftovers;
 use super::process_table::{self, Poller, Process};
 use super::sessions::Sessions;
+use super::wrappers;
 use crate::cli::exit::{EXIT_FAILURE, signal_code};
 
-/// Pause between two readings while children are being killed.
+/// Pause between two readings while processes act on a signal.
 const READ_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How many readings of the table in a row must show no process: one whose parent ends while the
 /// table is read has no parent of ours in that reading.
 const EMPTY_READINGS: usize = 2;
 
-/// Programs that pass TERM on to their child. A second TERM could cut the child's cleanup short.
-const RELAYS: [&str; 3] = ["su", "runuser", "sudo"];
+/// The maximum time for all wrappers to pass a signal on. It is one tick of the supervisor, so that
+/// a wrapper which stays busy cannot hold up a stop.
+const RELAY_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Makes this process the new parent of descendants that lose theirs.
 pub(super) fn adopt_descendants() -> io::Result<()> {
@@ -62,7 +64,8 @@ pub(super) fn adopt_descendants() -> io::Result<()> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     All,
-    /// Those in the session in which it started, or in one that its first process leads.
+    /// Those in the session in which it started, in one that its first process leads, or in those
+    /// of its [`wrappers`].
     OwnSession,
     OtherSessions,
 }
@@ -80,6 +83,8 @@ pub(super) struct ProcessTree {
     started: SharedInstant,
     table: Poller,
     sessions: Sessions,
+    /// The sessions of its wrappers, which stay its own when a wrapper has exited.
+    wrapped: Vec<Pid>,
 }
 
 impl ProcessTree {
@@ -106,6 +111,7 @@ impl ProcessTree {
             started: SharedInstant::now(),
             table,
             sessions: Sessions::new(own, !leads_group),
+            wrapped: Vec::new(),
         })
     }
 
@@ -159,6 +165,14 @@ impl ProcessTree {
     pub(super) fn include_work(&mut self) {
         self.read();
         self.sessions.stop(self.started.elapsed());
+    }
+
+    /// Adds the members under the command's wrappers to [`Scope::OwnSession`].
+    pub(super) fn note_wrappers(&mut self) {
+        let is_own = |process: &Process| self.is_in(Scope::OwnSession, process);
+        let mut found = wrappers::sessions(&self.sessions.members(), is_own);
+        found.retain(|id| !self.wrapped.contains(id));
+        self.wrapped.extend(found);
     }
 
     /// Makes the work that the command has left behind because of a signal a member, and sends it
@@ -228,8 +242,8 @@ impl ProcessTree {
     }
 
     fn is_in(&self, scope: Scope, process: &Process) -> bool {
-        let is_own =
-            self.sessions.is_in_first_session(process) || process.session == Some(self.root);
+        let is_own = self.sessions.is_in_first_session(process)
+            || (process.session).is_some_and(|id| id == self.root || self.wrapped.contains(&id));
         match scope {
             Scope::All => true,
             Scope::OwnSession => is_own,
@@ -237,18 +251,27 @@ impl ProcessTree {
         }
     }
 
+    /// Signals each parent before its children. Otherwise a script could see its child die, and run
+    /// its next line.
     fn send(&self, processes: &[Process], scope: Scope, group: Option<Pid>, signal: Signal) {
         if let Some(group) = group {
             // An error means that the group has ended.
             let _ = kill_process_group(group, signal);
         }
-        let relays = (processes.iter())
-            .filter(|it| signal == Signal::TERM && RELAYS.contains(&it.name.as_str()));
-        let relays: Vec<_> = relays.map(|relay| Some(relay.pid)).collect();
-        for process in processes.iter().filter(|it| self.is_in(scope, it)) {
-            let is_relayed =
-                relays.contains(&process.parent) && !self.sessions.is_in_first_session(process);
-            if !is_relayed && (group.is_none() || process.group != group) {
+        let began = SharedInstant::now();
+        let chosen = Vec::from_iter(processes.iter().filter(|it| self.is_in(scope, it)));
+        for process in &chosen {
+            if !self.sessions.is_in_first_session(process)
+                && let Some(relay) =
+                    (chosen.iter()).find(|it| wrappers::relays(it, process, signal))
+            {
+                // The signal has woken the wrapper, which sleeps again once it has passed it on.
+                while began.elapsed() < RELAY_TIME_MAX
+                    && process_table::read_process(relay.pid).is_some_and(|it| it.is_busy)
+                {
+                    thread::sleep(READ_INTERVAL);
+                }
+            } else if group.is_none() || process.group != group {
                 let _ = kill_process(process.pid, signal);
             }
         }

@@ -282,6 +282,7 @@ impl Supervisor {
                 let scope = self.scope();
                 if signal == Signal::TERM {
                     self.processes.include_work();
+                    self.processes.note_wrappers();
                     self.processes.signal(scope, self.stop_signal);
                 } else {
                     self.processes.signal(scope, signal);

@@ -1,0 +1,68 @@
+//! The programs that give their child a session without meaning to shield it, such as `su`.
+//!
+//! Handles: *a script under `su -c` whose trap never runs.* The wrapper passes TERM only to the
+//! script, whose trap waits for the foreground command. So a wrapper's session is signalled with
+//! the command's own. Nothing but the name tells a wrapper from `postgres`, which must be left to
+//! stop its children itself.
+
+use rustix::process::{Pid, Signal};
+
+use super::process_table::Process;
+
+fn wraps(parent: &Process, child: &Process) -> bool {
+    child.parent == Some(parent.pid)
+        && match parent.name.as_str() {
+            "su" | "runuser" | "sudo" => true,
+            // A user's own file may have this name too.
+            "script" => child.has_terminal && child.session == Some(child.pid),
+            _ => false,
+        }
+}
+
+/// Returns true if `parent` passes this signal on to `child`. A second one could cut the child's
+/// cleanup short.
+pub(super) fn relays(parent: &Process, child: &Process, signal: Signal) -> bool {
+    wraps(parent, child)
+        && (signal == Signal::TERM || parent.name == "sudo" && signal != Signal::CONT)
+}
+
+/// Returns the sessions that only wrappers separate from a process that `is_own`. Each of the
+/// `members` must come after its parent.
+pub(super) fn sessions(members: &[Process], is_own: impl Fn(&Process) -> bool) -> Vec<Pid> {
+    let mut found = Vec::new();
+    for leader in members.iter().filter(|it| it.session == Some(it.pid)) {
+        if let Some(wrapper) = members.iter().find(|it| wraps(it, leader))
+            && (is_own(wrapper) || wrapper.session.is_some_and(|id| found.contains(&id)))
+        {
+            found.push(leader.pid);
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each program is the child of the one before it, and leads a session.
+    #[test]
+    fn wrapped_sessions_end_at_the_first_program_that_shields() {
+        for (names, wrapped) in [
+            ("su job", &[2][..]),
+            ("runuser sudo job", &[2, 3]),
+            ("su postgres backend", &[2]),
+            ("installer su job", &[]),
+            ("script on-terminal", &[2]),
+            ("script job", &[]),
+        ] {
+            let members = (1..).zip(names.split(' ')).map(|(id, name)| Process {
+                name: name.to_owned(),
+                has_terminal: name == "on-terminal",
+                ..Process::sample(id, id - 1, id)
+            });
+            let found = sessions(&Vec::from_iter(members), |it| it.parent.is_none());
+            let found = Vec::from_iter(found.iter().map(|id| id.as_raw_pid()));
+            assert_eq!(found, wrapped, "{names}");
+        }
+    }
+}
