@@ -3,6 +3,7 @@
 //! rustls decides what is valid. The checks here come first, because its errors name neither the
 //! file nor what to do.
 
+use std::iter::successors;
 use std::time::SystemTime;
 
 use rustls::sign::CertifiedKey;
@@ -13,7 +14,7 @@ use super::certificate::CertificateFields;
 use super::reader::{ConfigError, Reader};
 use super::settings::Setting;
 use crate::input::pem::{PemCertificate, PemFile};
-use crate::reload::{CertificateFile, Validity};
+use crate::reload::CertificateFile;
 
 /// The advice for a node's certificate that expires.
 pub const RENEW_CERTIFICATE: &str =
@@ -30,14 +31,16 @@ pub(super) struct OwnCertificate {
     /// The reason why rustls refuses it at the other end of a connection, whatever that trusts.
     pub(super) fault: Option<&'static str>,
     pub(super) fields: CertificateFields,
-    /// The period of its direct issuer, if that is in the chain.
-    pub(super) issuer: Option<Validity>,
+    /// Its issuer, that one's issuer and so on, as far as they are in the chain.
+    pub(super) issuers: Vec<CertificateFields>,
     pub(super) file: CertificateFile,
 }
 
 /// The authorities of a bundle that have not expired.
 pub(super) struct Authorities {
     pub(super) valid: Vec<CertificateDer<'static>>,
+    /// Their subjects, as they are encoded.
+    pub(super) subjects: Vec<Vec<u8>>,
     /// Half a sentence about each of the others.
     pub(super) expired: Vec<String>,
 }
@@ -88,29 +91,35 @@ pub(super) fn own_certificate(
             reader.warn(chain_setting, doubt);
         }
     }
-    let rest = chain[1..].iter().map(|one| &one.fields);
-    // A cross-signed issuer can be there twice, and clients need only one of the two.
-    let issuers = rest.clone().filter(|one| one.subject == fields.issuer);
-    let issuer = issuers
-        .map(|one| one.validity)
-        .max_by_key(|one| (one.fault(now).is_none(), one.end));
-    let (mut needed, others): (Vec<_>, _) = rest
-        .map(|one| one.validity)
-        .partition(|one| Some(*one) == issuer && one.fault(now).is_none());
-    needed.push(fields.validity);
+    let issuers = issuers(&chain, now);
+    let mut file = CertificateFile {
+        flag: chain_setting.flag,
+        needed: vec![fields.validity],
+        others: chain[1..].iter().map(|one| one.fields.validity).collect(),
+        served: None,
+    };
+    if let Some(issuer) = (issuers.first()).filter(|one| one.validity.fault(now).is_none()) {
+        file.require(issuer.validity);
+    }
     Ok(OwnCertificate {
         chain: chain.into_iter().map(|one| one.der).collect(),
         key,
         fault: fault(&fields),
         fields,
-        issuer,
-        file: CertificateFile {
-            flag: chain_setting.flag,
-            needed,
-            others,
-            served: None,
-        },
+        issuers,
+        file,
     })
+}
+
+/// Follows the issuers of a chain's first certificate.
+fn issuers(chain: &[Certificate], now: SystemTime) -> Vec<CertificateFields> {
+    let mut rest = Vec::from_iter(chain[1..].iter().map(|one| &one.fields));
+    let path = successors(Some(&chain[0].fields), |last| {
+        // A cross-signed issuer can be there twice, and clients need only one of the two.
+        let copies = rest.extract_if(.., |one| one.subject == last.issuer);
+        copies.max_by_key(|one| (one.validity.fault(now).is_none(), one.validity.end))
+    });
+    path.skip(1).cloned().collect()
 }
 
 /// Reads a bundle of authorities. One that has expired gets a warning and is left out, since
@@ -141,8 +150,14 @@ pub(super) fn authorities(
         needed: valid.iter().map(|one| one.fields.validity).collect(),
         ..CertificateFile::default()
     });
-    let valid = valid.into_iter().map(|one| one.der).collect();
-    Ok(Authorities { valid, expired })
+    let (valid, subjects) = (valid.into_iter())
+        .map(|one| (one.der, one.fields.subject))
+        .unzip();
+    Ok(Authorities {
+        valid,
+        subjects,
+        expired,
+    })
 }
 
 /// Reads at least one certificate.

@@ -89,7 +89,7 @@ fn examine(reader: &Reader<'_>, own: &OwnCertificate) -> ServedChain {
     }
     ServedChain {
         own: own.fields.validity,
-        issuer: own.issuer,
+        issuers: own.issuers.iter().map(|one| one.validity).collect(),
         names: own.fields.names.clone(),
         has_own_host,
         mismatch,
@@ -120,14 +120,24 @@ pub(super) fn for_peers(
             chain,
             key,
             fault,
-            file,
-            ..
+            fields,
+            issuers,
+            mut file,
         } = own_certificate(reader, PEER_TLS_CERT, PEER_TLS_KEY)?;
         if let Some(fault) = fault {
             return Err(reader.refuse(PEER_TLS_CERT, fault));
         }
-        reader.certificates.borrow_mut().push(file);
         let authorities = authorities(reader, PEER_TLS_CA)?;
+        // The peers' CAs are known, and so is the part of the chain that leads to one of them.
+        let is_trusted = |name| authorities.subjects.contains(name);
+        if !is_trusted(&fields.issuer)
+            && let Some(last) = issuers.iter().position(|one| is_trusted(&one.issuer))
+        {
+            issuers[..=last]
+                .iter()
+                .for_each(|one| file.require(one.validity));
+        }
+        reader.certificates.borrow_mut().push(file);
         PeerTls::new(mode, &own, chain, key, authorities.valid).map_err(|error| {
             let allowed = requirement(&error, &own, &authorities.expired);
             reader.refuse(

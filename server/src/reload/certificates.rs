@@ -35,6 +35,20 @@ pub struct CertificateFile {
 }
 
 impl CertificateFile {
+    /// Marks the certificates with this period as needed.
+    pub(crate) fn require(&mut self, period: Validity) {
+        (self.needed).extend(self.others.extract_if(.., |one| *one == period));
+    }
+
+    /// Keeps the direct issuer needed if it was in `old`, so that a reload cannot hide its expiry.
+    pub(super) fn inherit(&mut self, old: &[Self]) {
+        if let Some(issuer) = self.served.as_ref().and_then(ServedChain::issuer)
+            && old.iter().any(|file| file.needed.contains(&issuer))
+        {
+            self.require(issuer);
+        }
+    }
+
     /// Returns the periods whose ends are reported.
     pub(crate) fn watched(&self, now: SystemTime) -> impl Iterator<Item = Validity> {
         let others = self.others.iter().filter(move |one| now <= one.end);
@@ -46,8 +60,8 @@ impl CertificateFile {
 #[derive(Clone, Debug)]
 pub(crate) struct ServedChain {
     pub(crate) own: Validity,
-    /// The period of its direct issuer, if that is in the chain.
-    pub(crate) issuer: Option<Validity>,
+    /// The periods of its issuer, of that one's issuer and so on, as far as they are in the chain.
+    pub(crate) issuers: Vec<Validity>,
     /// The entries of its `subjectAltName`, as they are encoded.
     pub(crate) names: Vec<Vec<u8>>,
     /// True if they cover the node's client address. A single server does not know its own.
@@ -61,6 +75,10 @@ impl ServedChain {
         files.iter().find_map(|file| file.served.as_ref())
     }
 
+    fn issuer(&self) -> Option<Validity> {
+        self.issuers.first().copied()
+    }
+
     /// Refuses to replace `old` if that would bring in a certificate that is not valid now.
     pub(super) fn check_replaces(&self, old: &Self, now: SystemTime) -> Result<(), String> {
         if let Some(fault) = self.own.fault(now).filter(|_| self.own != old.own) {
@@ -69,8 +87,8 @@ impl ServedChain {
                  machine and of the CA right?"
             ));
         }
-        match self.issuer.and_then(|issuer| issuer.fault(now)) {
-            Some(fault) if self.issuer != old.issuer => Err(format!(
+        match self.issuer().and_then(|issuer| issuer.fault(now)) {
+            Some(fault) if self.issuer() != old.issuer() => Err(format!(
                 "the new certificate's issuer {fault}: replace it in the chain, or remove it if no \
                  client needs it"
             )),

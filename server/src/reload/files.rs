@@ -148,10 +148,13 @@ impl WatchedFiles {
     }
 
     fn load_replacement(&self) -> Result<Loaded<Install>, String> {
-        let loaded = (self.load)()?;
+        let mut loaded = (self.load)()?;
         let old = ServedChain::among(&self.certificates);
         if let Some((new, old)) = ServedChain::among(&loaded.certificates).zip(old) {
             new.check_replaces(old, SystemTime::now())?;
+        }
+        for file in &mut loaded.certificates {
+            file.inherit(&self.certificates);
         }
         Ok(loaded)
     }

@@ -248,9 +248,109 @@ fn an_expired_cross_signature_gets_a_warning() {
         server.logs(&["WARN", "expired at 2000"]);
         install(&files, &for_host("127.0.0.1"), issuer, &chain);
         await_line(&server, "reloaded files=");
-        assert_eq!(lock(&server, &files), "");
-        assert!(!server.log().contains("certificate_"), "{}", server.log());
+        await_accepted(&server, &files);
+        // Only a direct issuer is in doubt, and only until a client has done without it.
+        let is_direct = chain == cross.pem();
+        let topic = if is_direct {
+            "certificate_exp"
+        } else {
+            "certificate_"
+        };
+        assert!(!server.log().contains(topic), "{}", server.log());
     }
+}
+
+fn notices(server: &Server) -> String {
+    get(&server.admin, "/v1/status").json()["notices"].to_string()
+}
+
+fn await_accepted(server: &Server, files: &TlsFiles) {
+    eventually("a client clears the notices", SETTLE, || {
+        assert_eq!(lock(server, files), "");
+        (notices(server) == "{}").then_some(())
+    });
+}
+
+/// Describes a CA that lasts just long enough for nodes to start on a busy machine.
+fn expiring(name: &str) -> CertificateParams {
+    let mut params = ca_params(name, VALID.end);
+    params.not_after = for_host("unused").not_before + Duration::from_secs(20);
+    params
+}
+
+#[test]
+fn an_issuer_that_expires_stays_reported_over_reloads_unless_clients_do_without_it() {
+    let _gate = gate::shared();
+    let ca = root("company");
+    let below = |ca| Ca::signed_by(ca_params("issuing", VALID.end), new_key(), ca).unwrap();
+    let brief = Ca::signed_by(expiring("brief"), new_key(), &ca).unwrap();
+    let cross = expiring("company")
+        .signed_by(ca.key(), &root("old"))
+        .unwrap();
+    let (lower, issuing) = (below(&brief), below(&ca));
+    let rows = [
+        (&brief, brief.pem(), "certificate_expired", true),
+        (&lower, lower.pem() + &brief.pem(), "expired issuer", true),
+        (
+            &issuing,
+            issuing.pem() + &cross.pem(),
+            "expired issuer",
+            false,
+        ),
+    ];
+    let started = rows.each_ref().map(|(issuer, chain, ..)| {
+        let files = files_under(&ca);
+        install(&files, &for_host("127.0.0.1"), issuer, chain);
+        (Server::single(&files.for_clients()), files)
+    });
+    for ((issuer, chain, notice, is_needed), (server, files)) in rows.iter().zip(&started) {
+        let await_notice = |text| {
+            eventually(text, SETTLE, || {
+                notices(server).contains(text).then_some(())
+            });
+        };
+        await_notice(notice);
+        install(files, &for_host("127.0.0.1"), issuer, chain);
+        await_line(server, "reloaded files=");
+        // This notice shows that the others have been updated since the reload.
+        write(&files.key, "");
+        await_notice("reload_failed");
+        assert!(notices(server).contains(notice), "{}", notices(server));
+
+        assert_eq!(lock(server, files).contains("expired"), *is_needed);
+        match is_needed {
+            true => install(files, &for_host("127.0.0.1"), &ca, ""),
+            false => install(files, &for_host("127.0.0.1"), issuer, chain),
+        }
+        let is_loaded = || (!notices(server).contains("reload_failed")).then_some(());
+        eventually("the new files are loaded", SETTLE, is_loaded);
+        await_accepted(server, files);
+    }
+}
+
+#[test]
+fn an_issuer_that_expires_in_the_chain_for_peers_is_reported_if_they_need_it() {
+    let _gate = gate::shared();
+    let ca = root("company");
+    let site = site_under(&ca);
+    let cross = expiring("company")
+        .signed_by(ca.key(), &root("old"))
+        .unwrap();
+    let brief = Ca::signed_by(expiring("brief"), new_key(), &ca).unwrap();
+    for (number, upper, rest) in [(1, &brief, brief.pem()), (2, &ca, cross.pem())] {
+        let issuing = Ca::signed_by(ca_params("issuing", VALID.end), new_key(), upper).unwrap();
+        let (certificate, key) = sign(&for_host(&format!("127.0.0.{number}")), &issuing);
+        write(
+            site.folder(number).join("node.pem"),
+            certificate + &issuing.pem() + &rest,
+        );
+        write(site.folder(number).join("node.key"), key);
+    }
+    let _nodes = [1, 2].map(|number| site.start(number));
+    await_check(&site, &format!("certificate of {} expired", site.host(1)));
+    let negative = r#"ticketing_certificate_remaining_seconds{file="peer-tls-cert"} -"#;
+    let pages = [1, 2].map(|number| get(&site.admin(number), "/metrics").body);
+    assert_eq!(pages.map(|page| page.contains(negative)), [true, false]);
 }
 
 #[test]
@@ -266,8 +366,8 @@ fn an_expired_issuer_that_is_needed_replaces_nothing_and_is_reported() {
     assert!(as_peer(&files).unwrap_err().contains("must be valid now"));
 
     let restarted = Server::single(&files.for_clients());
-    assert!(lock(&restarted, &files).contains("expired"));
     await_line(&restarted, "certificate_mismatch");
+    assert!(lock(&restarted, &files).contains("expired"));
 }
 
 #[test]

@@ -129,7 +129,8 @@ pub(super) fn expired(nodes: &[&NodeFiles], now: u64) -> Option<String> {
         now,
     )?;
     Some(format!(
-        "{facts}. New connections fail, and a stopped node cannot start. Do not restart: {cure}"
+        "{facts}. New connections fail, and a stopped node cannot start. Do not restart: {cure}. \
+         Check the dates of any issuers in the same file too"
     ))
 }
 

@@ -11,6 +11,10 @@
 //! 3. A client has recently refused it.
 //!
 //! A node that was merely restarted or upgraded has only the second sign.
+//!
+//! Handles: *an expired issuer, which may be a cross-signature that no client needs.* It is
+//! unexpected if it is the direct issuer, or if the chain was valid while this node ran. So the
+//! warning of its expiry is followed by this notice, until a client shows that it can do without.
 
 use std::time::SystemTime;
 
@@ -18,6 +22,8 @@ use crate::reload::{CertificateFile, ServedChain};
 
 /// The number of polls for which a refusal counts. It spans the ten minutes of the guide's monitor.
 const REFUSAL_POLLS: u64 = 15 * 60;
+
+const LOST_ISSUER: &str = "has an expired issuer in its chain (remove it if no client needs it)";
 
 /// The inputs of a poll besides the certificate. The counts are totals since the start.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,6 +41,8 @@ pub(crate) struct MismatchWatch {
     good_names: Option<Vec<Vec<u8>>>,
     /// True if a certificate without a mismatch has been in use.
     has_matched: bool,
+    /// True if a chain without an expired issuer has been in use.
+    had_valid_issuers: bool,
     doubt: Option<Doubt>,
     last: Evidence,
 }
@@ -59,6 +67,12 @@ impl MismatchWatch {
         let earlier = self.doubt.take();
         self.has_matched |= chain.mismatch.is_none();
 
+        let expired = chain.issuers.iter().position(|one| one.end < now);
+        self.had_valid_issuers |= expired.is_none();
+        // A needed one has a notice of its own.
+        let has_lost_issuer = expired.is_some_and(|at| {
+            (at == 0 || self.had_valid_issuers) && !file.needed.contains(&chain.issuers[at])
+        });
         let is_out_of_date =
             now < chain.own.start || file.others.iter().any(|one| one.fault(now).is_some());
         let is_renamed = self.is_renamed(chain);
@@ -69,6 +83,7 @@ impl MismatchWatch {
             Some(reason) if self.has_matched || evidence.is_new_among_matching => (reason, true),
             // This needs no address, so it also works in single mode and behind a proxy.
             _ if is_renamed => ("has none of the names of the one that it replaced", true),
+            _ if has_lost_issuer => (LOST_ISSUER, true),
             Some(reason) => (reason, false),
             None if is_out_of_date => {
                 ("has a chain that is partly expired or not valid yet", false)
@@ -156,7 +171,7 @@ mod tests {
         let (start, end) = (UNIX_EPOCH, UNIX_EPOCH + Duration::from_secs(1));
         ServedChain {
             own: Validity { start, end },
-            issuer: None,
+            issuers: Vec::new(),
             names: vec![name.into()],
             has_own_host,
             mismatch: (!has_own_host).then_some("is for another host"),
