@@ -27,6 +27,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use support::timer::LazyTimer;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
 use super::access::Admission;
@@ -135,11 +136,9 @@ impl Connection {
             .serve_connection(TokioIo::new(Watched(self.clone())), service);
         let (mut timer, mut stop) = (LazyTimer::new(), shared.stop.clone());
         let mut stopped = pin!(stop.changed());
-        let is_too_slow = poll_fn(|cx| {
-            // An error concerns this caller only. hyper has answered it if that was possible.
-            if http.poll_without_shutdown(cx).is_ready() {
-                return Poll::Ready(false);
-            }
+        // Endless input uses up the task's budget, and without one tokio reports neither a timer
+        // nor the stop.
+        let mut limits = pin!(unconstrained(poll_fn(|cx| {
             let phase = self.state().phase;
             match phase {
                 Phase::Serving(None) => Poll::Pending,
@@ -156,6 +155,11 @@ impl Connection {
                 Phase::Receiving(until) => timer.poll(until, cx).map(|()| true),
                 Phase::Idle(until) => timer.poll(until, cx).map(|()| false),
             }
+        })));
+        let is_too_slow = poll_fn(|cx| match http.poll_without_shutdown(cx) {
+            // An error concerns this caller only. hyper has answered it if that was possible.
+            Poll::Ready(_) => Poll::Ready(false),
+            Poll::Pending => limits.as_mut().poll(cx),
         });
         match is_too_slow.await {
             true => {

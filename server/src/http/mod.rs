@@ -39,6 +39,8 @@ mod routes;
 mod run_plan;
 mod shared;
 mod sticky;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
@@ -50,10 +52,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::sessions::Server;
-use access::Access;
 use gateway::Gateway;
-use held::Lookups;
-use holder_lists::HolderLists;
 use shared::Shared;
 
 pub use metrics::HttpMetrics;
@@ -89,18 +88,8 @@ impl Http {
             tasks.spawn(boxed(leader.serve(tunnels)));
         }
         if let Some(port) = port {
-            let queries = view.driver().clone();
             let gateway = Gateway::new(local, node, Arc::clone(&metrics), stop.clone());
-            let shared = Arc::new(Shared {
-                access: Access::new(view.clone(), port.hosts),
-                gateway: Arc::new(gateway),
-                lookups: Lookups::new(queries.clone()),
-                queries,
-                server: view.clone(),
-                lists: HolderLists::new(),
-                metrics: Arc::clone(&metrics),
-                stop,
-            });
+            let shared = Shared::new(view, port.hosts, gateway, Arc::clone(&metrics), stop);
             let view = view.clone();
             tasks.spawn(boxed(listener::accept_all(
                 port.listener,

@@ -24,3 +24,24 @@ pub(super) struct Shared {
     /// Closed when the server stops.
     pub(super) stop: watch::Receiver<()>,
 }
+
+impl Shared {
+    pub(super) fn new(
+        server: &ServerView,
+        hosts: Vec<String>,
+        gateway: Gateway,
+        metrics: Arc<HttpMetrics>,
+        stop: watch::Receiver<()>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            access: Access::new(server.clone(), hosts),
+            gateway: Arc::new(gateway),
+            lookups: Lookups::new(server.driver().clone()),
+            queries: server.driver().clone(),
+            server: server.clone(),
+            lists: HolderLists::new(),
+            metrics,
+            stop,
+        })
+    }
+}

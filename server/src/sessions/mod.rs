@@ -32,7 +32,7 @@ mod timeouts;
 mod write_buffer;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::io;
 use std::net::SocketAddr;

@@ -47,7 +47,7 @@ const SMALL_PIPE: usize = 64;
 /// Room of an in-memory pipe that holds everything that a test sends.
 const LARGE_PIPE: usize = 1 << 20;
 
-const TOKEN: &str = "secret";
+pub(crate) const TOKEN: &str = "secret";
 
 /// A clock that stands still when tokio's does.
 struct TokioClock(Instant);
@@ -75,7 +75,7 @@ fn config(connections_max: usize, tls: Option<rustls::ServerConfig>) -> ServerCo
 }
 
 /// Starts a server in single mode on loopback.
-async fn serve() -> Server {
+pub(crate) async fn serve() -> Server {
     serve_with(config(100, None)).await
 }
 
