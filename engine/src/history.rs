@@ -19,6 +19,8 @@ pub struct Waited {
     pub key: Key,
     /// The time from its arrival to its reply, in nanoseconds.
     pub nanos: u64,
+    /// The same with the earlier attempts of its call, which were reported as they ended.
+    pub call_nanos: u64,
     /// Its grant; `None` if it timed out, or was withdrawn or repeated.
     pub token: Option<Token>,
 }

@@ -75,6 +75,7 @@ impl Serving {
             requester: arrival.requester,
             owner: arrival.owner,
             arrived: arrival.arrived,
+            first_arrived: arrival.arrived,
             key: arrival.key,
             lease: arrival.lease,
             applicant: arrival.applicant,
@@ -193,6 +194,7 @@ impl Serving {
             return Ok(None);
         };
         let counted_as = earlier.counted_as;
+        waiter.first_arrived = earlier.first_arrived;
         self.conclude(id, Answer::Refused(Cause::Superseded), step);
         Ok(Some(counted_as))
     }

@@ -28,7 +28,7 @@ pub struct InspectedWaiter {
     pub requester: Arc<Requester>,
     /// Its label and limit.
     pub applicant: Arc<Applicant>,
-    /// Time since the acquire arrived, in nanoseconds.
+    /// Time since its call joined the queue, in nanoseconds.
     pub waited: u64,
     /// Time until its wait is over, in nanoseconds.
     pub remaining: u64,
@@ -55,7 +55,7 @@ impl Serving {
         let queue = queue.take(queue_max).map(|waiter| InspectedWaiter {
             requester: Arc::clone(&waiter.requester),
             applicant: Arc::clone(&waiter.applicant),
-            waited: now.saturating_sub(waiter.arrived),
+            waited: now.saturating_sub(waiter.first_arrived),
             remaining: waiter.deadline.saturating_sub(now),
             is_urgent: waiter.flags.is_urgent,
             is_endless: waiter.flags.is_endless,

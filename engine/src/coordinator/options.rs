@@ -134,7 +134,7 @@ impl Options {
         if !request.attributes.is_empty() {
             options.read(request)?;
         }
-        // As a server of the last release refuses them, so clients need one fallback for both.
+        // A server before 0.4.0 refuses them alike, so clients need one fallback for both.
         if !takes_extras && options.extras != *RunExtras::NONE {
             let problem = "they need format version 5, which this cluster has not switched to yet";
             return Err(AttributeRefusal::new(

@@ -314,6 +314,7 @@ impl Serving {
             step.effects.push(Effect::Waited(Waited {
                 key: waiter.key.clone(),
                 nanos: step.now.saturating_sub(waiter.arrived),
+                call_nanos: step.now.saturating_sub(waiter.first_arrived),
                 token: match answer {
                     Answer::Granted(token, _) => Some(token),
                     _ => None,
@@ -331,7 +332,7 @@ impl Serving {
             let reply = match answer {
                 _ if session.refused => Reply::Error(Reason::NotActive),
                 Answer::Granted(token, taken_at) => {
-                    self.metrics.waited(waiter.arrived, step.now);
+                    self.metrics.waited(waiter.first_arrived, step.now);
                     grant_reply(waiter, token, taken_at)
                 }
                 Answer::TimedOut => {

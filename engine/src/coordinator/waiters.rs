@@ -65,6 +65,9 @@ pub(super) struct Waiter {
     pub(super) owner: Owner,
     /// Monotonic time of the request, in nanoseconds.
     pub(super) arrived: u64,
+    /// The same for the first attempt whose place it has inherited. It is only for reports: a
+    /// client adds the wait in a reply to its lease, so that one counts from `arrived`.
+    pub(super) first_arrived: u64,
     pub(super) key: Key,
     pub(super) lease: Lease,
     pub(super) applicant: Arc<Applicant>,

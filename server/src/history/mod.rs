@@ -110,7 +110,7 @@ impl History {
         let mut state = self.state();
         for wait in waits.drain(..) {
             if let Some(token) = wait.token {
-                state.note(token).waited_ms = u32::try_from(wait.nanos / NANOS_PER_MS).ok();
+                state.note(token).waited_ms = u32::try_from(wait.call_nanos / NANOS_PER_MS).ok();
             }
             state.ranking.add(now, wait);
         }
@@ -200,6 +200,10 @@ impl History {
             all_keys_since_unix_ms: all_since.unix_ms,
         };
         contention.rank(limit);
+        for row in &mut contention.keys {
+            // A call may have been counted in a period that has been dropped.
+            row.waits = row.waits.max(row.granted).max(1);
+        }
         contention
     }
 

@@ -47,8 +47,9 @@ impl Ranking {
         }
         let totals = self.current.entry(wait.key).or_default();
         totals.nanos = totals.nanos.saturating_add(wait.nanos);
-        totals.longest = totals.longest.max(wait.nanos);
-        totals.waits += 1;
+        totals.longest = totals.longest.max(wait.call_nanos);
+        // A call counts once, with its first attempt.
+        totals.waits += u64::from(wait.call_nanos == wait.nanos);
         totals.granted += u64::from(wait.token.is_some());
     }
 

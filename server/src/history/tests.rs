@@ -447,6 +447,7 @@ fn an_idle_history_is_empty_and_a_million_keys_fit_into_16_mib() {
             let wait = Waited {
                 key: key(&name),
                 nanos: token,
+                call_nanos: token,
                 token: Some(Token::new(token)),
             };
             node.history.waited(token * SECOND / 10, &mut vec![wait]);
@@ -470,6 +471,7 @@ fn keys_are_ranked_by_time_waited_in_the_last_two_periods() {
     let wait = |name, seconds, token: Option<u64>| Waited {
         key: key(name),
         nanos: seconds * SECOND,
+        call_nanos: seconds * SECOND,
         token: token.map(Token::new),
     };
     let hours = |hours: u64| hours * 3600 * SECOND;
@@ -490,4 +492,26 @@ fn keys_are_ranked_by_time_waited_in_the_last_two_periods() {
     assert_eq!(ranked(hours(14)), both);
     assert_eq!(ranked(hours(25)), [("a".into(), 4000, 1, 0)]);
     assert_eq!(node.of("a").grants[0].waited_ms, Some(2000));
+}
+
+#[test]
+fn a_long_wait_counts_once_and_is_ranked_before_it_ends() {
+    let node = Node::new();
+    for (hour, minutes, token, expected) in [
+        (0, 1, None, (1, 1, 1, 0)),
+        (13, 2, None, (2, 2, 1, 0)),
+        (25, 3, Some(1), (2, 3, 1, 1)),
+    ] {
+        let (now, minute) = (hour * 3600 * SECOND, 60 * SECOND);
+        let attempt = Waited {
+            key: key("a"),
+            nanos: minute,
+            call_nanos: minutes * minute,
+            token: token.map(Token::new),
+        };
+        node.history.waited(now, &mut vec![attempt]);
+        let row = &node.history.contention(now, |_| true, 9).keys[0];
+        let [sum, longest] = [row.waited_ms, row.longest_ms].map(|ms| ms / 60_000);
+        assert_eq!((sum, longest, row.waits, row.granted), expected);
+    }
 }

@@ -1,12 +1,14 @@
 //! The history of grants: at the admin endpoint, on the command line and in the log.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use super::holders::{ADMIN_TOKEN, LONG_LEASE, blocking_client, operate};
+use super::holders::{ADMIN_TOKEN, LONG_LEASE, blocking_client, inspect, operate};
 use super::identities::IdentitiesFile;
+use crate::harness::claims::{Claiming, Session, withdraw};
 use crate::harness::http::{get, request};
+use crate::harness::metrics::Page;
 use crate::harness::{Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, gate, release};
 
 fn unix_ms() -> u64 {
@@ -175,4 +177,32 @@ fn a_server_without_a_history_says_so() {
     let server = Server::single(&["--history", "off"]);
     let (code, shown) = operate(&server, &["history", "job"]);
     assert!(code != 0 && shown.contains("HISTORY=off"), "{shown}");
+}
+
+#[test]
+fn reports_show_the_wait_of_the_call_and_the_grant_only_that_of_its_attempt() {
+    let server = Server::single(&["--admin-token", ADMIN_TOKEN]);
+    let [mut holder, mut waiter] = [(); 2].map(|()| Session::connect(&server.address));
+    let token = holder.hold(Claiming::new("job", 1));
+    let mut call = Claiming::new("job", 2);
+    call.wait = 250;
+    waiter.send(call.bytes());
+    let listed = || inspect(&server, "job")?["queue"][0]["waited_ms"].as_u64();
+    let before = eventually("it has waited", SETTLE, || listed().filter(|ms| *ms > 1000));
+
+    call.attempt += 1;
+    let repeated = Instant::now();
+    assert_eq!(waiter.ask(call.bytes()).op, 'b');
+    assert!(listed() >= Some(before));
+    holder.ask(withdraw("job", 1, token));
+    let grant = waiter.reply();
+    assert!(u128::from(grant.fields[2]) <= repeated.elapsed().as_millis());
+
+    let recorded = eventually("the history has the wait", SETTLE, || {
+        let shown = operate(&server, &["history", "job", "--json"]).1;
+        serde_json::from_str::<Value>(&shown).ok()?["grants"][0]["waited_ms"].as_u64()
+    });
+    assert!(recorded >= before);
+    let sum = Page::of(&server.admin).get("ticketing_acquire_wait_seconds_sum");
+    assert!(sum * 1000.0 >= before as f64);
 }
