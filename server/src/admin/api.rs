@@ -47,7 +47,8 @@ pub struct NodeStatus {
     pub mode: Mode,
     /// The node's client address.
     pub address: String,
-    /// The node's id: 16 hexadecimal digits.
+    /// The node's id: 16 hexadecimal digits. A single server has a new one at each start, and none
+    /// before 0.5.1.
     pub node_id: Option<String>,
     /// The cluster's id: 32 hexadecimal digits. Null before the node belongs to one.
     pub cluster_id: Option<String>,

@@ -1,5 +1,7 @@
 //! Builds the response of `GET /v1/status`.
 
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::LazyLock;
 use std::time::UNIX_EPOCH;
 
 use raft::node::{Overview, Role};
@@ -27,7 +29,9 @@ pub(super) fn status(report: &NodeReport, may_list: bool) -> NodeStatus {
         commit: Some(env!("TICKETING_COMMIT").to_owned()).filter(|commit| !commit.is_empty()),
         mode: overview.map_or(Mode::Single, |_| Mode::Cluster),
         address: report.address.clone(),
-        node_id: overview.map(|overview| hex(overview.node_id)),
+        node_id: Some(hex(
+            overview.map_or_else(single_id, |overview| overview.node_id)
+        )),
         cluster_id: overview
             .and_then(|overview| overview.cluster_id)
             .map(|id| format!("{id:032x}")),
@@ -61,6 +65,13 @@ pub(super) fn status(report: &NodeReport, may_list: bool) -> NodeStatus {
 pub(super) fn known_leader(overview: &Overview, active: bool) -> Option<String> {
     let leader = overview.heard_leader.as_ref()?;
     (leader.id != overview.node_id || active).then(|| leader.client.clone())
+}
+
+/// Returns a random id that lasts as long as this process, like the locks of a single server. Its
+/// address would not do, because it may be `0.0.0.0:5225` on every host.
+fn single_id() -> u64 {
+    static ID: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()));
+    *ID
 }
 
 fn hex(number: u64) -> String {

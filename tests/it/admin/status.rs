@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::harness::http::get;
 use crate::harness::process::{binary, output};
 use crate::harness::{Cluster, PATIENCE, SETTLE, Server, acquire, eventually};
 
@@ -181,4 +182,20 @@ fn bad_arguments_are_named() {
         assert_eq!(code, Some(64), "{text}");
         assert!(parts.iter().all(|part| text.contains(part)), "{text}");
     }
+}
+
+#[test]
+fn the_check_fails_for_two_single_servers_but_not_for_one_under_two_names() {
+    let [one, other] = [(); 2].map(|()| Server::single(&[]));
+    one.logs(&["single mode", "never list this one beside another"]);
+    let alias = one.admin.replace("127.0.0.1", "localhost");
+    for (second, fails) in [(&alias, false), (&other.admin, true)] {
+        let admins = format!("--admin={},{second}", one.admin);
+        let (code, text) = run(&["status", "--check", &admins], &[]);
+        let seen = (code, text.contains("shares no locks"));
+        assert_eq!(seen, (Some(fails.into()), fails), "{text}");
+    }
+    // On different hosts, both could listen on the same address.
+    let id = |server: &Server| get(&server.admin, "/v1/status").json()["node_id"].take();
+    assert_ne!(id(&one), id(&other));
 }

@@ -74,6 +74,7 @@ fn a_member_names_its_own_closed_peer_port_and_those_that_cost_it_the_majority()
     close_peer_port(&site, 3);
     third = site.start(3);
     await_notice(&site, 3, &format!("this process at {}", site.peer(3)));
+    await_log(&third, "wait for DNS caches");
     assert!(!third.log().contains("old copy"));
 
     second.kill();

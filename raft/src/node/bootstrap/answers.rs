@@ -8,6 +8,7 @@ use super::participant::{acceptor, begin_log, change_acceptor, take_cluster_id};
 use crate::node::config::Bootstrap;
 use crate::node::error::Error;
 use crate::node::peers::control::{ANSWER_TIMEOUT, Answer, Ballot, Identity, NewCluster};
+use crate::node::peers::unanswered::UNREACHED_ADVICE;
 use crate::node::shared::context::NodeContext;
 use crate::node::versions::mixed_versions;
 
@@ -50,8 +51,7 @@ pub(crate) async fn promise(
             return Ok(Answer::Refused(why));
         }
         None => {
-            let why =
-                format!("it cannot reach the peer port at {address}: open it in the firewall");
+            let why = format!("it cannot reach the peer port at {address}: {UNREACHED_ADVICE}");
             return Ok(Answer::Refused(why));
         }
     }

@@ -12,6 +12,7 @@ use crate::node::peers::contact::{
     RaftMetrics, check_quorum, has_caught_up, is_membership_changing, last_contact,
 };
 use crate::node::peers::control::JoinAnswer;
+use crate::node::peers::unanswered::UNREACHED_ADVICE;
 use crate::node::shared::context::NodeContext;
 use crate::type_config::Peer;
 
@@ -55,8 +56,7 @@ pub(crate) async fn admit(
     // The address must lead to the new id: else it is another process, or it is not there yet.
     if context.identity_at(&peer.raft).await.map(|there| there.id) != Some(id) {
         return JoinAnswer::Wait(format!(
-            "the leader does not reach this node at {}: open that peer port in the firewall, and \
-             check that the address leads to this host",
+            "the leader does not reach this node at {}: {UNREACHED_ADVICE}",
             peer.raft
         ));
     }

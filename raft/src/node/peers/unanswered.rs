@@ -8,6 +8,11 @@ use std::io::ErrorKind;
 use super::control::ANSWER_TIMEOUT;
 use crate::transport::Error;
 
+/// The advice for a node that reaches the others, while they do not reach it.
+pub(crate) const UNREACHED_ADVICE: &str = "if its IP address is new, as for a replaced pod, wait \
+    for DNS caches to expire. Otherwise check that this peer port is open in the firewall, and \
+    that the address leads to this host";
+
 /// The failed requests of one round, by peer address.
 #[derive(Debug, Default)]
 pub(crate) struct Unanswered(BTreeMap<String, Error>);
@@ -31,7 +36,7 @@ impl Unanswered {
         if !silent.is_empty() {
             parts.push(format!(
                 "no answer from the peer port at {}: open that port in the firewall, or check \
-                 that the node is running and not overloaded",
+                 that the node is running and not overloaded, and that DNS has its current address",
                 silent.join(", ")
             ));
         }
@@ -79,7 +84,7 @@ mod tests {
             "cannot connect to d:1: no such name; the peer port at e:1: refused: the cluster \
              secrets differ; the peer port at f:1: no answer within 2s; no answer from the peer \
              port at b:1, c:1: open that port in the firewall, or check that the node is running \
-             and not overloaded"
+             and not overloaded, and that DNS has its current address"
         );
     }
 }

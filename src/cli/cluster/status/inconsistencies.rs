@@ -7,6 +7,17 @@ use crate::admin::{Mode, NodeStatus};
 /// Returns lines about them.
 pub(super) fn find(known: &[&NodeStatus]) -> Vec<String> {
     let mut lines = Vec::new();
+    if let Some(single) = known.iter().find(|status| status.mode == Mode::Single)
+        && (known.iter()).any(|s| s.node_id != single.node_id || s.address != single.address)
+    {
+        lines.push(format!(
+            "{} is in single mode, and shares no locks with the other servers:",
+            single.address
+        ));
+        lines.push(
+            "  give clients only one of them, or make a cluster with `ticketing init`".into(),
+        );
+    }
     let ids: Vec<&str> = cluster_ids(known).into_iter().map(short).collect();
     if ids.len() > 1 {
         lines.push(format!(

@@ -2,7 +2,7 @@
 
 use crate::admin::{MemberStatus, NodeStatus, SILENT_MS};
 
-/// Returns two lines for each such member: where it is missed, and the remedy.
+/// Returns the lines for each such member: where it is missed, and the remedy.
 pub(super) fn lines(leader: &NodeStatus, known: &[&NodeStatus]) -> Vec<String> {
     let members = leader.members.iter().flatten();
     let silent = members.filter(|member| is_silent(member, leader));
@@ -15,7 +15,7 @@ pub(super) fn is_silent(member: &MemberStatus, leader: &NodeStatus) -> bool {
         && member.last_contact_ms.is_none_or(|ms| ms > SILENT_MS)
 }
 
-fn describe(member: &MemberStatus, leader: &NodeStatus, known: &[&NodeStatus]) -> [String; 2] {
+fn describe(member: &MemberStatus, leader: &NodeStatus, known: &[&NodeStatus]) -> Vec<String> {
     let (address, id) = (&member.address, &member.node_id);
     let running = known.iter().find(|node| node.address == *address);
     let has_its_address =
@@ -23,7 +23,7 @@ fn describe(member: &MemberStatus, leader: &NodeStatus, known: &[&NodeStatus]) -
     if running.is_some_and(|node| node.node_id.as_ref() != Some(id))
         || leader.members.iter().flatten().any(has_its_address)
     {
-        return [
+        return vec![
             format!("the leader cannot reach the member {id}:"),
             format!("  {address} now runs without that member's data"),
         ];
@@ -39,8 +39,9 @@ fn describe(member: &MemberStatus, leader: &NodeStatus, known: &[&NodeStatus]) -
         Some(_) => "the node is running, so open that port in the firewall, or see its log",
         None => "start the node, or if it is running, open that port in the firewall",
     };
-    [
+    vec![
         format!("the leader cannot reach {address} at {place}:"),
         format!("  {remedy}"),
+        "  if it is far away, raise CLUSTER_HEARTBEAT_MS to twice the round trip".to_owned(),
     ]
 }

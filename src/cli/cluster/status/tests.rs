@@ -98,6 +98,7 @@ cluster 3f2a90b1, term 7, version 0.1.0, 127.0.0.1:5225 leads
   admin 127.0.0.1:7227  unreachable: Connection refused (os error 111)
 the leader cannot reach 127.0.0.1:5227 at its peer address 127.0.0.1:6227:
   start the node, or if it is running, open that port in the firewall
+  if it is far away, raise CLUSTER_HEARTBEAT_MS to twice the round trip
 
 locks held 12, waiters 3, tokens granted 98,765, state 00f00d0000f00d00
 protocol level 3";
@@ -338,4 +339,26 @@ fn no_row_says_leader_without_a_quorum() {
 fn the_count_of_an_older_server_is_not_called_locks_held() {
     let text = shown(&changed(|leader, _| leader.records = None));
     assert!(text.contains("locks and records 19,"), "{text}");
+}
+
+#[test]
+fn a_single_server_beside_any_other_is_a_problem() {
+    let single = |number, id: Option<&str>| {
+        let mut answer = node(number, NodeRole::Leader);
+        let status = answer.status.as_mut().unwrap();
+        (status.mode, status.cluster_id, status.members) = (Mode::Single, None, None);
+        status.node_id = id.map(str::to_owned);
+        answer
+    };
+    for (nodes, is_problem) in [
+        ([single(5, Some("a")), single(5, Some("a"))], false),
+        ([single(5, Some("a")), single(5, Some("b"))], true),
+        // Older servers have no id.
+        ([single(5, None), single(5, None)], false),
+        ([single(5, None), single(6, None)], true),
+        ([node(5, NodeRole::Leader), single(5, None)], true),
+    ] {
+        let found = problems::find(&nodes).concat();
+        assert_eq!(found.contains("single mode"), is_problem, "{found}");
+    }
 }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::store::{IncarnationStore, Membership};
 use crate::node::error::Error;
 use crate::node::peers::control::{ANSWER_TIMEOUT, Answer, IncarnationNews, LogEnd, Request};
-use crate::node::peers::unanswered::Unanswered;
+use crate::node::peers::unanswered::{UNREACHED_ADVICE, Unanswered};
 use crate::node::peers::{quorum, survey};
 use crate::node::shared::context::NodeContext;
 use crate::node::shared::peer_wait::PeerWait;
@@ -234,8 +234,7 @@ impl Incarnations {
     fn explain(&self, unanswered: &Unanswered, is_doubted: bool) -> String {
         let unreached = is_doubted.then(|| {
             format!(
-                "other nodes do not reach this process at {}: check that this peer port is open in \
-                 the firewall, and that the address leads to this host",
+                "other nodes do not reach this process at {}: {UNREACHED_ADVICE}",
                 self.context.own.raft
             )
         });
