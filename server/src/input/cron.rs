@@ -29,12 +29,35 @@ const SYSTEMD_WORDS: [(&str, &str); 8] = [
     ("annually", "@yearly"),
 ];
 
+/// The days in the order of cron's numbers, which begin at 0. Those of Quartz begin at 1.
+const WEEKDAYS: [&str; 7] = [
+    "Sunday",
+    "Monday",
+    "Tuesday",
+    "Wednesday",
+    "Thursday",
+    "Friday",
+    "Saturday",
+];
+
 /// Returns the explanation for the words of a schedule in a syntax other than five fields, if that
 /// syntax is known.
 pub fn other_syntax(words: &[&str], is_valid: impl Fn(&str) -> bool) -> Option<String> {
     let example = |fields: Option<String>| {
         let fields = fields.filter(|it| it.len() <= QUOTED_BYTES_MAX && is_valid(it));
         fields.map_or("such as '30 1 * * *'".into(), |it| format!("here '{it}'"))
+    };
+    let either_week = |fields: &[&str]| {
+        let (weekday, first) = from_quartz(fields[4])?;
+        let (text, cron, quartz) = (fields.join(" "), WEEKDAYS[first % 7], WEEKDAYS[first - 1]);
+        (text.len() <= QUOTED_BYTES_MAX && is_valid(&text)).then(|| {
+            format!(
+                "expected five fields, without seconds or a year: here '{text}' if {first} means \
+                 {cron}, as in cron and Spring, or '{} {weekday}' if it means {quartz}, as in \
+                 Quartz",
+                fields[..4].join(" ")
+            )
+        })
     };
     let first = words.first()?.to_ascii_lowercase();
     let shorthand = SYSTEMD_WORDS.iter().find(|(word, _)| *word == first);
@@ -59,6 +82,9 @@ pub fn other_syntax(words: &[&str], is_valid: impl Fn(&str) -> bool) -> Option<S
                 example(fields.or_else(|| systemd_fields(words)))
             )
         }
+        // Quartz's fields with a year and no seconds, as in AWS.
+        [_, _, "?", _, _, _] if let Some(both) = either_week(&words[..5]) => both,
+        [_, _, _, _, _, _, ..] if let Some(both) = either_week(&words[1..6]) => both,
         [_, _, _, _, _, _, ..] if is_valid(&words[1..6].join(" ")) => format!(
             "expected five fields, without seconds or a year. If the first field is seconds, \
              leave it out, {}. Below a minute, use a period (`per` or --per)",
@@ -70,6 +96,25 @@ pub fn other_syntax(words: &[&str], is_valid: impl Fn(&str) -> bool) -> Option<S
         ),
         _ => return None,
     })
+}
+
+/// Renumbers a weekday field of Quartz for cron, and also returns its first day as it was written.
+/// Returns `None` if it has no numbered day, or one that Quartz lacks.
+fn from_quartz(field: &str) -> Option<(String, usize)> {
+    let (mut renumbered, mut first) = (String::new(), None);
+    for part in field.split_inclusive([',', '-']) {
+        // A step, or the week after `#`, stays in the rest.
+        let rest = part.trim_start_matches(|it: char| it.is_ascii_digit());
+        match part[..part.len() - rest.len()].parse::<usize>() {
+            Ok(day @ 1..=7) => {
+                first.get_or_insert(day);
+                renumbered += &format!("{}{rest}", day - 1);
+            }
+            Ok(_) => return None,
+            Err(_) => renumbered += part,
+        }
+    }
+    Some((renumbered, first?))
 }
 
 /// Translates the common form of a systemd calendar: `[WEEKDAYS] [*-MONTH-DAY] HOUR:MINUTE[:00]`.
@@ -143,6 +188,19 @@ mod tests {
         for (text, cause, remedy) in [
             ("0 30 1 * * *", "seconds", "here '30 1 * * *'"),
             ("0 0 12 * * ? 2027", "seconds", "here '0 12 * * ?'"),
+            (
+                "0 0 3 ? * 2",
+                "'0 3 ? * 2' if 2 means Tuesday",
+                "'0 3 ? * 1' if it means Monday",
+            ),
+            ("0 0 3 ? * 7,1 *", "7 means Sunday", "'0 3 ? * 6,0'"),
+            ("0 0 3 ? * 2-6/2", "'0 3 ? * 2-6/2'", "'0 3 ? * 1-5/2'"),
+            ("0 0 3 ? * 6#3", "'0 3 ? * 6#3'", "'0 3 ? * 5#3'"),
+            ("0 0 3 ? * 6L", "'0 3 ? * 6L'", "'0 3 ? * 5L'"),
+            ("0 3 ? * 2 *", "'0 3 ? * 2'", "'0 3 ? * 1'"),
+            ("0 0 3 ? * MON#2", "seconds", "here '0 3 ? * MON#2'. "),
+            ("0 0 3 * * 0-2", "seconds", "here '0 3 * * 0-2'. "),
+            ("0 0 3 ? * 7-1", "seconds", "such as"),
             ("30 1 * * * root", "a user", "here '30 1 * * *'"),
             ("@every 90s", "interval", "--per 90s"),
             ("CRON_TZ=UTC 5 4 * * *", "--tz", "here '5 4 * * *'"),
