@@ -292,6 +292,22 @@ mod tests {
     }
 
     #[test]
+    fn a_weekday_step_without_a_range_ends_on_saturday() {
+        let sunday: Timestamp = "2027-01-03T12:00Z".parse().unwrap();
+        for (weekday, day) in [
+            ("5/2", 1),
+            ("5-6/2", 1),
+            ("5-7/2", 3),
+            ("*/2", 3),
+            ("7/2", 3),
+        ] {
+            let schedule: Schedule = format!("0 3 * * {weekday}").parse().unwrap();
+            let run = schedule.run_at(sunday, &TimeZone::UTC).unwrap();
+            assert_eq!(run.id(), format!("2027-01-0{day}T03:00Z"), "{weekday}");
+        }
+    }
+
+    #[test]
     fn an_early_call_sleeps_until_its_tick_or_period_and_then_waits() {
         let time = |ms| UNIX_EPOCH + Duration::from_millis(ms);
         let daily = |now_ms, at_ms: Option<u64>| {
