@@ -273,7 +273,7 @@ impl<Held> Acquire<Held> {
     }
 
     /// Asks for one of `permits` places on the key: 1 to 1,024. Each holder has its own token and
-    /// lease, and waiters are served in order. If holders name different numbers, the smallest one
+    /// lease, and all waiters share one queue. If holders name different numbers, the smallest one
     /// counts. [`Ticket::slot`] tells which place the caller got.
     pub fn permits(mut self, permits: usize) -> Self {
         self.request.permits = permits;

@@ -1,5 +1,5 @@
 //! The acquires of one connection that have no answer, with their deadlines. Each changes as the
-//! table in [`acquire_state`](crate::call::state) says.
+//! table in [`call::state`](crate::call::state) says.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -251,6 +251,16 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
+        "ticketing once --max-attempts",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
+        "list=",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
         "ticketing watch --once",
         Trial::Elsewhere("tests/documents"),
     ),

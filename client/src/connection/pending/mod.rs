@@ -7,7 +7,7 @@
 //! - Only releases by token are written before the server's level is known ([`Adapter`]).
 //! - An acquire counts as sent from the moment at which its frame is made, just before it is
 //!   written. When the connection ends, a frame of which the socket took no byte counts as unsent
-//!   after all. The rest is decided by the table in [`acquire_state`](crate::call::state).
+//!   after all. The rest is decided by the table in [`call::state`](crate::call::state).
 //! - A caller whose deadline passes waits for one round trip more, at most 500 ms. If the answer
 //!   comes within [`LATE_ANSWER_TIMEOUT`](crate::call::request::LATE_ANSWER_TIMEOUT) after that,
 //!   the others keep their connection. So they do when a caller gives up before its wait is over.
