@@ -32,11 +32,13 @@ CASES = [
     for stop in PLACES[place]
 ]
 
+# Without `exec`, dash would lead the terminal of `script`, and its death would hang up the job.
+WITH_SESSIONS = (*WRAPPERS[:5], "sudo su report -c JOB", 'script -qec "exec JOB" /dev/null')
 # A trap on TERM, one on EXIT, and a trapping script that waits for the wrapper's output.
 CASES += [
     (f"-c '{caller}{wrapper.replace('JOB', script)}'", place, stop)
     for caller, script in [("", "JOB.term"), ("", "JOB.exit"), ("exec ./capture ", "JOB.lines")]
-    for wrapper, place, stop in itertools.product(WRAPPERS[:6], PLACES, ("--max-hold", "TERM"))
+    for wrapper, place, stop in itertools.product(WITH_SESSIONS, PLACES, ("--max-hold", "TERM"))
 ]
 # A program under a wrapper still shields its own children.
 CASES += [(f"-- {words}", place, "TERM") for words in ("su report -c './database JOB'", "sudo -u report ./installer JOB") for place in PLACES]
@@ -66,6 +68,7 @@ sleep 600
 COUNTER = """#!/usr/bin/python3
 import signal
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+open("/tmp/counting", "w").close()
 patience = 600
 while signal.sigtimedwait([signal.SIGTERM], patience):
     print("got TERM", flush=True)
@@ -109,9 +112,20 @@ class Wrappers(unittest.TestCase):
         self.host.write("/usr/local/bin/count", COUNTER, "755")
         self.host.run("systemd-run ticketing serve")
         for wrapper in WRAPPERS[:5]:
-            line = f"ticketing lock --max-hold 8 --kill-after 4 job -- {wrapper.replace('JOB', 'count')}; true"
+            line = f"rm -f /tmp/counting; ticketing lock --max-hold 8 --kill-after 4 job -- {wrapper.replace('JOB', 'count')}; true"
             output = docker("exec", "--tty", self.host.container, "sh", "-c", line).decode()
             self.assertEqual(output.count("got TERM"), 1, f"{wrapper}: {output}")
+
+    def test_a_forwarded_stop_reaches_a_program_under_a_wrapper_once(self) -> None:
+        self.host.write("/usr/local/bin/count", COUNTER, "755")
+        self.host.write("/usr/local/bin/trapping", "#!/bin/sh\ntrap : TERM\ncount\n", "755")
+        self.host.run("systemd-run ticketing serve")
+        scripts = [f"-- {wrapper} trapping" for wrapper in ("su report -c", "sudo -u report", "sudo su report -c")]
+        for words in [*scripts, "--signal INT -- su report -c count"]:
+            stop = "until rm /tmp/counting 2>&-; do sleep 0.1; done; kill $$"
+            line = f"({stop}) & exec ticketing lock job {words}"
+            output = docker("exec", "--tty", self.host.container, "sh", "-c", 'sh -c "$0"; true', line).decode()
+            self.assertEqual((output.count("got TERM"), "KeyboardInterrupt" in output), (1, False), f"{words}: {output}")
 
     def test_work_under_the_sudo_of_an_ordinary_user_is_reported_unless_sudo_comes_first(self) -> None:
         self.host.write("/etc/sudoers.d/report", "report ALL=(ALL) NOPASSWD: ALL\n", "440")

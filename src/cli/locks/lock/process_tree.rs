@@ -259,11 +259,10 @@ impl ProcessTree {
             let _ = kill_process_group(group, signal);
         }
         let began = SharedInstant::now();
-        let chosen = Vec::from_iter(processes.iter().filter(|it| self.is_in(scope, it)));
-        for process in &chosen {
+        for process in processes {
             if !self.sessions.is_in_first_session(process)
                 && let Some(relay) =
-                    (chosen.iter()).find(|it| wrappers::relays(it, process, signal))
+                    (processes.iter()).find(|it| wrappers::relays(it, process, signal))
             {
                 // The signal has woken the wrapper, which sleeps again once it has passed it on.
                 while began.elapsed() < RELAY_TIME_MAX
@@ -271,7 +270,7 @@ impl ProcessTree {
                 {
                     thread::sleep(READ_INTERVAL);
                 }
-            } else if group.is_none() || process.group != group {
+            } else if self.is_in(scope, process) && (group.is_none() || process.group != group) {
                 let _ = kill_process(process.pid, signal);
             }
         }

@@ -19,22 +19,28 @@ fn wraps(parent: &Process, child: &Process) -> bool {
         }
 }
 
-/// Returns true if `parent` passes this signal on to `child`. A second one could cut the child's
-/// cleanup short.
+/// Returns true if `parent` signals `child` when it gets this signal. A second one could cut the
+/// child's cleanup short.
 pub(super) fn relays(parent: &Process, child: &Process, signal: Signal) -> bool {
     wraps(parent, child)
-        && (signal == Signal::TERM || parent.name == "sudo" && signal != Signal::CONT)
+        && match signal {
+            _ if parent.name == "sudo" => signal != Signal::CONT,
+            // The child gets TERM in their place.
+            Signal::INT | Signal::QUIT => child.session == Some(child.pid),
+            _ => signal == Signal::TERM,
+        }
 }
 
-/// Returns the sessions that only wrappers separate from a process that `is_own`. Each of the
-/// `members` must come after its parent.
+/// Returns the sessions that only wrappers separate from a process that `is_own`, except those of
+/// `sudo`, which signals its command's whole group itself. Each member must come after its parent.
 pub(super) fn sessions(members: &[Process], is_own: impl Fn(&Process) -> bool) -> Vec<Pid> {
-    let mut found = Vec::new();
+    let (mut reached, mut found) = (Vec::new(), Vec::new());
     for leader in members.iter().filter(|it| it.session == Some(it.pid)) {
         if let Some(wrapper) = members.iter().find(|it| wraps(it, leader))
-            && (is_own(wrapper) || wrapper.session.is_some_and(|id| found.contains(&id)))
+            && (is_own(wrapper) || reached.contains(&wrapper.session))
         {
-            found.push(leader.pid);
+            reached.push(leader.session);
+            found.extend((wrapper.name != "sudo").then_some(leader.pid));
         }
     }
     found
@@ -49,7 +55,8 @@ mod tests {
     fn wrapped_sessions_end_at_the_first_program_that_shields() {
         for (names, wrapped) in [
             ("su job", &[2][..]),
-            ("runuser sudo job", &[2, 3]),
+            ("runuser su job", &[2, 3]),
+            ("sudo su job", &[3]),
             ("su postgres backend", &[2]),
             ("installer su job", &[]),
             ("script on-terminal", &[2]),
