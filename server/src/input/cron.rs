@@ -8,6 +8,8 @@ use std::ops::RangeInclusive;
 /// The longest part of a schedule that an explanation quotes.
 const QUOTED_BYTES_MAX: usize = 40;
 
+const BELOW_A_MINUTE: &str = "Below a minute, use a period (`per` or --per)";
+
 /// The fields, with their numbers and what else they take.
 const FIELDS: [(&str, RangeInclusive<u64>, &str); 5] = [
     ("minute", 0..=59, ""),
@@ -54,7 +56,7 @@ pub fn other_syntax(words: &[&str], is_valid: impl Fn(&str) -> bool) -> Option<S
             format!(
                 "expected five fields, without seconds or a year: here '{text}' if {first} means \
                  {cron}, as in cron and Spring, or '{} {weekday}' if it means {quartz}, as in \
-                 Quartz",
+                 Quartz. {BELOW_A_MINUTE}",
                 fields[..4].join(" ")
             )
         })
@@ -87,7 +89,7 @@ pub fn other_syntax(words: &[&str], is_valid: impl Fn(&str) -> bool) -> Option<S
         [_, _, _, _, _, _, ..] if let Some(both) = either_week(&words[1..6]) => both,
         [_, _, _, _, _, _, ..] if is_valid(&words[1..6].join(" ")) => format!(
             "expected five fields, without seconds or a year. If the first field is seconds, \
-             leave it out, {}. Below a minute, use a period (`per` or --per)",
+             leave it out, {}. {BELOW_A_MINUTE}",
             example(Some(words[1..6].join(" ")))
         ),
         [_, _, _, _, _, _, ..] => format!(
@@ -201,6 +203,7 @@ mod tests {
             ("0 0 3 ? * MON#2", "seconds", "here '0 3 ? * MON#2'. "),
             ("0 0 3 * * 0-2", "seconds", "here '0 3 * * 0-2'. "),
             ("0 0 3 ? * 7-1", "seconds", "such as"),
+            ("*/10 * * * * 1-5", "Quartz", "--per"),
             ("30 1 * * * root", "a user", "here '30 1 * * *'"),
             ("@every 90s", "interval", "--per 90s"),
             ("CRON_TZ=UTC 5 4 * * *", "--tz", "here '5 4 * * *'"),

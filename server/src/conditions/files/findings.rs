@@ -177,7 +177,7 @@ pub(super) fn mismatches(nodes: &[&NodeFiles]) -> Option<String> {
     (!facts.is_empty()).then(|| {
         format!(
             "{facts}. Clients that verify it cannot connect: replace the file in TLS_CERT. If it \
-             is intended, as behind a proxy, restart the node to clear this notice"
+             is meant for a proxy, restart the node to clear this notice"
         )
     })
 }
