@@ -12,7 +12,7 @@
 # the strategy is OnDelete, and this evicts the pods. The budget then also keeps an update and a drain from each taking one.
 #
 # The budget counts pods, but the quorum counts voters. So this stops if scaling down has left a voter without a pod.
-# It also waits out the StatefulSet's minReadySeconds after each pod, so that clients learn its new address before it leads.
+# It also waits out the StatefulSet's minReadySeconds after each pod, for clients that have cached the pod's old address.
 set -eu
 if [ $# -lt 2 ]; then
     echo "usage: $0 NAMESPACE COMMAND..." >&2
@@ -25,6 +25,8 @@ shift
 seconds_max=600
 # A pod that is unready for this long is broken, and not just waiting for an election.
 broken_seconds=15
+# A pod that does not exist in this many polls in a row was probably refused.
+uncreated_polls_max=5
 
 program=/usr/local/bin/ticketing
 admin_flags="--admin 127.0.0.1:7225 --admin-token-file /etc/ticketing/secrets/admin-token"
@@ -56,7 +58,8 @@ stop_rolling_updates() {
 }
 
 # Sets `pods` to a line for each replica, the last one first: NAME updated|outdated|absent ready|unready UID SINCE.
-# A terminating pod is absent. Fails until Kubernetes has seen the newest change, which may be somebody else's.
+# A terminating pod is absent, but still has a line in `found`.
+# Fails until Kubernetes has seen the newest change, which may be somebody else's.
 read_pods() {
     fields='{.metadata.generation},{.status.observedGeneration},{.spec.replicas},{.status.updateRevision}'
     state=$(get "$fields,{.status.availableReplicas},{.spec.minReadySeconds}") || return 1
@@ -179,9 +182,27 @@ pods_have_settled() {
     read_pods && [ "$pods" = "$earlier" ]
 }
 
+# Reports once why a pod does not exist. Kubernetes normally creates it at once, and records a refusal only as an event.
+explain_uncreated_pod() {
+    uncreated=$(pods_that_are absent | cut -d ' ' -f 1 | grep -Fxv "$(echo "$found" | cut -d , -f 1)" | tail -n 1)
+    if [ -z "$uncreated" ]; then
+        uncreated_polls=0
+        return
+    fi
+    uncreated_polls=$((uncreated_polls + 1))
+    [ "$uncreated_polls" = "$uncreated_polls_max" ] || return 0
+    echo "Kubernetes has not created $uncreated. Look for a ResourceQuota, an admission policy, or a LimitRange" \
+        "whose default CPU limit is below the pod's request"
+    # The right to list events is optional.
+    kubectl --namespace "$namespace" get events --sort-by .lastTimestamp \
+        --field-selector involvedObject.kind=StatefulSet,involvedObject.name=ticketing,reason=FailedCreate \
+        --output 'jsonpath={range .items[*]}the last refusal, at {.lastTimestamp}: {.message}{"\n"}{end}' 2>/dev/null | tail -n 1
+}
+
 # Evicts an outdated pod if all others are ready, or sets `finished` if none is left.
 advance() {
     read_pods || return 1
+    explain_uncreated_pod
     # One that has become unready goes first, because no other can.
     read -r next _ readiness uid _ <<END
 $(pods_that_are "outdated unready" && pods_that_are "outdated ready")
@@ -226,6 +247,7 @@ fi
 
 replaced=false
 finished=false
+uncreated_polls=0
 await read_pods
 await check_voters
 delete_broken_pods

@@ -49,10 +49,10 @@ def render(overlay):
     return list(yaml.safe_load_all(text))
 
 
-def render_the_pages_overlay(*components):
-    """Renders it in the namespace `locks`, with these components in place of its own."""
+def render_the_pages_overlay(*components, **fields):
+    """Renders it in the namespace `locks`, with these components and fields in place of its own."""
     (text,) = re.findall(r"```yaml\n(# deploy/.*?)```", (OVERLAYS / "README.md").read_text(), re.DOTALL)
-    overlay = yaml.safe_load(text) | {"namespace": "locks", "images": []}
+    overlay = yaml.safe_load(text) | {"namespace": "locks", "images": []} | fields
     overlay["components"] = [f"../../components/{name}" for name in components]
     with tempfile.TemporaryDirectory(dir=OVERLAYS / "overlays") as folder:
         pathlib.Path(folder, "kustomization.yaml").write_text(yaml.dump(overlay))
@@ -82,6 +82,16 @@ def one(objects, kind, name="ticketing"):
     return found[0]
 
 
+def check_pod_service(overlay: str, service: dict, namespace: str) -> None:
+    name, spec = service["metadata"]["name"], service["spec"]
+    who = f"{overlay}: the service {name}"
+    expect(service["metadata"].get("namespace") == namespace, f"{who} is in another namespace")
+    expect(spec["selector"] == {"statefulset.kubernetes.io/pod-name": name}, f"{who} selects other pods")
+    expect("clusterIP" not in spec, f"{who} gets no address of its own")
+    expect(spec.get("publishNotReadyAddresses"), f"{who} hides a leader that is not ready yet")
+    expect([port["targetPort"] for port in spec["ports"]] == ["client", "api"], f"{who} has other ports")
+
+
 def check_references(overlay, objects, settings):
     stateful_set = one(objects, "StatefulSet")
     spec = stateful_set["spec"]
@@ -98,7 +108,10 @@ def check_references(overlay, objects, settings):
         "PodDisruptionBudget": one(objects, "PodDisruptionBudget")["spec"]["selector"]["matchLabels"],
         "NetworkPolicy": one(objects, "NetworkPolicy")["spec"]["podSelector"]["matchLabels"],
     }
-    for service in (o for o in objects if o["kind"] == "Service"):
+    pod_names = [f"ticketing-{ordinal}" for ordinal in range(spec["replicas"])]
+    for name in pod_names:
+        check_pod_service(overlay, one(objects, "Service", name), stateful_set["metadata"]["namespace"])
+    for service in (o for o in objects if o["kind"] == "Service" and o["metadata"]["name"] not in pod_names):
         selectors[f"Service {service['metadata']['name']}"] = service["spec"]["selector"]
     for constraint in pod["topologySpreadConstraints"]:
         selectors[constraint["topologyKey"]] = constraint["labelSelector"]["matchLabels"]
@@ -160,7 +173,7 @@ def check_references(overlay, objects, settings):
             # A wildcard, so that the certificate also fits the pods that are added later.
             hosts = {"*." + host.partition(".")[2] for host in hosts}
             if volume["name"] == "tls":
-                hosts.add(f"ticketing.{namespace}.svc")
+                hosts |= {f"{name}.{namespace}.svc" for name in ("ticketing", *pod_names)}
             expect(hosts <= set(certificate["spec"]["dnsNames"]),
                    f"{overlay}: the certificate is not for {hosts}")
 
@@ -237,6 +250,9 @@ def check_chart(versions, settings):
                           ({"monitoring": {"token": {"name": "mine"}}}, "key")):
         ended = helm_template(values)
         expect(ended.returncode != 0 and cause in ended.stderr, f"chart: {values} gives {ended.stderr}")
+    for replicas in (1, 7):
+        sized = render_chart({"certManager": True, "replicas": replicas}, namespace="locks")
+        check_references(f"chart with {replicas} pods", sized, settings)
     print(f"the chart renders {len(objects)} objects")
 
 
@@ -257,8 +273,29 @@ def check_packaged_chart():
         values = {"certManager": True, "monitoring": {"enabled": True}, "replicas": 5}
         objects = render_chart(values, namespace="locks", chart=archive)
     expect(script == (OVERLAYS / "update.sh").read_bytes(), "chart: it has another update.sh")
-    differing = comparable(objects) ^ comparable(render_the_pages_overlay("tls", "monitoring", "five-nodes"))
+    differing = comparable(objects) ^ comparable(render_the_pages_overlay("tls", "monitoring", "five-nodes", patches=[]))
     expect(not differing, f"chart: these objects differ from kustomize's: {differing}")
+
+
+def check_without_links() -> None:
+    """Flux leaves out the symbolic links of a Git repository. Kustomize needs none, and the chart explains its failure."""
+    with tempfile.TemporaryDirectory() as folder:
+        for name in ("kubernetes", "monitoring"):
+            shutil.copytree(OVERLAYS.with_name(name), pathlib.Path(folder, name),
+                            ignore=lambda parent, names: [n for n in names if pathlib.Path(parent, n).is_symlink()])
+        copy = pathlib.Path(folder, "kubernetes")
+        for overlay in RENDERED:
+            expect(render(copy / overlay) == render(overlay), f"{overlay}: it needs a symbolic link")
+        ended = helm_template({"certManager": True, "monitoring": {"enabled": True}}, chart=copy / "chart")
+    expect(ended.returncode != 0 and "Flux" in ended.stderr, f"chart: without its links it gives {ended.stderr}")
+
+
+def check_own_certificate_names() -> None:
+    """An overlay's own list need not have the pods' services, and its further names stay as they are."""
+    names = ["*.ticketing-peers.locks.svc", "ticketing.locks.svc", "ticketing-0.example.net"]
+    patch = yaml.dump([{"op": "replace", "path": "/spec/dnsNames", "value": names}])
+    objects = render_the_pages_overlay("tls", patches=[{"target": {"kind": "Certificate", "name": "ticketing"}, "patch": patch}])
+    expect(one(objects, "Certificate")["spec"]["dnsNames"] == names, "an overlay's own certificate names are changed")
 
 
 def check_charts_monitoring():
@@ -292,15 +329,18 @@ def main():
     renderings = {overlay: render(overlay) for overlay in RENDERED}
     renderings["no component"] = render_the_pages_overlay()
     renderings["all components"] = render_the_pages_overlay("tls", "monitoring", "five-nodes", "share-machines")
+    renderings["no namespace"] = render_the_pages_overlay("tls", "five-nodes", namespace="", transformers=[])
     for overlay, objects in renderings.items():
         checked += len(objects)
         check_schemas(overlay, objects, versions)
         check_references(overlay, objects, settings)
         check_restricted(overlay, objects)
+    check_own_certificate_names()
     check_recipes(versions)
     if shutil.which("helm"):
         check_chart(versions, settings)
         check_packaged_chart()
+        check_without_links()
         check_charts_monitoring()
     else:
         print("not run: the check of the chart needs helm")

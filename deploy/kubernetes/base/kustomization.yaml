@@ -10,6 +10,7 @@ resources:
   - namespace.yaml
   - service-account.yaml
   - services.yaml
+  - pod-services.yaml
   - stateful-set.yaml
   - disruption-budget.yaml
   - network-policy.yaml

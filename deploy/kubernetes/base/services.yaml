@@ -20,8 +20,8 @@ spec:
       port: 7225
       targetPort: admin
 ---
-# One name for clients that take one. It leads to any ready node, which names the leader; the
-# official client is faster with the three stable names. Any node serves the HTTP API. Its port is
+# One name for clients that take one. It leads to any ready node, which names the leader.
+# Holders that renew a lease need pod-services.yaml instead. Any node serves the HTTP API. Its port is
 # not called `http`, because a service mesh would then reject TLS on it.
 apiVersion: v1
 kind: Service

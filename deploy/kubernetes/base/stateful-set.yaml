@@ -11,8 +11,8 @@ spec:
   # by itself: apply it through ../update.sh.
   updateStrategy:
     type: OnDelete
-  # A new pod has a new address, and may lead as soon as the next one stops. CoreDNS and the JVM each
-  # cache the old address for 30 s, and a client then needs time to reconnect. update.sh waits this long.
+  # update.sh waits this long after each pod, for clients that use the names in ticketing-peers: CoreDNS and
+  # the JVM each cache a pod's old address for 30 s. Set it to 0 if all clients use pod-services.yaml.
   minReadySeconds: 70
   # The volumes are the locks. They go when an operator deletes them, never with the set.
   persistentVolumeClaimRetentionPolicy:

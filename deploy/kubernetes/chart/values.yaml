@@ -13,7 +13,8 @@ shareMachines: false
 # With OnDelete, update.sh replaces the pods. With RollingUpdate, Kubernetes does, even while another pod is down.
 updateStrategy: OnDelete
 
-# How long update.sh lets a new pod run before it continues. It must exceed the time for which clients cache DNS answers.
+# How long update.sh lets a new pod run before it continues. Set it to 0 if all clients use the pods' services,
+# ticketing-N.NAMESPACE.svc. Otherwise it must exceed the time for which they cache DNS answers.
 minReadySeconds: 70
 
 # The secret with auth-token, cluster-secret and admin-token. The chart does not make it.

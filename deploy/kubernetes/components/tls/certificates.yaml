@@ -20,6 +20,8 @@ spec:
   privateKey:
     algorithm: ECDSA
     size: 256
+    # With a new key, a renewal would lock out every client that has a copy of the old `ca.crt`.
+    rotationPolicy: Never
   issuerRef:
     name: ticketing-self-signed
     kind: Issuer
@@ -33,6 +35,7 @@ spec:
     secretName: ticketing-ca
 ---
 # The nodes take a renewed certificate over while they run.
+# It names seven pods, so that growing needs no new one. A wildcard would cover unrelated services too.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -49,6 +52,13 @@ spec:
   dnsNames:
     - "*.ticketing-peers.ticketing.svc"
     - ticketing.ticketing.svc
+    - ticketing-0.ticketing.svc
+    - ticketing-1.ticketing.svc
+    - ticketing-2.ticketing.svc
+    - ticketing-3.ticketing.svc
+    - ticketing-4.ticketing.svc
+    - ticketing-5.ticketing.svc
+    - ticketing-6.ticketing.svc
   issuerRef:
     name: ticketing-ca
     kind: Issuer
