@@ -82,10 +82,43 @@ def leader() -> int:
     return [address(pod) for pod in range(5)].index(status(0)["leader"])
 
 
+def container_id(pod: Any) -> str:
+    return str(pod["status"]["containerStatuses"][0]["containerID"]).removeprefix("containerd://")
+
+
+def in_network_of(pod: Any, *command: str) -> str:
+    """Runs a program of this machine in a pod's network namespace."""
+    processes = dict(line.split()[:2] for line in run("ctr", "--namespace=k8s.io", "tasks", "list").splitlines())
+    return run("nsenter", "--net", f"--target={processes[container_id(pod)]}", *command)
+
+
+def try_to_evict(pod: int) -> subprocess.CompletedProcess[str]:
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": f"ticketing-{pod}"}}
+    return attempt("kubectl", "create", f"--raw=/api/v1/namespaces/{NAMESPACE}/pods/ticketing-{pod}/eviction",
+                   "--filename=-", stdin=json.dumps(eviction))
+
+
+def evict(*numbers: int) -> None:
+    """Evicts each pod as soon as the disruption budget allows it, and waits until all are back."""
+    def await_eviction(pod: int) -> None:
+        until(f"pod {pod} is evicted", lambda: try_to_evict(pod).returncode == 0)
+
+    before = uids()
+    for number in numbers:
+        await_eviction(number)
+    await_ready(len(before))
+    assert len(before - uids()) == len(numbers)
+
+
+def drain() -> None:
+    """Evicts three pods. The leader goes last, so its successor is a pod that has just changed its address."""
+    last = leader()
+    evict((last + 1) % 3, (last + 2) % 3, last)
+
+
 def freeze(pod: int) -> None:
     """Stops a server, so that it cannot shut down in order when its pod is deleted."""
-    container = pods()[f"ticketing-{pod}"]["status"]["containerStatuses"][0]["containerID"]
-    run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGSTOP", container.removeprefix("containerd://"))
+    run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGSTOP", container_id(pods()[f"ticketing-{pod}"]))
 
 
 def give_vote(pod: int) -> None:

@@ -171,7 +171,8 @@ def check() -> None:
                             updates.scale_to_five, updates.shrink_without_the_right_to_exec])
     run("kubectl", "delete", "namespace", page.NAMESPACE)
     operate(install_base, [deleted_leader, lost_volume, updates.mistyped_command, updates.mistyped_image,
-                           updates.broken_first_pod, updates.partition_left_behind, updates.while_a_pod_is_down])
+                           updates.refused_by_a_limit_range, updates.broken_first_pod, updates.partition_left_behind,
+                           updates.while_a_pod_is_down])
     name_server.start()
     a_lease_outlasts(outages.lost_quorum, outages.swapped_addresses)
     check_liveness()

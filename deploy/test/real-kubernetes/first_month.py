@@ -8,13 +8,14 @@ import image
 import operators
 import page
 import runbooks
-from cluster import address, leader, pods, status, take_lock, uids
+from cluster import address, evict, leader, pods, status, take_lock, uids
 from control_plane import add_volume
 from holders import SHOP
 from shell import get, run, until, write
 from updates import refused_shrink
 
 APPLY = f"kubectl apply --kustomize {Path(page.OVERLAY).parent}"
+HELM_INSTALL = page.block("helm install") + " --set shareMachines=true"
 
 
 def install(command: str) -> None:
@@ -27,12 +28,12 @@ def install(command: str) -> None:
     print(page.follow("admin status"))
 
 
-def connect() -> None:
+def connect(readme: str = page.README) -> None:
     """The application runs under the restricted standard, which also admits the pods of the recipes."""
-    page.follow("generic ticketing-client")
+    page.shell(page.block("generic ticketing-client", readme))
     assert get("secret/ticketing-client", SHOP)["data"].keys() == {"addrs", "auth-token", "ca.pem"}
     run("kubectl", "label", "namespace/shop", "pod-security.kubernetes.io/enforce=restricted")
-    write("report.yaml", page.block("kind: CronJob"))
+    write("report.yaml", page.block("kind: CronJob", readme))
     output = page.follow("admin jobs")
     print(output)
     # The application has this build's image, even while the nodes run a released one.
@@ -66,6 +67,19 @@ def restart() -> None:
     replace_all_pods(page.block("rollout restart"))
 
 
+def renew_the_authorities() -> None:
+    """After the restart, the holders must accept the new certificate with their old copy of the CA's."""
+    operators.issue_certificates(renew_authorities=True)
+    assert get("secret/ticketing-tls")["data"]["ca.crt"] != get("secret/ticketing-client", SHOP)["data"]["ca.pem"]
+    restart()
+
+
+def list_services(count: int) -> None:
+    """Changes the application's addresses. Only pods that start later get them."""
+    addresses = ",".join(f"ticketing-{pod}.{page.NAMESPACE}.svc:5225" for pod in range(count))
+    run("kubectl", "patch", "secret/ticketing-client", SHOP, "--patch", json.dumps({"stringData": {"addrs": addresses}}))
+
+
 def check_size(nodes: int) -> None:
     members = sorted((member["address"], member["kind"]) for member in status(leader())["members"])
     assert members == [(address(pod), "voter") for pod in range(nodes)], members
@@ -86,6 +100,13 @@ def let_a_new_pod_lead() -> None:
         page.shell(f"admin leader transfer --to {address(4)} --yes")
     until("pod 4 leads", lambda: status(0)["leader"] == address(4))
     take_lock()
+
+
+def evict_the_new_leader() -> None:
+    """It then leads again, while DNS caches may still have its old address."""
+    assert leader() == 4
+    evict(4)
+    let_a_new_pod_lead()
 
 
 def shrink() -> None:
@@ -110,16 +131,18 @@ def use_identities() -> None:
         prefixes = [""]
         rights = ["acquire", "release"]
     """)
-    replace_all_pods(page.block("identitiesSecretName") + " --set minReadySeconds=0")
+    replace_all_pods(page.block("identitiesSecretName"))
     take_lock(lease_seconds=250)
     assert json.loads(page.shell("admin inspect --json demo"))["identity"] == "shop"
 
 
 def with_helm() -> None:
-    install(page.block("helm install") + " --set shareMachines=true")
+    install(HELM_INSTALL)
     connect()
+    list_services(5)
     holders.start()
-    holders.survive(scrape_with_a_token, restart, grow, let_a_new_pod_lead, shrink, grow, shrink_without_removing_members)
+    holders.survive(scrape_with_a_token, renew_the_authorities, grow, let_a_new_pod_lead, evict_the_new_leader,
+                    shrink, grow, shrink_without_removing_members)
     check_metrics(5, job_key="shop/report")
     use_identities()
 
@@ -133,5 +156,10 @@ def with_kustomize() -> None:
     runbooks.check()
     page.write_overlay("five-nodes")
     _, promote_and_update = page.block("replicas=5").split("\n", 1)
-    grow(f"{APPLY}\n{promote_and_update}")
-    let_a_new_pod_lead()
+
+    def grow_by_the_overlay() -> None:
+        grow(f"{APPLY}\n{promote_and_update}")
+
+    list_services(5)
+    holders.start()
+    holders.survive(grow_by_the_overlay, let_a_new_pod_lead, evict_the_new_leader)

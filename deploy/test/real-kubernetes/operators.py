@@ -2,17 +2,23 @@
 
 import base64
 import json
+from functools import cache
 from pathlib import Path
 from typing import Any
 from urllib.error import URLError
 from urllib.parse import quote
 from urllib.request import urlopen
 
+import image
+import page
+from control_plane import ADDRESS
 from shell import create, get, run, spawn, until, write
 
 KINDS = {"cert-manager.io": ["Certificate", "Issuer"], "monitoring.coreos.com": ["PodMonitor", "PrometheusRule"]}
 USAGES = {"server auth": "serverAuth", "client auth": "clientAuth"}
-PROMETHEUS = "127.0.0.1:9090"
+PROMETHEUS = f"{ADDRESS}:9090"
+# What kube-prometheus-stack selects, if its release has that name.
+SELECTOR = "--selector=release=kube-prometheus-stack"
 
 
 def define_kinds() -> None:
@@ -28,19 +34,23 @@ def define_kinds() -> None:
     run("kubectl", "wait", "customresourcedefinitions", "--all", "--for=condition=Established")
 
 
-def issue_certificates() -> None:
-    """Writes each Certificate's secret, with the names, usages and issuer that it asks for. A CA is made only once."""
+def issue_certificates(renew_authorities: bool = False) -> None:
+    """Writes each Certificate's secret, with the names, usages and issuer that it asks for."""
     for item in sorted(get("certificates")["items"], key=lambda item: not item["spec"].get("isCA")):
         spec, name = item["spec"], item["spec"]["secretName"]
         authority = get("issuer", spec["issuerRef"]["name"])["spec"].get("ca", {}).get("secretName", name)
-        request = ["openssl", "req", "-x509", "-config", "/dev/null", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
+        key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-keyout", f"{name}.key"]
+        # Since cert-manager 1.18, the default is a new key.
+        if spec["privateKey"].get("rotationPolicy") == "Never" and Path(f"{name}.key").exists():
+            key = ["-key", f"{name}.key"]
+        request = ["openssl", "req", "-x509", "-config", "/dev/null", *key,
                    "-noenc", "-subj", f"/CN={name}", "-days", int(spec["duration"].removesuffix("h")) // 24,
-                   "-keyout", f"{name}.key", "-out", f"{name}.crt", "-addext", "subjectKeyIdentifier=hash"]
+                   "-out", f"{name}.crt", "-addext", "subjectKeyIdentifier=hash"]
         if not spec.get("isCA"):
             run(*request, "-CA", f"{authority}.crt", "-CAkey", f"{authority}.key",
                 "-addext", "subjectAltName=" + ",".join(f"DNS:{host}" for host in spec["dnsNames"]),
                 "-addext", "extendedKeyUsage=" + ",".join(USAGES[usage] for usage in spec["usages"] if usage in USAGES))
-        elif not Path(f"{name}.crt").exists():
+        elif renew_authorities or not Path(f"{name}.crt").exists():
             run(*request, "-addext", "basicConstraints=critical,CA:true", "-addext", "keyUsage=critical,keyCertSign")
         secret = run("kubectl", "create", "secret", "generic", name, "--dry-run=client", "--output=json",
                      f"--from-file=tls.crt={name}.crt,tls.key={name}.key,ca.crt={authority}.crt")
@@ -49,7 +59,7 @@ def issue_certificates() -> None:
 
 def scrape_job() -> dict[str, Any]:
     """Translates the PodMonitor."""
-    monitor = get("podmonitor/ticketing")
+    (monitor,) = get("podmonitors", SELECTOR)["items"]
     (endpoint,) = monitor["spec"]["podMetricsEndpoints"]
     selector = ",".join(f"{name}={value}" for name, value in monitor["spec"]["selector"]["matchLabels"].items())
     namespace = monitor["metadata"]["namespace"]
@@ -67,6 +77,19 @@ def scrape_job() -> dict[str, Any]:
     return job
 
 
+@cache
+def expose_prometheus() -> None:
+    """Creates the operator's service. Prometheus runs outside a pod, so an idle pod with the machine's address stands for it."""
+    namespace = "--namespace=monitoring"
+    create("Namespace", {"name": "monitoring"})
+    until("pods can be created", lambda: get("serviceaccounts", namespace)["items"])
+    run("kubectl", "run", "prometheus", namespace, f"--image={image.SANDBOX}", '--overrides={"spec": {"hostNetwork": true}}')
+    run("kubectl", "wait", "pod/prometheus", namespace, "--for=condition=Ready", "--timeout=4m")
+    create("Service", {"name": "prometheus-operated", "namespace": "monitoring"},
+           spec={"clusterIP": "None", "selector": {"run": "prometheus"}, "ports": [{"name": "web", "port": 9090}]})
+    until("the service has its pod", lambda: ADDRESS in run("kubectl", "get", "endpointslices", namespace))
+
+
 def ask_prometheus(path: str) -> Any:
     try:
         with urlopen(f"http://{PROMETHEUS}/api/v1/{path}") as response:
@@ -77,12 +100,14 @@ def ask_prometheus(path: str) -> Any:
 
 def check_prometheus(*queries: str) -> None:
     """A real Prometheus loads the rules, and scrapes the pods until each query has a result."""
-    rules = write("rules.yaml", get("prometheusrule/ticketing")["spec"])
+    (alerts,) = get("prometheusrules", SELECTOR)["items"]
+    rules = write("rules.yaml", alerts["spec"])
     config = write("prometheus.yaml", {"rule_files": [str(rules)], "scrape_configs": [scrape_job()]})
     prometheus = spawn("prometheus", **{"config.file": config, "web.listen-address": PROMETHEUS, "storage.tsdb.path": "series"})
     until(f"Prometheus finds {queries}",
           lambda: all(ask_prometheus(f"query?query={quote(query)}").get("result") for query in queries))
-    assert "TicketingNoLeader" in json.dumps(ask_prometheus("rules"))
+    expose_prometheus()
+    assert "TicketingNoLeader" in page.follow("prometheus-operated")
     prometheus.terminate()
     prometheus.wait()
     run("rm", "-r", "series")

@@ -8,12 +8,13 @@ from shell import run, write
 
 ROOT = Path(__file__).resolve().parents[3]
 NAMESPACE = "locks"
+README = "deploy/kubernetes/README.md"
 OVERLAY = "deploy/kubernetes/overlays/mine/kustomization.yaml"
 # A block may replace five pods, and wait after each.
 BLOCK_SECONDS_MAX = 1200
 
 
-def block(text: str, page: str = "deploy/kubernetes/README.md") -> str:
+def block(text: str, page: str = README) -> str:
     """Returns the one block that contains this text, with the test's namespace and image."""
     blocks = re.findall(r"```\w+\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
     (found,) = (found for found in blocks if text in found)

@@ -5,6 +5,7 @@ import sys
 from pathlib import Path
 
 import control_plane
+import evictions
 import faults
 import first_month
 import page
@@ -15,6 +16,8 @@ SCENARIOS = {
     "faults": faults.check,
     "helm": first_month.with_helm,
     "kustomize": first_month.with_kustomize,
+    "evictions": evictions.check,
+    "old-evictions": evictions.compare_with_the_release,
     "old-manifests": upgrades.from_the_manifests,
     "old-chart": upgrades.from_the_chart,
 }

@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+from collections.abc import Sequence
 
 import control_plane
 import page
@@ -16,10 +17,11 @@ from cluster import (
     lose_volume,
     pods,
     shared_overlay,
+    try_to_evict,
     uids,
 )
 from page import NAMESPACE
-from shell import PATIENCE_SECONDS, attempt, get, run, until, write
+from shell import PATIENCE_SECONDS, attempt, create, get, run, until, write
 
 SCRIPT = MANIFESTS / "update.sh"
 SET = "statefulset/ticketing"
@@ -29,8 +31,8 @@ WAIT = page.block("admin status").splitlines()[0].replace("k ", f"kubectl --name
 class Update:
     """A run of the script in the background."""
 
-    def __init__(self, *command: object) -> None:
-        words = [str(word) for word in ("timeout", PATIENCE_SECONDS, SCRIPT, NAMESPACE, *command)]
+    def __init__(self, *command: object, script: Sequence[object] = (SCRIPT, NAMESPACE)) -> None:
+        words = [str(word) for word in ("timeout", PATIENCE_SECONDS, *script, *command)]
         self.process = subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
         self.output = ""
 
@@ -101,6 +103,21 @@ def mistyped_image() -> None:
     assert others <= uids()
 
 
+def refused_by_a_limit_range() -> None:
+    """The script names the cause, also without the right to read events, and a CPU limit repairs it."""
+    create("LimitRange", {"name": "small"}, spec={"limits": [{"type": "Container", "default": {"cpu": "200m"}}]})
+    update = Update("kubectl", "rollout", "restart", SET)
+    update.await_line("must be less than or equal to cpu limit")
+    update.interrupt()
+    print(update.output)
+    update = Update("true", script=with_least_rights())
+    update.await_line("LimitRange")
+    run("kubectl", "set", "resources", SET, "--limits=cpu=2")
+    assert update.finish() == names(1, 0)
+    assert update.output.count("has not created") == 1, update.output
+    run("kubectl", "delete", "limitrange", "small")
+
+
 def broken_first_pod() -> None:
     """Pod 0 gets the change first, although it is the last in order."""
     run("kubectl", "set", "image", "pod/ticketing-0", "ticketing=ticketing:missing")
@@ -155,9 +172,7 @@ def repair_a_chart_that_never_started() -> None:
     run(*helm_upgrade("shareMachines=true", "updateStrategy=RollingUpdate", "settings.CLUSTER_BOOTSTRAP=atuo"))
     leave_partition(3)
     until("all pods have crashed", lambda: [pod["status"]["phase"] for pod in pods().values()] == ["Running"] * 3)
-    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "ticketing-0"}}
-    refused = attempt("kubectl", "create", f"--raw=/api/v1/namespaces/{NAMESPACE}/pods/ticketing-0/eviction",
-                      "--filename=-", stdin=json.dumps(eviction))
+    refused = try_to_evict(0)
     assert "disruption budget" in refused.stderr, refused
     assert Update(*helm_upgrade("updateStrategy=OnDelete", "settings.CLUSTER_BOOTSTRAP=auto")).finish() == names(2, 1, 0)
 

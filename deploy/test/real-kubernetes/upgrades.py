@@ -1,4 +1,4 @@
-"""Updates a cluster with TLS from the manifests and the chart of 0.4.2, while holders renew their locks."""
+"""Updates a cluster with TLS from the manifests and the chart of 0.5.0, while holders with that page's addresses renew their locks."""
 
 from pathlib import Path
 
@@ -7,21 +7,19 @@ import holders
 import image
 import operators
 import page
-from cluster import uids
+from cluster import drain, uids
 from shell import get, run, write
 
-RELEASE = "440e5ff7"
+RELEASE = "ba1e580a"
 UPDATE = 'deploy/kubernetes/update.sh "$namespace"'
+HELM_INSTALL = f"helm install ticketing released/deploy/kubernetes/chart --set image={image.RELEASED},shareMachines=true,certManager=true"
 
 
 def install(command: str) -> None:
     run("git", "-C", page.ROOT, "archive", "--prefix=released/", "--output", Path("released.tar").absolute(), RELEASE, "deploy")
     run("tar", "-xf", "released.tar")
-    # That release's certificates fit another namespace only after this edit.
-    certificates = Path("released").glob("**/tls/*certificates.yaml")
-    run("sed", "-i", f"s/[.]ticketing[.]svc/.{page.NAMESPACE}.svc/", *certificates)
     first_month.install(command)
-    first_month.connect()
+    first_month.connect(str(Path("released", page.README).absolute()))
     holders.start()
 
 
@@ -30,28 +28,37 @@ def change_only_the_manifests(command: str) -> None:
     page.shell(f"{UPDATE} {command}")
     assert uids() == before
     assert get("statefulset/ticketing")["spec"]["minReadySeconds"] > 0
+    operators.issue_certificates()
 
 
-def apply(sources: str, tag: str, *transformers: str) -> str:
+def switch_the_holders() -> None:
+    """With today's addresses and variables, they no longer need the wait."""
+    first_month.list_services(3)
+    run("kubectl", "apply", holders.SHOP, "--filename=-", stdin=page.block("kind: CronJob"))
+    holders.start()
+    holders.survive(drain)
+
+
+def apply(sources: str, tag: str) -> str:
     write("upgraded/kustomization.yaml", {
         "namespace": page.NAMESPACE, "images": [{"name": "ticketing", "newTag": tag}],
         "resources": [f"../{sources}/kubernetes/overlays/tls"],
         "components": [f"../{sources}/kubernetes/components/share-machines"],
-        "transformers": [f"../{sources}/kubernetes/transformers/{name}" for name in transformers],
+        "transformers": [f"../{sources}/kubernetes/transformers/certificate-names"],
     })
     return "kubectl apply --kustomize upgraded"
 
 
 def from_the_manifests() -> None:
     def new_manifests() -> None:
-        change_only_the_manifests(apply("deploy", "released", "certificate-names"))
-        operators.issue_certificates()
+        change_only_the_manifests(apply("deploy", "released"))
 
     def new_image() -> None:
-        first_month.replace_all_pods(f"{UPDATE} {apply('deploy', 'local', 'certificate-names')}")
+        first_month.replace_all_pods(f"{UPDATE} {apply('deploy', 'local')}")
 
     install(apply("released/deploy", "released"))
     holders.survive(new_manifests, new_image)
+    switch_the_holders()
 
 
 def from_the_chart() -> None:
@@ -61,12 +68,14 @@ def from_the_chart() -> None:
     def new_chart() -> None:
         change_only_the_manifests(upgrade)
 
+    def roll_the_chart_back() -> None:
+        change_only_the_manifests("helm rollback ticketing")
+
     def new_image_and_monitoring() -> None:
-        first_month.replace_all_pods(f"{UPDATE} {upgrade} --set image={image.SERVER},monitoring.enabled=true")
+        monitoring = "monitoring.enabled=true,monitoring.labels.release=kube-prometheus-stack"
+        first_month.replace_all_pods(f"{UPDATE} {upgrade} --set image={image.SERVER},{monitoring}")
         first_month.check_metrics(3, job_key="")
 
-    install(f"""cd released/deploy/kubernetes
-        k apply --filename overlays/tls/certificates.yaml --filename overlays/tls/peer-certificates.yaml
-        helm install ticketing ./chart --set image={image.RELEASED},shareMachines=true \\
-            --set tlsSecretName=ticketing-tls,peerTlsSecretName=ticketing-peer-tls""")
-    holders.survive(new_chart, new_image_and_monitoring)
+    install(HELM_INSTALL)
+    holders.survive(new_chart, roll_the_chart_back, new_chart, new_image_and_monitoring)
+    switch_the_holders()
