@@ -4,7 +4,7 @@
 server=$target/debug/ticketing
 
 # The tests of jepsen and the models. With `ticketing` among them, they share the features and the build of `cargo test`.
-checking_tools=(--package={ticketing,jepsen,callers,checker,workload,models} --lib --bin jepsen --test bugs)
+checking_tools=(--package={ticketing,jepsen,callers,checker,workload,models} --lib --bin jepsen)
 
 # The gate's own logic.
 part_gate() {
@@ -71,7 +71,8 @@ server_library() {
         echo "none for $*"
 }
 
-# The next version and the last released one, for the parts that update a cluster.
+# For the parts that update a cluster: the next version, and the oldest and newest release from which a rolling
+# upgrade is promised.
 part_other_versions() {
     run tests/it/next_version/build
     optional "the history of the repository" tests/it/released_version/build
@@ -147,7 +148,7 @@ part_next_version() {
     run tests/it/next_version/build
     end_to_end next_version
     run "$target/debug/simulation-next" --brief --seeds "$seed..$((seed + 3))" --faults update,kill
-    # Permits that are held across the switch from the last released format.
+    # Permits that are held across the switch from format version 3.
     run "$target/debug/simulation-next" --brief --seeds "$seed..$((seed + 5))" --faults update,kill --older-version 3 --workload sticky
 }
 
@@ -274,8 +275,9 @@ part_simulation() {
     run nice "$target/simulation/simulation" --brief --seeds "$seed..$((seed + count))"
 }
 
-# Some of the planted bugs, which the day decides. All have their turn within two weeks.
+# Checks that all patches apply, and plants those that the day decides. All have their turn within two weeks.
 part_planted_bugs() {
+    run cargo test --locked --package={ticketing,jepsen} --test bugs -- --include-ignored
     install_cluster_tools
     install_fault_tools
     run jepsen/bugs/run --turn $(($(date +%s) / 86400)) 8
@@ -533,10 +535,14 @@ part_real_kubernetes() {
     install mkfs.ext4 e2fsprogs
     install iptables iptables
     install javac default-jdk-headless
+    install go golang-go
     install /usr/bin/python3 python3
     conda_tool coredns coredns prometheus kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4 etcd cni-plugins
-    if released=$(tests/it/released_version/build 440e5ff7); then
-        optional "root, containerd and runc" deploy/test/real-kubernetes/run "$server" "$released" "$target/tools/coredns"
+    # Debug builds need more CPU than the pods get, and then let leases expire.
+    if released=$(PROFILE=release tests/it/released_version/build ba1e580a); then
+        run cargo build --release --locked --bin ticketing
+        optional "root, containerd and runc" deploy/test/real-kubernetes/run \
+            "$target/release/ticketing" "$released" "$target/tools/coredns"
     else
         [ $? = 2 ]
         not_run "the real Kubernetes needs the history of the repository"
