@@ -39,6 +39,8 @@ CASES += [
     (f"-c '{caller}{wrapper.replace('JOB', script)}'", place, stop)
     for caller, script in [("", "JOB.term"), ("", "JOB.exit"), ("exec ./capture ", "JOB.lines")]
     for wrapper, place, stop in itertools.product(WITH_SESSIONS, PLACES, ("--max-hold", "TERM"))
+    # A second TERM can end bash in its EXIT trap. `script` sends two, and without a terminal `sudo` repeats its group's.
+    if script != "JOB.exit" or not (wrapper.startswith("script") or (wrapper.startswith("sudo -u") and place == "cron"))
 ]
 # A program under a wrapper still shields its own children.
 CASES += [(f"-- {words}", place, "TERM") for words in ("su report -c './database JOB'", "sudo -u report ./installer JOB") for place in PLACES]
