@@ -18,6 +18,9 @@ const CALM: Duration = Duration::from_secs(2);
 fn kill_and_restart_leader(cluster: &mut Cluster) {
     let leader = cluster.settle();
     cluster.nodes[leader].kill();
+    // If its port were open again before busy followers had checked it, they would wait for the
+    // tests' long election timeout, and a release is tried for only 5 s.
+    cluster.settle();
     cluster.start_all();
 }
 
