@@ -4,7 +4,8 @@
 server=$target/debug/ticketing
 
 # The tests of jepsen and the models. With `ticketing` among them, they share the features and the build of `cargo test`.
-checking_tools=(--package={ticketing,jepsen,callers,checker,workload,models} --lib --bin jepsen)
+# The test `bugs` is ignored here, but it makes Cargo build the program `jepsen`, which other parts run.
+checking_tools=(--package={ticketing,jepsen,callers,checker,workload,models} --lib --bin jepsen --test bugs)
 
 # The gate's own logic.
 part_gate() {
@@ -277,7 +278,8 @@ part_simulation() {
 
 # Checks that all patches apply, and plants those that the day decides. All have their turn within two weeks.
 part_planted_bugs() {
-    run cargo test --locked --package={ticketing,jepsen} --test bugs -- --include-ignored
+    run cargo test --locked "${checking_tools[@]}" -- --ignored every_patch_with_a_bug
+    grep -q '^test every_patch_with_a_bug.* ok$' "$logs/$part.log"
     install_cluster_tools
     install_fault_tools
     run jepsen/bugs/run --turn $(($(date +%s) / 86400)) 8
