@@ -109,7 +109,7 @@ def set_go_module(files: Files, old: Address | None, new: Address) -> None:
     module = re.escape(old.go_module if old else "ticketing")
     replace(files, "clients/go/go.mod", r"^module .*", f"module {new.go_module}")
     for path in files:
-        if path.startswith("clients/go/"):
+        if path.startswith("clients/go/") or (path.endswith(".go") and not path.startswith(KEEP_PLACEHOLDERS)):
             # The import names the package, because the path ends in `go`.
             text = re.sub(rf'(?m)^(\t|import )(ticketing )?"{module}"$', rf'\1ticketing "{new.go_module}"', files[path])
             files[path] = re.sub(rf"(?<=`go doc -all ){module}(?=`)", new.go_module, text)

@@ -122,6 +122,9 @@ class Address(unittest.TestCase):
         self.assertEqual(self.tree.run("gofmt", "-l", "clients/go"), "")
         for module in self.tree.run("git", "ls-files", "*go.mod").split():
             self.tree.run("env", "-C", Path(module).parent, "go", "vet", "./...", CGO_ENABLED="0")
+        # It has no module of its own, and is built from the library's.
+        holder = self.tree.root / "deploy/test/real-kubernetes/programs/holder.go"
+        self.tree.run("env", "-C", "clients/go", "go", "vet", holder, CGO_ENABLED="0")
         # What tests/it/cli/examples.rs demands, without building it.
         for page in ("README.md", "docs/guide/RECIPES.md"):
             starts = re.findall(rf'\(\s*"{page}",\s+"(.*?)",', self.tree.read("tests/it/cli/examples.rs"))
