@@ -44,6 +44,10 @@ part_lint() {
     conda_tool biome biome=2.4.10 || true
     python_tools lint ruff==0.17.8 mypy==2.5.0 pytest==9.2.0
     run .ci/lint
+    # A file that needs the public address, and has no rule for it, would block the release.
+    run env -C tests/release python3 -B -m unittest --verbose \
+        test_address.Address.test_a_second_run_changes_nothing_even_before_the_commit \
+        test_address.Address.test_the_tree_agrees_with_its_own_address_or_cannot_be_released
 }
 
 part_documentation() {

@@ -55,6 +55,8 @@ class Tree:
                 shutil.copy(ROOT / path, self.root / path, follow_symlinks=False)
         (work / "home/.gitconfig").write_text("[user]\nname = test\nemail = test@example.org\n")
         self.run("git", "init", "--quiet", "--initial-branch=main")
+        # A repack in the background would race with the removal of the copy.
+        self.run("git", "config", "maintenance.auto", "false")
         self.commit()
         [self.version] = re.findall(r'(?m)^version = "(.*)"', self.read("Cargo.toml"))
 
