@@ -158,13 +158,32 @@ def check_go(project: Project) -> None:
         project.run_example(code, "example_test.go" if is_test else "example.go", "go", "test" if is_test else "run")
 
 
+def copy_debian_maven(destination: Path) -> None:
+    """Makes a repository that Maven may write to. It has no links, because Maven 3.10 treats them as absent."""
+
+    def broken_links(folder: str, names: list[str]) -> list[str]:
+        return [name for name in names if not Path(folder, name).exists()]
+
+    shutil.copytree(DEBIAN_MAVEN, destination, ignore=broken_links)
+
+
+def debian_plugin_versions(name: str) -> list[str]:
+    """Leaves out the versions without a jar, which only redirect to another."""
+    return sorted(jar.parent.name for jar in DEBIAN_MAVEN.glob(f"org/apache/maven/plugins/maven-{name}-plugin/*/*.jar"))
+
+
+def debian_has_pinned_plugin(name: str) -> bool:
+    pom = (CLIENTS / "java/pom.xml").read_text()
+    [version] = re.findall(rf"maven-{name}-plugin</artifactId>\s*<version>(.*?)<", pom)
+    return version in debian_plugin_versions(name)
+
+
 def check_java(project: Project) -> None:
     options = []
-    surefire = sorted(DEBIAN_MAVEN.glob("org/apache/maven/plugins/maven-surefire-plugin/[0-9]*"))
-    if surefire:
-        # Maven writes to its repository, so it gets a tree of links.
-        project.run("cp", "--recursive", "--symbolic-link", DEBIAN_MAVEN, "maven")
-        options = ["--offline", f"-Dmaven.repo.local={project.folder}/maven", f"-Dsurefire.version={surefire[0].name}"]
+    surefire = debian_plugin_versions("surefire")
+    if surefire and all(map(debian_has_pinned_plugin, ("compiler", "jar", "resources"))):
+        copy_debian_maven(project.folder / "maven")
+        options = ["--offline", f"-Dmaven.repo.local={project.folder}/maven", f"-Dsurefire.version={surefire[0]}"]
     jar = project.pack(*options)
     require_licences(zipfile.ZipFile(jar).namelist())
     for code in project.examples("java"):

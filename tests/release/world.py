@@ -4,6 +4,7 @@ import contextlib
 import functools
 import json
 import os
+import re
 import socket
 import ssl
 import sys
@@ -16,6 +17,8 @@ from stand_ins import PACKAGES, StandIns
 from tree import ROOT, URL, Tree
 
 sys.path.insert(0, str(ROOT / "tests/kit"))
+sys.path.insert(0, str(ROOT / "clients"))
+from installed import copy_debian_maven, debian_plugin_versions
 from servers import BINARY, await_that, running
 
 # The tests import these from here, because only this module knows where they are.
@@ -26,7 +29,6 @@ REGISTRY_USERS = "acme:$2b$04$j2rqQPZ.MT9aV9.59imObeMZNJvbMEB6fro3cYN6EjZfdF6jV5
 
 BASES = Path(os.environ["BASES"])
 AARCH64_BINARY = Path(os.environ["AARCH64_BINARY"])
-DEBIAN_MAVEN = Path("/usr/share/maven-repo")
 
 
 def write(path: Path, text: str) -> Path:
@@ -90,14 +92,16 @@ def configure_tools(tree: Tree, folder: Path) -> None:
     """
     write(home / "cargo/config.toml", cargo)
 
-    # Maven writes to its repository, so it gets a tree of links to Debian's plugins.
-    tree.run("cp", "--recursive", "--symbolic-link", DEBIAN_MAVEN, home / "maven")
-    surefire = min(DEBIAN_MAVEN.glob("org/apache/maven/plugins/maven-surefire-plugin/[0-9]*")).name
+    copy_debian_maven(home / "maven")
+    # These tests have no network, so their copy of the POM names the versions that Debian has.
+    pom = tree.root / "clients/java/pom.xml"
+    for name in ("compiler", "jar", "resources", "surefire"):
+        pinned = rf"(maven-{name}-plugin</artifactId>\s*<version>)[^<]*"
+        pom.write_text(re.sub(pinned, rf"\g<1>{debian_plugin_versions(name)[0]}", pom.read_text()))
+    tree.commit()
     maven = f"""<settings>
         <localRepository>{home}/maven</localRepository>
         <mirrors><mirror><id>folder</id><mirrorOf>*</mirrorOf><url>file://{folder}/maven</url></mirror></mirrors>
-        <profiles><profile><id>debian</id><properties><surefire.version>{surefire}</surefire.version></properties></profile></profiles>
-        <activeProfiles><activeProfile>debian</activeProfile></activeProfiles>
     </settings>"""
     write(home / ".m2/settings.xml", maven)
 
