@@ -224,10 +224,12 @@ part_go_client() {
     client go
 }
 
-# With the plugins that the library's build needs, so that Maven needs no registry.
+# With the plugins that the library's build needs, so that Maven needs no registry where they have the pinned versions.
 install_maven() {
     install javac default-jdk-headless || true
-    install mvn maven || true
+    # The distribution's Maven matches those plugins. The one in PATH may have any version.
+    install /usr/share/maven/bin/mvn maven || true
+    PATH=/usr/share/maven/bin:$PATH
     for plugin in compiler jar resources; do
         install "/usr/share/doc/libmaven-$plugin-plugin-java/copyright" "libmaven-$plugin-plugin-java" || true
     done
@@ -492,7 +494,7 @@ part_recipes() {
     install sqlite3 sqlite3 || true
     install /usr/share/zoneinfo/UTC tzdata
     export PYTHONPATH=$target/boto3
-    python3 -c 'import boto3' || run python3 -m pip install --quiet --target "$PYTHONPATH" boto3 || true
+    python3 -c 'import boto3' || run python3 -m pip install --quiet --target "$PYTHONPATH" boto3==1.43.11 || true
     run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents
 }
 

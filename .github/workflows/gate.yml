@@ -51,9 +51,18 @@ jobs:
           # The full gate builds the released commits, and both lint only files added since.
           fetch-depth: 0
           persist-credentials: false
+      # The runner's own versions of these change without a commit here, and a new one could block a release.
+      - uses: actions/setup-go@v6
+        with: { go-version: "1.19", cache: false }
+      - uses: actions/setup-node@v6
+        with: { node-version: 20 }
+      - run: npm install --global typescript@5.9.3
+      # The gate installs its pinned version of a tool only if the command is missing.
+      - run: type -aP helm kubectl mysql mysqld | xargs sudo rm --force
       # The gate installs everything else itself.
       - uses: mamba-org/setup-micromamba@v3
         with:
+          micromamba-version: 2.9.0-0
           init-shell: none
       # There is no cache: rust-cache empties the folders of target/tools, which the gate then takes for installed tools.
       # As root, because the fault tests need namespaces and loop mounts.

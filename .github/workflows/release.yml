@@ -48,7 +48,7 @@ jobs:
 
   build:
     needs: binary
-    # It has rustup, buildah, helm, a JDK, Maven and npm.
+    # It has rustup, buildah and a JDK.
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     env:
@@ -60,8 +60,14 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
+      - uses: actions/setup-node@v6
+        with: { node-version: 20 }
+      - uses: azure/setup-helm@v5
+        with: { version: v4.2.0 }
       - run: rustup toolchain install && pip install --requirement deploy/release/requirements.txt && npm install --global typescript@5.9.3
-      - run: sudo apt-get update && sudo apt-get install --yes qemu-user-static binutils-aarch64-linux-gnu libc6-arm64-cross
+      - run: sudo apt-get update && sudo apt-get install --yes qemu-user-static binutils-aarch64-linux-gnu libc6-arm64-cross maven
+      # Ubuntu's Maven, as in the gate. The runner's own follows the newest release.
+      - run: echo /usr/share/maven/bin >>"$GITHUB_PATH"
       - uses: actions/download-artifact@v8
         with:
           pattern: binary-*
@@ -94,7 +100,7 @@ jobs:
 
   publish:
     needs: [gate, build]
-    # It has gh, gpg, buildah and helm.
+    # It has gh, gpg and buildah.
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     permissions:
@@ -118,6 +124,9 @@ jobs:
         uses: actions/setup-node@v6
         with:
           node-version: 24
+      - if: matrix.destination == 'registry'
+        uses: azure/setup-helm@v5
+        with: { version: v4.2.0 }
       - uses: actions/download-artifact@v8
         with:
           name: release-files
