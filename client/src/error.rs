@@ -3,9 +3,9 @@
 use std::time::Duration;
 use std::{fmt, io};
 
-use wire::Key;
 use wire::level3::Cause;
 use wire::level4::{Attributes, name};
+use wire::{Key, LEASE_SECONDS_MAX};
 
 use crate::logging;
 
@@ -77,7 +77,7 @@ pub enum Error {
         granted: bool,
     },
     /// A duration is out of its range. Nothing was sent.
-    #[error("{what} must be {}", describe_range(*min, *max))]
+    #[error("{what} must be {}{}", describe_range(*min, *max), lease_advice(what, *max))]
     UnsupportedDuration {
         /// The name of the duration: `wait`, `lease`, `work budget`, `period`, `remember` or
         /// `grace`.
@@ -147,6 +147,15 @@ fn describe_range(min: Duration, max: Duration) -> String {
     }
 }
 
+/// Returns the remedy for an ordinary lease that is out of range. A sticky one has a larger `max`.
+fn lease_advice(what: &str, max: Duration) -> &'static str {
+    if what == "lease" && max.as_secs() == u64::from(LEASE_SECONDS_MAX) {
+        ": for longer work, use `.renew()` (`once` and `elect` always renew)"
+    } else {
+        ""
+    }
+}
+
 impl Error {
     /// Returns the error of a refusal that names its cause in an attribute.
     pub(crate) fn of_refusal(attributes: &Attributes) -> Option<Self> {
@@ -166,6 +175,9 @@ impl Error {
             Self::Indeterminate => UNKNOWN.to_owned(),
             Self::LeaseOver => LEASE_OVER.to_owned(),
             Self::LockLost => LOCK_LOST.to_owned(),
+            Self::UnsupportedDuration { what, min, max } => {
+                format!("{what} must be {}", describe_range(*min, *max))
+            }
             _ => self.to_string(),
         }
     }

@@ -154,3 +154,10 @@ func TestTheVariablesOfTheCommandLineAreRead(t *testing.T) {
 		t.Setenv("TICKETING_"+name, good[name])
 	}
 }
+
+func TestALongLeaseSuggestsRenew(t *testing.T) {
+	_, err := serve(t).Acquire(context.Background(), "a", Options{Lease: 251 * time.Second})
+	if !errors.Is(err, ErrInvalidInput) || !strings.Contains(err.Error(), "set Renew") {
+		t.Error(err)
+	}
+}

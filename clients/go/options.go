@@ -75,7 +75,8 @@ func (o Options) check(key string) error {
 	case o.Wait < 0 || o.Wait > waitSecondsMax*time.Second && !o.Retry:
 		return invalid("the wait must be 0 to %d seconds, or longer with Retry", waitSecondsMax)
 	case o.Lease <= 0 || o.Lease > leaseSecondsMax*time.Second:
-		return invalid("the lease must be 1 to %d seconds, or longer with AcquireSticky", leaseSecondsMax)
+		return invalid("the lease must be 1 to %d seconds, or longer with AcquireSticky; "+
+			"for longer work, set Renew (Once and Elect always renew)", leaseSecondsMax)
 	case o.WorkBudget > wholeSeconds(o.Lease):
 		return invalid("the lease does not cover the work budget")
 	case len(o.Label) > labelBytesMax || strings.Contains(o.Label, "\n") || !utf8.ValidString(o.Label):

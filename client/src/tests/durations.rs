@@ -26,6 +26,13 @@ async fn sent(wait: Duration, lease: Duration, budget: Duration) -> Result<(u8, 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_lease_suggests_renew() {
+    let error = sent(ms(0), ms(251_000), ms(0)).await.unwrap_err();
+    assert!(error.to_string().contains("`.renew()`"), "{error}");
+    assert_eq!(error.without_remedy(), "lease must be 1 to 250 seconds");
+}
+
+#[tokio::test(start_paused = true)]
 async fn durations_are_rounded_up_to_seconds_and_never_clamped() {
     let some = nanos(30, 0);
     let cases = [

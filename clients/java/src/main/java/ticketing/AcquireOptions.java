@@ -56,7 +56,8 @@ public record AcquireOptions(
         }
         if (lease.isNegative() || lease.isZero() || lease.compareTo(Duration.ofSeconds(LEASE_SECONDS_MAX)) > 0) {
             throw new IllegalArgumentException(
-                    "lease must be 1 to " + LEASE_SECONDS_MAX + " seconds, or longer with acquireSticky, not " + lease);
+                    "lease must be 1 to " + LEASE_SECONDS_MAX + " seconds, or longer with acquireSticky, not " + lease
+                            + "; for longer work, use withRenew() (once and elect always renew)");
         }
         if (workBudget.isNegative() || workBudget.compareTo(Duration.ofSeconds(wholeSeconds(lease))) > 0) {
             throw new IllegalArgumentException("workBudget must be 0 to the lease, not " + workBudget);

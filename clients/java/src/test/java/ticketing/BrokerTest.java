@@ -208,5 +208,7 @@ public class BrokerTest {
                         () -> options.withWorkBudget(Duration.ofMillis(30_001)))) {
             Check.thrown(IllegalArgumentException.class, step);
         }
+        var tooLong = Check.thrown(IllegalArgumentException.class, () -> options.withLease(Duration.ofSeconds(251)));
+        Check.that(tooLong.getMessage().contains("withRenew()"), "the error suggests renewal");
     }
 }
