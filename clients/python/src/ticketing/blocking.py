@@ -31,7 +31,7 @@ from ._backend import Holder, ReleaseOutcome, StickyGrant
 from ._call.deferred import check_result
 from ._call.job import Job, OnceOptions
 from ._call.once import OnceCall, Recorded
-from ._call.request import Options
+from ._call.request import Options, check_seconds
 from ._errors import Closed, Indeterminate, LockLost, LockTimeout, NotRecorded
 from ._lease.grant import Loss
 from ._runner import Call, Runner
@@ -454,6 +454,9 @@ def current_ticket() -> Ticket:
 
 
 async def _wait(until: Callable[[], Coroutine[Any, Any, object]], timeout: float | None) -> None:
+    if timeout is not None:
+        check_seconds("timeout", timeout)
+
     async def wait() -> None:
         with contextlib.suppress(asyncio.TimeoutError):
             await asyncio.wait_for(until(), timeout)

@@ -68,6 +68,7 @@ class Client:
         token_file: _settings.File = None,
         ca_file: _settings.File = None,
     ) -> None:
+        _request.check_switches({"follow_leader": follow_leader})
         settings = _settings.Settings(addresses, auth_token, tls, follow_leader, token_file, ca_file)
         self._binding = Binding(lambda: Remote(settings))
 
@@ -306,7 +307,7 @@ class Client:
         It is also lost once the event loop has not run for three leases, so that a leader that hangs is replaced."""
         name = _request.check_key(key)
         options = Options(label=label, renew=True, retry=True)
-        budget = lease / 3 if work_budget is None else work_budget
+        budget = _request.check_seconds("lease", lease) / 3 if work_budget is None else work_budget
         request = _request.check(asyncio.get_running_loop().time(), None, lease, budget, options)
         while True:
             # The process may have been paused as the grant arrived.

@@ -113,25 +113,26 @@ class Job:
 
     def __init__(self, key: str | Callable[..., str], options: OnceOptions) -> None:
         _request.check_names(options, OnceOptions.__optional_keys__)
+        _request.check_switches(options)
         per, schedule, self.grace = options.get("per"), options.get("schedule"), options.get("grace")
         if [per, schedule, options.get("id")].count(None) != 2:
             raise ValueError("once needs a schedule, or else either per or id")
         self._schedule = _check_schedule(schedule, options.get("tz"))
         if self.grace is not None and options.get("id") is not None:
             raise ValueError("grace needs schedule or per: a job with an id is never due")
-        if self.grace is not None and not 0 <= self.grace <= wire.STICKY_SECONDS_MAX:
+        if self.grace is not None and not 0 <= _request.check_seconds("grace", self.grace) <= wire.STICKY_SECONDS_MAX:
             raise ValueError(f"grace must be 0 to {wire.STICKY_SECONDS_MAX} seconds, not {self.grace}")
-        if per is not None and not (per >= 1 and per % 1 == 0):
+        if per is not None and not (_request.check_seconds("per", per) >= 1 and per % 1 == 0):
             raise ValueError(f"per must be a whole number of seconds, at least 1, not {per}")
         self.at_most_once, self.retry_failed = options.get("at_most_once", False), options.get("retry_failed", False)
         if self.at_most_once and self.retry_failed:
             raise ValueError("at_most_once and retry_failed exclude each other")
         default = min(max(2 * per, REMEMBER_PERIOD_MIN), wire.STICKY_SECONDS_MAX) if per else REMEMBER_ID
         self._remember = options.get("remember", default)
-        if not 0 < self._remember <= wire.STICKY_SECONDS_MAX:
+        if not 0 < _request.check_seconds("remember", self._remember) <= wire.STICKY_SECONDS_MAX:
             raise ValueError(f"remember must be 1 to {wire.STICKY_SECONDS_MAX} seconds, not {self._remember}")
         lease, budget = options.get("lease", 30), options.get("work_budget")
-        if budget is not None and not budget >= 0:
+        if budget is not None and not _request.check_seconds("work_budget", budget) >= 0:
             raise ValueError(f"work_budget must be 0 to the lease, not {budget}")
         held = _request.Options(label=options.get("label", ""), renew=True, retry=True)
         held["max_hold"] = options.get("max_hold")

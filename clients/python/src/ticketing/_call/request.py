@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import functools
+import logging
 import math
 import operator
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple, TypedDict
 
 from .._connection import wire
@@ -14,6 +16,10 @@ KEYS_MAX = 16
 
 #: Seconds that the answer to an immediate try may take.
 TRY_TIMEOUT = 5.0
+
+_SWITCHES = frozenset(("renew", "retry", "shared", "at_most_once", "retry_failed", "follow_leader"))
+
+_log = logging.getLogger("ticketing")
 
 
 class Options(TypedDict, total=False):
@@ -61,16 +67,18 @@ class Request(NamedTuple):
 
 def check(now: float, wait: float | None, lease: float, work_budget: float, options: Options) -> Request:
     check_names(options, Options.__optional_keys__)
+    check_switches(options)
     renew, retry, max_hold = options.get("renew", False), options.get("retry", False), options.get("max_hold")
     wait_s = _check_wait(math.inf if wait is None else wait, retry)
-    if not 0 < lease <= wire.LEASE_SECONDS_MAX:
-        raise ValueError(f"lease must be 1 to {wire.LEASE_SECONDS_MAX} seconds, not {lease}")
+    if not 0 < check_seconds("lease", lease) <= wire.LEASE_SECONDS_MAX:
+        advice = ": for longer work, pass renew=True (once and elect always renew)" if lease > 0 else ""
+        raise ValueError(f"lease must be 1 to {wire.LEASE_SECONDS_MAX} seconds, not {lease}{advice}")
     lease_s = math.ceil(lease)
-    if work_budget > lease_s:
+    if check_seconds("work_budget", work_budget) > lease_s:
         raise ValueError("the lease does not cover the work budget")
     if max_hold is not None and not renew:
         raise ValueError("max_hold needs renew=True")
-    if max_hold is not None and not max_hold > 0:
+    if max_hold is not None and not check_seconds("max_hold", max_hold) > 0:
         raise ValueError(f"max_hold must be a positive number of seconds, not {max_hold}")
     label = _check_label(options["label"]) if "label" in options else b""
     limit = _check_limit(options.get("shared", False), options.get("permits"))
@@ -81,6 +89,27 @@ def check(now: float, wait: float | None, lease: float, work_budget: float, opti
 def check_names(options: Iterable[str], known: frozenset[str]) -> None:
     if not known.issuperset(options):
         raise TypeError(f"unexpected keyword argument {min(set(options) - known)!r}")
+
+
+def check_seconds(name: str, value: float) -> float:
+    """Accepts whatever compares with a number, because not every kind of number is a ``numbers.Real``."""
+    try:
+        _ = value > 0
+    except TypeError:
+        raise TypeError(f"{name} takes a number of seconds, not {value!r}") from None
+    return value
+
+
+def check_switches(options: Mapping[str, object]) -> None:
+    """Warns once of each switch that is text: ``shared="false"`` shares the lock."""
+    for name, value in options.items():
+        if name in _SWITCHES and isinstance(value, str) and value:
+            _warn_of_text(name)
+
+
+@functools.cache
+def _warn_of_text(name: str) -> None:
+    _log.warning('%s takes True or False: text counts as True, even "false"', name)
 
 
 def check_key(key: str) -> bytes:
@@ -113,13 +142,13 @@ def check_token(token: int) -> int:
 
 
 def check_timeout(timeout: float) -> float:
-    if not 0 < timeout < math.inf:
+    if not 0 < check_seconds("timeout", timeout) < math.inf:
         raise ValueError(f"timeout must be a positive number of seconds, not {timeout}")
     return timeout
 
 
 def _check_wait(wait: float, retry: bool) -> float:
-    if not 0 <= wait <= (math.inf if retry else wire.WAIT_SECONDS_MAX):
+    if not 0 <= check_seconds("wait", wait) <= (math.inf if retry else wire.WAIT_SECONDS_MAX):
         raise ValueError(f"wait must be 0 to {wire.WAIT_SECONDS_MAX} seconds, or more with retry=True, not {wait}")
     return wait if wait == math.inf else math.ceil(wait)
 

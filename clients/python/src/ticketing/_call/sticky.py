@@ -17,7 +17,7 @@ import math
 from .._backend import Backend, ReleaseOutcome, StickyGrant
 from .._connection import wire
 from .._errors import Forbidden, HeldByName, Indeterminate, LockLost, LockTimeout
-from .request import TRY_TIMEOUT, Request, check_key
+from .request import TRY_TIMEOUT, Request, check_key, check_seconds
 
 #: Seconds of the grant that is converted.
 SHORT_LEASE = 10
@@ -32,7 +32,7 @@ def by_name(op: str, key: str, holder: str, lease: float | None = None) -> wire.
     name = holder.encode()
     if not 1 <= len(name) <= wire.HOLDER_BYTES_MAX or " " in holder or "\n" in holder:
         raise ValueError(f"a holder has 1 to {wire.HOLDER_BYTES_MAX} bytes and no space or newline: {holder!r}")
-    if lease is not None and lease != math.inf and not 0 < lease <= wire.STICKY_SECONDS_MAX:
+    if lease is not None and lease != math.inf and not 0 < check_seconds("lease", lease) <= wire.STICKY_SECONDS_MAX:
         raise ValueError(f"lease must be 1 to {wire.STICKY_SECONDS_MAX} seconds, or math.inf, not {lease}")
     return wire.Command(op, check_key(key), name, wire.FOREVER if lease == math.inf else math.ceil(lease or 0))
 

@@ -1,0 +1,56 @@
+"""Arguments of the wrong type. The blocking client passes them to the checks of the asyncio client."""
+
+import unittest
+from collections.abc import Callable
+from datetime import timedelta
+from decimal import Decimal
+from fractions import Fraction
+from functools import partial
+
+from ticketing.blocking import Client
+from ticketing.testing import BlockingMemoryClient
+
+
+class Arguments(unittest.TestCase):
+    def setUp(self) -> None:
+        self.client = BlockingMemoryClient()
+        self.addCleanup(self.client.close)
+
+    def test_a_duration_that_is_not_a_number_is_named(self) -> None:
+        client, ticket = self.client, self.client.acquire("held")
+        self.addCleanup(ticket.release)
+        calls: list[tuple[Callable[..., object], str]] = [
+            (partial(client.acquire, "k", renew=True), "wait lease work_budget max_hold"),
+            (partial(client.try_acquire, "k"), "lease work_budget"),
+            (partial(client.acquire_all, ["k"]), "wait lease"),
+            (lambda **options: client.locked("k", **options)(list)(), "wait lease"),
+            (partial(client.once, "k", per=60), "per grace remember wait lease work_budget max_hold"),
+            (partial(client.elect, "k", "me"), "lease work_budget"),
+            (partial(client.acquire_sticky, "k", "me", lease=60), "wait lease"),
+            (partial(client.renew_sticky, "k", "me"), "lease"),
+            (partial(client.leader, "k"), "timeout"),
+            (client.wait_ready, "timeout"),
+            (ticket.wait_lost, "timeout"),
+            (ticket.wait_lease_over, "timeout"),
+        ]
+        for call, names in calls:
+            for name in names.split():
+                for value in (timedelta(minutes=1), "60"):
+                    with self.subTest(call=call, name=name, value=value):
+                        self.assertRaisesRegex(TypeError, f"^{name} takes a number of seconds", call, **{name: value})
+
+    def test_other_kinds_of_number_work(self) -> None:
+        for value in (Decimal("59.5"), Fraction(119, 2)):
+            with self.client.lock("k", wait=value, lease=value) as ticket:
+                self.assertGreater(ticket.remaining(), 30)
+
+    def test_a_switch_that_is_text_gets_one_warning(self) -> None:
+        with self.assertLogs("ticketing") as logs:
+            with self.client.lock("k", shared="false"), self.client.lock("k", shared="false"):
+                self.client.once("k", id="1", at_most_once="false")
+            Client(["127.0.0.1:1"], follow_leader="false").close()
+        named = [record.args[0] for record in logs.records if "True or False" in record.msg]
+        self.assertEqual(named, ["shared", "at_most_once", "follow_leader"])
+
+    def test_a_lease_above_250_seconds_suggests_renew(self) -> None:
+        self.assertRaisesRegex(ValueError, "renew=True", self.client.acquire, "k", lease=251)
