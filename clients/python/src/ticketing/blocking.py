@@ -37,7 +37,9 @@ from ._lease.grant import Loss
 from ._runner import Call, Runner
 
 if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
+    from typing_extensions import ParamSpec, Self, Unpack
+
+    _Params = ParamSpec("_Params")
 
 __all__ = ["Broker", "Client", "Leadership", "MultiTicket", "Ticket", "TicketSet", "current_ticket"]
 
@@ -161,7 +163,7 @@ class Client:
 
     def once(
         self, key: str | Callable[..., str], **options: Unpack[OnceOptions]
-    ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    ) -> Callable[[Callable[_Params, Any]], Callable[_Params, Any]]:
         """Returns a decorator for a job that one caller runs for each tick, period or id, see
         :meth:`ticketing.Client.once`. A run that ``KeyboardInterrupt`` or ``SystemExit`` ends is not recorded.
         Nothing interrupts work that has lost its lock or reached ``max_hold``: see :attr:`Ticket.loss`."""

@@ -30,7 +30,9 @@ from .binding import Binding
 from .ticket import Leadership, Ticket, TicketSet, holding
 
 if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
+    from typing_extensions import ParamSpec, Self, Unpack
+
+    _Params = ParamSpec("_Params")
 
 #: Seconds before a watch is retried at a server that has too many.
 WATCH_RETRY_PAUSE = 1.0
@@ -184,7 +186,7 @@ class Client:
 
     def once(
         self, key: str | Callable[..., str], **options: Unpack[OnceOptions]
-    ) -> Callable[[Callable[..., Awaitable[Any]]], Callable[..., Coroutine[Any, Any, Any]]]:
+    ) -> Callable[[Callable[_Params, Awaitable[Any]]], Callable[_Params, Coroutine[Any, Any, Any]]]:
         """Returns a decorator for a job that one caller runs for each tick of ``schedule``, in each period ``per``, or
         for each ``id``. The others wait, take over if the runner dies or is cancelled, and otherwise return None.
         :class:`OnceOptions` lists the arguments. The function runs as under :meth:`locked`, see :attr:`Ticket.run`.
