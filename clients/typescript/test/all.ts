@@ -1,6 +1,7 @@
 /** Runs all tests: `node dist/test/all.js`. */
 
 import "./acquire-state.test.js";
+import "./arguments.test.js";
 import "./backlog.test.js";
 import "./by-name.test.js";
 import "./client.test.js";
@@ -17,5 +18,6 @@ import "./outages.test.js";
 import "./protocol.test.js";
 import "./random.test.js";
 import "./remedies.test.js";
+import "./routes.test.js";
 import "./runtime.test.js";
 import "./settings.test.js";

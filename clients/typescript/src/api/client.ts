@@ -26,6 +26,7 @@ import {
   checkToken,
   checkWork,
   plan,
+  warnOfTypes,
   warnOfUnknown,
 } from "./options.js";
 import { type ClientOptions, type Environment, optionsFromEnv } from "./settings.js";
@@ -99,6 +100,7 @@ export class BaseClient {
     key: string,
     options: Omit<AcquireOptions, "waitMs"> = {},
   ): Promise<Ticket | undefined> {
+    warnOfTypes(options, this.backend.logger);
     try {
       return await this.acquire(key, { ...options, waitMs: 0 });
     } catch (error) {
@@ -167,6 +169,7 @@ export class BaseClient {
    * or with more permits), or if the lease would outlast the identity's maximum hold. The name keeps its lock.
    */
   async acquireSticky(key: string, holder: string, leaseMs: number, options: StickyOptions = {}): Promise<StickyGrant> {
+    warnOfTypes(options, this.backend.logger, "waitMs");
     return acquireSticky(byName("s", key, holder, leaseMs), options, this.backend, this.time);
   }
 
@@ -198,6 +201,7 @@ export class BaseClient {
    */
   async elect(key: string, label: string, options: ElectOptions = {}): Promise<Leadership> {
     const { backend, time } = this;
+    warnOfTypes(options, backend.logger);
     const { leaseMs = ELECTION_LEASE_MS_DEFAULT } = options;
     const graceMs = options.workBudgetMs ?? leaseMs / 3;
     const workBudgetMs = Math.min(graceMs, leaseMs / 2);

@@ -245,6 +245,7 @@ class MemoryTable implements Backend {
   }
 
   end(key: string, loss: Loss): boolean {
+    if (typeof key !== "string") this.logger.warn(`ticketing: no lock was ended: a key is a string, not ${typeof key}`);
     const entries = [...this.lock(key).holders];
     if (entries.length > 0) this.free(this.lock(key), entries, loss);
     return entries.length > 0;

@@ -56,19 +56,43 @@ export interface AcquireOptions {
 
 const OPTIONS = "waitMs leaseMs workBudgetMs signal retry askAgain label renew maxHoldMs shared permits".split(" ");
 
-/** The unknown options that each logger has been warned of. */
+const SWITCHES = ["retry", "askAgain", "renew", "shared", "atMostOnce", "retryFailed", "followLeader"];
+
+/** The mistakes that each logger has been warned of. */
 const warned = new WeakMap<Logger, Set<string>>();
+
+function warnOnce(logger: Logger | undefined, message: string, mistake = message): void {
+  const log = logger ?? DEFAULT_LOGGER;
+  if (warned.get(log)?.has(mistake)) return;
+  warned.set(log, (warned.get(log) ?? new Set<string>()).add(mistake));
+  log.warn(`ticketing: ${message}`);
+}
+
+/**
+ * Warns once of options that are not an object, as in `acquire("stock", 120000)`, and of a switch that is text.
+ * Call it before spreading the options, which hides the former. `likely` is the option that the caller probably meant.
+ */
+export function warnOfTypes(options: unknown, logger: Logger | undefined, likely = "leaseMs"): void {
+  if (typeof options !== "object") {
+    warnOnce(logger, `ignoring a ${typeof options} in place of the options: pass an object like { ${likely}: ... }`);
+    return;
+  }
+  for (const name of Object.keys(options ?? {})) {
+    const value = SWITCHES.includes(name) && (options as Record<string, unknown>)[name];
+    if (typeof value !== "string" || value === "") continue;
+    warnOnce(logger, `${name} takes true or false: text counts as true, even "false"`);
+  }
+}
 
 /**
  * Warns once of each option that is not known: a misspelled `renew` would cost the lock. This is for the calls
  * to which released programs may pass objects with further fields.
  */
 export function warnOfUnknown(options: object, known: readonly string[], logger: Logger | undefined): void {
-  const log = logger ?? DEFAULT_LOGGER;
+  warnOfTypes(options, logger, known.includes("leaseMs") ? "leaseMs" : known[0]);
   for (const name of Object.keys(options)) {
-    if (known.includes(name) || warned.get(log)?.has(name)) continue;
-    warned.set(log, (warned.get(log) ?? new Set<string>()).add(name));
-    log.warn(`ticketing: ignoring the unknown option "${name}": the options are ${known.join(", ")}`);
+    if (known.includes(name)) continue;
+    warnOnce(logger, `ignoring the unknown option "${name}": the options are ${known.join(", ")}`, name);
   }
 }
 
@@ -94,6 +118,10 @@ export function plan(options: AcquireOptions, now: number, logger: Logger | unde
   const { waitMs = WAIT_MS_DEFAULT, leaseMs = LEASE_MS_DEFAULT, workBudgetMs: budgetMs = 0 } = options;
   const { askAgain = false, retry = askAgain, label = "", renew = false, maxHoldMs, signal } = options;
   const waitSeconds = checkWait(waitMs, retry);
+  if (leaseMs > LEASE_SECONDS_MAX * 1000) {
+    const advice = "for longer work, set `renew: true` (once and elect always renew)";
+    throw new RangeError(`leaseMs must be 1000 to ${LEASE_SECONDS_MAX * 1000}, not ${leaseMs}: ${advice}`);
+  }
   const leaseSeconds = wholeSeconds("leaseMs", leaseMs, 1, LEASE_SECONDS_MAX);
   if (!(budgetMs >= 0 && budgetMs <= leaseSeconds * 1000)) {
     throw new RangeError(`workBudgetMs must be 0 to the lease, not ${budgetMs}`);
@@ -112,7 +140,9 @@ export function plan(options: AcquireOptions, now: number, logger: Logger | unde
     limit: checkLimit(options),
     renews: renew,
   };
-  return { request, budgetMs, graceMs: budgetMs, maxHoldMs: maxHoldMs ?? Infinity, signal };
+  // A bigint passes the checks above, and would throw only when the grant arrives, where no caller can catch it.
+  const graceMs = Number(budgetMs);
+  return { request, budgetMs: graceMs, graceMs, maxHoldMs: Number(maxHoldMs ?? Infinity), signal };
 }
 
 export function checkKey(key: string): string {
@@ -162,7 +192,7 @@ function checkLimit({ shared, permits }: AcquireOptions): number {
   if (permits === undefined) return shared ? HOLDERS_MAX : 1;
   if (shared) throw new RangeError("shared and permits exclude each other");
   if (Number.isInteger(permits) && permits >= 1 && permits <= HOLDERS_MAX) return permits;
-  throw new RangeError(`permits must be a whole number from 1 to ${HOLDERS_MAX}, not ${permits}`);
+  throw new RangeError(`permits must be a whole number from 1 to ${HOLDERS_MAX}, not the ${typeof permits} ${permits}`);
 }
 
 function refuse(fault: string | undefined): void {

@@ -2,7 +2,7 @@
 
 import { hostname } from "node:os";
 
-import { type AcquireOptions, type Plan, checkNames, plan, wholeSeconds } from "../api/options.js";
+import { type AcquireOptions, type Plan, checkNames, plan, warnOfTypes, wholeSeconds } from "../api/options.js";
 import { type Attributes, type Command, Step } from "../backend.js";
 import { LABEL_BYTES_MAX, STICKY_SECONDS_MAX, keyFault, numberOf } from "../connection/frames.js";
 import { TicketingError } from "../errors.js";
@@ -96,6 +96,7 @@ export interface RunRecord extends Command {
 
 /** Returns the run's record and the acquire of its key, or throws a `RangeError`. The wait starts at `now`. */
 export function planRun(key: string, options: OnceOptions, now: number, logger: Logger | undefined): [RunRecord, Plan] {
+  warnOfTypes(options, logger, "perMs");
   checkNames(options, OPTIONS.split(" "));
   const { schedule, tz, graceMs, perMs, at, id, rememberMs, atMostOnce, retryFailed, ...holds } = options;
   if (atMostOnce && retryFailed) throw new RangeError("atMostOnce and retryFailed exclude each other");
@@ -103,9 +104,9 @@ export function planRun(key: string, options: OnceOptions, now: number, logger: 
   const label = holds.label || cut(`${hostname()}:${process.pid}`, "");
   const waitMs = holds.waitMs ?? (schedule ? NAMING_WAIT_MS : Infinity);
   const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now, logger);
-  const budgetMs = holds.workBudgetMs ?? Math.min((request.leaseSeconds * 1000) / 3, planned.maxHoldMs / 2);
+  const budgetMs = Number(holds.workBudgetMs ?? Math.min((request.leaseSeconds * 1000) / 3, planned.maxHoldMs / 2));
   // The default wait is one period, which may be longer than any valid `waitMs`.
-  const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + perMs : request.deadline);
+  const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + Number(perMs) : request.deadline);
   if (perMs && perMs > STICKY_SECONDS_MAX * 1000) {
     const ends = "ends before its period does, after 366 days at most";
     logger?.warn(`ticketing: the record of ${JSON.stringify(key)} ${ends}: it may run again`);
