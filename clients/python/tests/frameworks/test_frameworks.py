@@ -116,10 +116,22 @@ def lines_when(file, condition):
     return lines
 
 
-def celery_recipe():
+def readme_example(word: str) -> str:
     readme = importlib.metadata.metadata("ticketing-client").get_payload()
-    [recipe] = [code for code in re.findall(r"```python\n(.*?)```", readme, re.DOTALL) if "Celery" in code]
+    [recipe] = [code for code in re.findall(r"```python\n(.*?)```", readme, re.DOTALL) if word in code]
     return recipe
+
+
+def celery_recipe():
+    return readme_example("Celery")
+
+
+@pytest.mark.parametrize(("omitted", "state"), [("", "held"), ("@transaction.non_atomic_requests", "free")])
+def test_the_django_recipe_commits_under_its_lock(start, tmp_path, omitted: str, state: str) -> None:
+    recipe = readme_example("django.db").replace(omitted, "")
+    (tmp_path / "recipe.py").write_text(recipe.replace("...", 'return request.META["work"]()'))
+    assert start("django_commit").wait(PATIENCE) == 0
+    assert (tmp_path / "at-commit").read_text() == state
 
 
 def work_off_a_backlog(start, folder, hold="max_hold=660"):
