@@ -28,3 +28,4 @@ program!(commit_3a0f44d7, "fixtures/3a0f44d7/program.rs");
 program!(commit_08c43209, "fixtures/08c43209/program.rs");
 program!(commit_440e5ff7, "fixtures/440e5ff7/program.rs");
 program!(commit_ba1e580a, "fixtures/ba1e580a/program.rs");
+program!(commit_b916e669, "fixtures/b916e669/program.rs");
