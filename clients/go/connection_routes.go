@@ -29,6 +29,13 @@ const none = -1
 // Where no node announces a leader at a known address (a single server), any connection is tried after a short
 // pause. An address that is not configured is dialled only by a client that follows the leader. It is dropped when a
 // dial fails and no node names it as the leader any more.
+//
+// A listed address may be an alias of a node that announces another one, so announcements are also compared with
+// each other. When one connection changes from naming X to naming Y, and they are not both listed, all that still
+// name X are outdated. They are not chosen, their announcements do not count, and their calls move. That avoids a
+// silent leader, and spares the successor's connection until it can serve. The first announcement on a connection
+// outdates nothing, because it may be old news. A connection stops being outdated when it announces anything, when
+// X is announced again without dispute, or when its turn comes after leaderTimeout.
 type routes struct {
 	// nodes are the configured ones, then the followed ones. A place without an address is free.
 	nodes      []node
@@ -37,9 +44,12 @@ type routes struct {
 	// served is the node that answered last, if no connected one counts as the leader.
 	served          int
 	leaderlessSince time.Time
-	isCluster       bool
-	announcements   int
-	next            int
+	// searchingSince is when a call first found no leader after connections became outdated. Their timeout starts no
+	// earlier, or a client that was idle would begin with the silent node.
+	searchingSince time.Time
+	isCluster      bool
+	announcements  int
+	next           int
 }
 
 type node struct {
@@ -54,6 +64,9 @@ type node struct {
 	refused bool
 	// isDue is true if it is tried without waiting for an announcement, because the leader fell silent.
 	isDue bool
+	// named is the address in its last 'L' on this connection.
+	named      string
+	isOutdated bool
 }
 
 func newRoutes(addresses []string) routes {
@@ -151,7 +164,7 @@ func (r *routes) connected(index int, session *session, now time.Time) {
 func (r *routes) disconnected(index int, refused bool, now time.Time) {
 	n := &r.nodes[index]
 	n.refused = n.refused || refused
-	n.session = nil
+	n.session, n.named, n.isOutdated = nil, "", false
 	if r.served == index {
 		r.served = none
 	}
@@ -171,6 +184,46 @@ func (r *routes) hurry() {
 	}
 }
 
+// compareAnnouncement takes an 'L' before leaderAnnounced does. It returns the connections that it outdates.
+func (r *routes) compareAnnouncement(source int, address string, now time.Time) (outdated []*session) {
+	former := r.nodes[source].named
+	r.nodes[source].named, r.nodes[source].isOutdated = address, false
+	areListed := r.isConfigured(r.find(former)) && r.isConfigured(r.find(address))
+	if former != "" && former != address && !areListed {
+		outdated = r.outdate(former, now)
+	}
+	for _, n := range r.nodes {
+		if !n.isOutdated && n.named != "" && n.named != address {
+			return outdated
+		}
+	}
+	for i := range r.nodes {
+		if r.nodes[i].named == address {
+			r.nodes[i].isOutdated = false
+		}
+	}
+	return outdated
+}
+
+func (r *routes) outdate(former string, now time.Time) (outdated []*session) {
+	for index := range r.nodes {
+		n := &r.nodes[index]
+		if n.named == former && !n.isOutdated {
+			n.isOutdated = true
+			outdated = append(outdated, n.session)
+		}
+		if index == r.leader && (n.isOutdated || n.address == former) {
+			r.leader = none
+		}
+		if index == r.served && n.isOutdated {
+			r.served = none
+		}
+	}
+	r.searchingSince = time.Time{}
+	r.updateLeaderless(now)
+	return outdated
+}
+
 // leaderAnnounced notes that the node at address leads, as another one says. It returns that node if it is
 // worth dialling now, or none.
 func (r *routes) leaderAnnounced(source int, address string, now time.Time) int {
@@ -181,10 +234,13 @@ func (r *routes) leaderAnnounced(source int, address string, now time.Time) int 
 	if leader == none {
 		return none
 	}
+	n := &r.nodes[leader]
 	if leader == source {
-		r.nodes[leader].refused = false
+		n.refused = false
 	}
-	if !r.nodes[leader].refused {
+	// Until a followed address is connected, it may be an unreachable name of the node that serves.
+	isUnproven := n.session == nil && !r.isConfigured(leader) && r.isLeaderKnown()
+	if !n.refused && !n.isOutdated && !isUnproven {
 		r.served, r.leader = none, leader
 		r.updateLeaderless(now)
 	}
@@ -207,7 +263,7 @@ func (r *routes) hasServed(index int) {
 	for i := range r.nodes {
 		r.nodes[i].isDue = false
 	}
-	if r.nodes[index].session != nil && r.leaderSession() == nil {
+	if r.nodes[index].session != nil && !r.nodes[index].isOutdated && r.leaderSession() == nil {
 		r.leader, r.served, r.leaderlessSince = none, index, time.Time{}
 	}
 }
@@ -224,6 +280,9 @@ func (r *routes) choose(now time.Time) (*session, time.Time) {
 	if r.served != none {
 		return r.nodes[r.served].session, time.Time{}
 	}
+	if r.searchingSince.IsZero() {
+		r.searchingSince = now
+	}
 	var earliest time.Time
 	for offset := range r.nodes {
 		index := (r.next + offset) % len(r.nodes)
@@ -237,6 +296,7 @@ func (r *routes) choose(now time.Time) (*session, time.Time) {
 			}
 			continue
 		}
+		n.isOutdated = false
 		if leader := r.announcedLeader(); leader != none {
 			r.leader, r.leaderlessSince = leader, time.Time{}
 			return r.nodes[leader].session, time.Time{}
@@ -249,6 +309,9 @@ func (r *routes) choose(now time.Time) (*session, time.Time) {
 
 // triedFrom returns the time from which on a connected node is tried although none is known to lead.
 func (r *routes) triedFrom(n *node) time.Time {
+	if n.isOutdated {
+		return r.timeoutFrom(r.searchingSince)
+	}
 	if n.isDue {
 		return n.connectedAt
 	}
@@ -260,10 +323,15 @@ func (r *routes) triedFrom(n *node) time.Time {
 	if isLeaderUnknown {
 		return n.connectedAt.Add(announcementTimeout)
 	}
-	if r.leaderlessSince.After(n.connectedAt) {
+	return r.timeoutFrom(n.connectedAt)
+}
+
+// timeoutFrom returns the end of a leaderTimeout without a leader that begins no earlier than start.
+func (r *routes) timeoutFrom(start time.Time) time.Time {
+	if r.leaderlessSince.After(start) {
 		return r.leaderlessSince.Add(leaderTimeout)
 	}
-	return n.connectedAt.Add(leaderTimeout)
+	return start.Add(leaderTimeout)
 }
 
 func (r *routes) isConfigured(index int) bool {
@@ -275,10 +343,10 @@ func (r *routes) announcedLeader() int {
 	best, bestAnnounced, isBestOwn := none, 0, false
 	for source := range r.nodes {
 		n := &r.nodes[source]
-		if n.session == nil || n.leader == none {
+		if n.session == nil || n.leader == none || n.isOutdated {
 			continue
 		}
-		if leader := &r.nodes[n.leader]; leader.session == nil || leader.refused {
+		if leader := &r.nodes[n.leader]; leader.session == nil || leader.refused || leader.isOutdated {
 			continue
 		}
 		isOwn := n.leader == source
@@ -289,8 +357,12 @@ func (r *routes) announcedLeader() int {
 	return best
 }
 
+func (r *routes) isLeaderKnown() bool {
+	return r.leaderSession() != nil || r.served != none
+}
+
 func (r *routes) updateLeaderless(now time.Time) {
-	if r.leaderSession() != nil || r.served != none {
+	if r.isLeaderKnown() {
 		r.leaderlessSince = time.Time{}
 	} else if r.leaderlessSince.IsZero() {
 		r.leaderlessSince = now

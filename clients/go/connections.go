@@ -349,6 +349,9 @@ func (c *connections) leaderAnnounced(source int, address string) {
 	if address != c.referredTo {
 		c.referredTo = ""
 	}
+	for _, outdated := range c.routes.compareAnnouncement(source, address, time.Now()) {
+		outdated.superseded()
+	}
 	former := c.routes.leader
 	c.follow(address)
 	c.dialLeader(c.routes.leaderAnnounced(source, address, time.Now()))

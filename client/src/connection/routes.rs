@@ -25,11 +25,13 @@
 //!
 //! If no node announces a leader at a configured address (in single mode, or if the nodes know each
 //! other by other addresses), any connection is tried, after a short pause in which its node could
-//! have announced one.
+//! have announced one. Those that still name a former leader are left out: see [`outdated`].
 //!
 //! An address that is not configured is dialled only by a client that follows leaders. It counts as
 //! unlisted until it is connected; its node then announces itself. So an address that the client
 //! can't reach delays no call.
+
+mod outdated;
 
 use std::time::Duration;
 
@@ -91,6 +93,11 @@ struct ConnectedNode {
     session: SessionSender,
     since: Instant,
     announced: Announcement,
+    /// The address in its last `L`.
+    named: Option<String>,
+    is_outdated: bool,
+    /// True once the lock table has answered. A session reports that only once.
+    has_served: bool,
 }
 
 /// The last announcement that a node made on its connection.
@@ -129,6 +136,9 @@ pub(crate) struct Routes {
     served: Option<usize>,
     /// The time since which neither of these two is connected.
     leaderless_since: Option<Instant>,
+    /// When a call first found no leader after connections became outdated. Their timeout starts no
+    /// earlier, or a client that was idle would begin with the silent node.
+    searching_since: Option<Instant>,
     /// The leader's address, if a node refused a request for it, no news has come since, and it is
     /// not configured.
     unlisted_leader: Option<String>,
@@ -151,6 +161,7 @@ impl Routes {
             leader: None,
             served: None,
             leaderless_since: None,
+            searching_since: None,
             unlisted_leader: None,
             refusal: None,
             is_cluster: false,
@@ -254,6 +265,9 @@ impl Routes {
             session,
             since: now,
             announced: Announcement::Nothing,
+            named: None,
+            is_outdated: false,
+            has_served: false,
         });
         self.update_leaderless(now);
     }
@@ -294,12 +308,18 @@ impl Routes {
         address: &str,
         now: Instant,
     ) -> Option<usize> {
+        self.compare_announcement(from, address, now);
+        self.leader_named(from, address, now)
+    }
+
+    /// Handles the address in an announcement or a refusal.
+    fn leader_named(&mut self, from: usize, address: &str, now: Instant) -> Option<usize> {
         self.is_cluster = true;
         self.announcements += 1;
         let number = self.announcements;
         let known = self.index_of(address);
         let leader =
-            known.filter(|index| *index < self.configured || self.nodes[*index].is_connected());
+            known.filter(|index| *index < self.configured || self.nodes[*index].is_usable());
         if let NodeConnection::Up(connected) = &mut self.nodes[from].connection {
             connected.announced = leader.map_or(Announcement::Unlisted, |index| {
                 Announcement::Leader { index, number }
@@ -310,7 +330,7 @@ impl Routes {
         };
         self.unlisted_leader = None;
         self.nodes[leader].refused &= leader != from;
-        if self.nodes[leader].refused {
+        if self.nodes[leader].refused || self.nodes[leader].is_outdated() {
             // It announces itself as soon as it can serve.
             return (!self.nodes[leader].is_connected()).then_some(leader);
         }
@@ -338,7 +358,7 @@ impl Routes {
             return None;
         }
         self.unlisted_leader = Some(address.to_owned());
-        self.leader_announced(from, address, now)
+        self.leader_named(from, address, now)
     }
 
     /// See [`Client::unlisted_leader`](crate::Client::unlisted_leader).
@@ -394,7 +414,10 @@ impl Routes {
     pub(crate) fn served(&mut self, index: usize) {
         self.unlisted_leader = None;
         self.nodes[index].refused = false;
-        if self.nodes[index].is_connected() && self.connected_leader().is_none() {
+        if let NodeConnection::Up(connected) = &mut self.nodes[index].connection {
+            connected.has_served = true;
+        }
+        if self.nodes[index].is_usable() && self.connected_leader().is_none() {
             self.leader = None;
             self.served = Some(index);
             self.leaderless_since = None;
@@ -424,17 +447,21 @@ impl Routes {
         if let Some(index) = self.connected_leader().or(self.served) {
             return Ok(index);
         }
+        let searching_since = *self.searching_since.get_or_insert(now);
         let mut earliest = None;
         for offset in 0..self.nodes.len() {
             let index = (self.next + offset) % self.nodes.len();
             let NodeConnection::Up(connected) = &self.nodes[index].connection else {
                 continue;
             };
-            let from = self.tried_from(connected);
+            let from = self.tried_from(connected, searching_since);
             if from > now {
                 earliest = Some(earliest.map_or(from, |earliest: Instant| earliest.min(from)));
                 continue;
             }
+            let has_served_as_alias =
+                connected.has_served && matches!(connected.announced, Announcement::Unlisted);
+            self.nodes[index].set_outdated(false);
             // The leader that was announced last can't be reached, so an older announcement is the
             // best there is.
             if let Some(leader) = self.announced_leader() {
@@ -443,13 +470,21 @@ impl Routes {
                 return Ok(leader);
             }
             self.next = index;
+            if has_served_as_alias {
+                // If leadership has returned here, nothing else reports it. Otherwise it refuses.
+                self.served(index);
+            }
             return Ok(index);
         }
         Err(earliest)
     }
 
     /// Returns the time from which on a connected node is tried although none is known to lead.
-    fn tried_from(&self, connected: &ConnectedNode) -> Instant {
+    fn tried_from(&self, connected: &ConnectedNode, searching_since: Instant) -> Instant {
+        let leaderless_since = self.leaderless_since.unwrap_or(connected.since);
+        if connected.is_outdated {
+            return leaderless_since.max(searching_since) + LEADER_TIMEOUT;
+        }
         let is_leader_unknown = match connected.announced {
             Announcement::Nothing => !self.is_cluster,
             Announcement::Unlisted => self.leader.is_none(),
@@ -458,7 +493,6 @@ impl Routes {
         if is_leader_unknown {
             return connected.since + ANNOUNCEMENT_TIMEOUT;
         }
-        let leaderless_since = self.leaderless_since.unwrap_or(connected.since);
         leaderless_since.max(connected.since) + LEADER_TIMEOUT
     }
 
@@ -473,7 +507,7 @@ impl Routes {
                 return None;
             };
             let leader = &self.nodes[index];
-            let can_be_true = leader.is_connected() && !leader.refused;
+            let can_be_true = !connected.is_outdated && leader.is_usable() && !leader.refused;
             can_be_true.then_some((index == from, number, index))
         });
         announcements.max().map(|(_, _, index)| index)
@@ -529,6 +563,10 @@ impl KnownNode {
 
     fn is_connected(&self) -> bool {
         matches!(self.connection, NodeConnection::Up(_))
+    }
+
+    fn is_usable(&self) -> bool {
+        self.is_connected() && !self.is_outdated()
     }
 
     fn tell(&self, message: SessionMessage) {

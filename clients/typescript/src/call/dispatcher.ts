@@ -291,7 +291,8 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   foundLeading(session: Session): void {
-    this.leaderAnnounced(session, this.address(session.index));
+    this.leaderNamed(session, this.address(session.index), this.routes.leaderSession());
+    this.sendQueued();
   }
 
   releaseAnswered(call: ReleaseCall, outcome: ReleaseOutcome): void {
@@ -310,14 +311,20 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   leaderAnnounced(session: Session, address: string): boolean {
-    this.follow(address);
     const former = this.routes.leaderSession();
+    const outdated = this.routes.compareAnnouncement(session.index, address, this.time.now());
+    this.leaderNamed(session, address, former);
+    for (const each of outdated) this.superseded(each);
+    this.sendQueued();
+    return !this.routes.isOtherNode(session.index, address);
+  }
+
+  private leaderNamed(session: Session, address: string, former: Session | undefined): void {
+    this.follow(address);
     const leader = this.routes.leaderAnnounced(session.index, address, this.time.now());
     if (leader !== undefined) this.dialNow(leader);
     const named = this.routes.leaderSession();
     if (former && named && named !== former && named !== session) this.doubt(named, former);
-    this.sendQueued();
-    return !this.routes.isOtherNode(session.index, address);
   }
 
   refused(session: Session, address: string | undefined): void {

@@ -18,6 +18,14 @@
  *
  * If no node announces a leader at a configured address (a single server, or nodes that know each
  * other by other addresses), any connection is tried after a short pause.
+ *
+ * A listed address may be an alias of a node that announces another one, so announcements are also
+ * compared with each other. When one connection changes from naming X to naming Y, and they are not
+ * both listed, all that still name X are outdated. They are not chosen, their announcements do not
+ * count, and their calls move. That avoids a silent leader, and spares the successor's connection until
+ * it can serve. The first announcement on a connection outdates nothing, because it may be old news. A
+ * connection stops being outdated when it announces anything, when X is announced again without
+ * dispute, or when its turn comes after `LEADER_TIMEOUT_MS`.
  */
 
 import { type DisconnectReason, TicketingError, isDistrust, isRefusal, unsentError } from "../errors.js";
@@ -42,6 +50,9 @@ interface ConnectedNode<S> {
   readonly session: S;
   readonly since: number;
   announced: Announcement;
+  /** The address in its last `L`. */
+  named?: string;
+  isOutdated: boolean;
 }
 
 /** One configured address, and what is known of the node there. */
@@ -73,6 +84,11 @@ export class Routes<S> {
   private served: number | undefined;
   /** The time since which neither of these two is connected. */
   private leaderlessSince: number | undefined;
+  /**
+   * When a call first found no leader after connections became outdated. Their timeout starts no
+   * earlier, or a client that was idle would begin with the silent node.
+   */
+  private searchingSince: number | undefined;
   /** The leader's address, if a node refused a request for it and no leader has served since. */
   private referredTo: string | undefined;
   /** True once a node has spoken of leaders. */
@@ -182,7 +198,7 @@ export class Routes<S> {
   /** The node at `index` is connected. */
   connected(index: number, session: S, now: number): void {
     const node = this.node(index);
-    node.connected = { session, since: now, announced: "nothing" };
+    node.connected = { session, since: now, announced: "nothing", isOutdated: false };
     node.down = undefined;
     this.updateLeaderless(now);
   }
@@ -197,6 +213,37 @@ export class Routes<S> {
     if (this.next === index) this.next = (index + 1) % this.nodes.length;
     if (this.leader === index) this.leader = this.announcedLeader();
     this.updateLeaderless(now);
+  }
+
+  /** Takes an `L` before {@link leaderAnnounced} does. Returns the connections that it outdates. */
+  compareAnnouncement(from: number, address: string, now: number): S[] {
+    const source = this.node(from).connected;
+    if (!source) return [];
+    const former = source.named ?? address;
+    source.named = address;
+    source.isOutdated = false;
+    const areListed = this.isConfigured(this.indexOf(former)) && this.isConfigured(this.indexOf(address));
+    const outdated = former === address || areListed ? [] : this.outdate(former, now);
+    const open = this.nodes.flatMap((node) => node.connected ?? []);
+    if (open.every(({ isOutdated, named }) => isOutdated || named === undefined || named === address)) {
+      for (const connected of open) connected.isOutdated &&= connected.named !== address;
+    }
+    return outdated;
+  }
+
+  private outdate(former: string, now: number): S[] {
+    const outdated: S[] = [];
+    for (const [index, { address, connected }] of this.nodes.entries()) {
+      if (connected?.named === former && !connected.isOutdated) {
+        connected.isOutdated = true;
+        outdated.push(connected.session);
+      }
+      if (index === this.leader && (connected?.isOutdated || address === former)) this.leader = undefined;
+      if (index === this.served && connected?.isOutdated) this.served = undefined;
+    }
+    this.searchingSince = undefined;
+    this.updateLeaderless(now);
+    return outdated;
   }
 
   /**
@@ -215,8 +262,11 @@ export class Routes<S> {
     if (address !== this.referredTo) this.referredTo = undefined;
     const leader = this.node(index);
     if (index === from) leader.refused = false;
+    if (index === from && announcing) announcing.isOutdated = false;
     // A node that refused announces itself as soon as it can serve.
-    if (leader.refused) return leader.connected ? undefined : index;
+    if (leader.refused || leader.connected?.isOutdated) return leader.connected ? undefined : index;
+    // Until a followed address is connected, it may be an unreachable name of the node that serves.
+    if (!leader.connected && !this.isConfigured(index) && this.leaderSession() !== undefined) return index;
     const formerIndex = this.leader ?? this.served;
     this.served = undefined;
     if (this.leader === index) return undefined;
@@ -249,7 +299,7 @@ export class Routes<S> {
     this.referredTo = undefined;
     const node = this.node(index);
     node.refused = false;
-    if (node.connected && this.connectedLeader() === undefined) {
+    if (node.connected && !node.connected.isOutdated && this.connectedLeader() === undefined) {
       this.leader = undefined;
       this.served = index;
       this.leaderlessSince = undefined;
@@ -270,16 +320,18 @@ export class Routes<S> {
     if (this.nodes.length === 1 && this.node(0).connected) return { index: 0 };
     const known = this.connectedLeader() ?? this.served;
     if (known !== undefined) return { index: known };
+    this.searchingSince ??= now;
     let earliest = Infinity;
     for (let offset = 0; offset < this.nodes.length; offset += 1) {
       const index = (this.next + offset) % this.nodes.length;
       const connected = this.node(index).connected;
       if (!connected) continue;
-      const from = this.triedFrom(connected);
+      const from = this.triedFrom(connected, this.searchingSince);
       if (from > now) {
         earliest = Math.min(earliest, from);
         continue;
       }
+      connected.isOutdated = false;
       // The leader that was announced last can't be reached, so an older announcement is the best
       // there is.
       const leader = this.announcedLeader();
@@ -295,10 +347,12 @@ export class Routes<S> {
   }
 
   /** Returns the time from which on a connected node is tried although none is known to lead. */
-  private triedFrom({ announced, since }: ConnectedNode<S>): number {
+  private triedFrom({ announced, since, isOutdated }: ConnectedNode<S>, searchingSince: number): number {
+    if (isOutdated) return Math.max(this.leaderlessSince ?? since, searchingSince) + LEADER_TIMEOUT_MS;
+    // A followed address may be unreachable from here, and another name of a configured one.
+    const namesConfigured = typeof announced === "object" && this.isConfigured(announced.leader);
     const isLeaderUnknown =
-      (announced === "nothing" && !this.isCluster) ||
-      (announced === "unlisted" && this.leader === undefined);
+      announced === "nothing" ? !this.isCluster : !namesConfigured && !this.isConfigured(this.leader);
     if (isLeaderUnknown) return since + ANNOUNCEMENT_TIMEOUT_MS;
     return Math.max(this.leaderlessSince ?? since, since) + LEADER_TIMEOUT_MS;
   }
@@ -308,9 +362,9 @@ export class Routes<S> {
     let best = { rank: 0, leader: undefined as number | undefined };
     for (const [from, { connected }] of this.nodes.entries()) {
       const announced = connected?.announced;
-      if (typeof announced !== "object") continue;
+      if (typeof announced !== "object" || connected?.isOutdated) continue;
       const leader = this.node(announced.leader);
-      if (!leader.connected || leader.refused) continue;
+      if (!leader.connected || leader.refused || leader.connected.isOutdated) continue;
       // That of a node that announced itself comes first.
       const rank = announced.number + (announced.leader === from ? this.announcements : 0);
       if (rank > best.rank) best = { rank, leader: announced.leader };
@@ -336,6 +390,10 @@ export class Routes<S> {
     const reasons = this.nodes.map((node) => node.down);
     const first = (kind: string) => reasons.find((reason) => reason?.kind === kind);
     return first("auth") ?? first("tls") ?? first("protocol");
+  }
+
+  private isConfigured(index: number | undefined): boolean {
+    return index !== undefined && index >= 0 && index < this.configured;
   }
 
   private indexOf(address: string): number {

@@ -350,6 +350,12 @@ class Connections:
 
     def leader_announced(self, session: Session, address: str) -> bool:
         former = self._routes.leader()
+        for outdated in self._routes.compare_announcement(session.index, address, self._loop.time()):
+            outdated.superseded()
+        self._leader_named(session, address, former)
+        return self._routes.is_other_node(session.index, address)
+
+    def _leader_named(self, session: Session, address: str, former: Session | None) -> None:
         self._follow(address)
         self._dial_leader(self._routes.leader_announced(session.index, address, self._loop.time()))
         if address != self._referred_to:
@@ -358,7 +364,6 @@ class Connections:
         named = self._routes.leader()
         if former is not None and named is not None and named not in (former, session):
             self._loop.call_later(HEARSAY_TIMEOUT, self._doubt, named, named.replies, former)
-        return self._routes.is_other_node(session.index, address)
 
     def _doubt(self, named: Session, replies: int, former: Session) -> None:
         """An outdated announcement may name a leader that has gone silent. The true one does not announce itself
@@ -397,7 +402,7 @@ class Connections:
                 other.end(EndReason.REPLACED)
 
     def found_leading(self, session: Session) -> None:
-        self.leader_announced(session, self._routes.address(session.index))
+        self._leader_named(session, self._routes.address(session.index), self._routes.leader())
 
     def _follow(self, address: str) -> None:
         index = self._routes.follow(address) if _settings.is_address(address) else None

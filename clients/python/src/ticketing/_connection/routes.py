@@ -14,6 +14,13 @@ too, as each node announces a leader only once. So:
 Where no node announces a leader at a known address (a single server), any connection is tried after a short
 pause. An address that is not configured is dialled only by a client that follows the leader. It is dropped when a
 dial fails and no node names it as the leader any more.
+
+A listed address may be an alias of a node that announces another one, so announcements are also compared with each
+other. When one connection changes from naming X to naming Y, and they are not both listed, all that still name X
+are outdated. They are not chosen, their announcements do not count, and their calls move. That avoids a silent
+leader, and spares the successor's connection until it can serve. The first announcement on a connection outdates
+nothing, because it may be old news. A connection stops being outdated when it announces anything, when X is
+announced again without dispute, or when its turn comes after ``LEADER_TIMEOUT``.
 """
 
 from __future__ import annotations
@@ -40,6 +47,9 @@ class _Node(Generic[Session]):
         self.leader: int | None = None
         #: True if it refused a request and has neither announced itself nor served since.
         self.refused = False
+        #: The address in its last ``L`` on this connection.
+        self.named: str | None = None
+        self.is_outdated = False
 
 
 class Routes(Generic[Session]):
@@ -54,6 +64,9 @@ class Routes(Generic[Session]):
         #: The node that answered last, if no connected one counts as the leader.
         self._served: int | None = None
         self._leaderless_since: float | None = None
+        #: When a call first found no leader after connections became outdated. Their timeout starts no earlier, or a
+        #: client that was idle would begin with the silent node.
+        self._searching_since: float | None = None
         self._is_cluster = False
         self._announcements = 0
         self._next = 0
@@ -88,6 +101,9 @@ class Routes(Generic[Session]):
     def _find(self, address: str) -> int | None:
         return next((index for index, node in enumerate(self._nodes) if address and node.address == address), None)
 
+    def _is_configured(self, index: int | None) -> bool:
+        return index is not None and index < self._configured
+
     def announces_itself(self, index: int) -> bool:
         return self._nodes[index].session is not None and self._nodes[index].leader == index
 
@@ -115,7 +131,7 @@ class Routes(Generic[Session]):
         """The connection has ended, or could not be made. ``refused``: the node refused to serve."""
         node = self._nodes[index]
         node.refused |= refused
-        node.session = None
+        node.session, node.named, node.is_outdated = None, None, False
         if self._served == index:
             self._served = None
         if self._next == index:
@@ -123,6 +139,33 @@ class Routes(Generic[Session]):
         if self._leader == index:
             self._leader = self._announced_leader()
         self._update_leaderless(now)
+
+    def compare_announcement(self, source: int, address: str, now: float) -> list[Session]:
+        """Takes an ``L`` before :meth:`leader_announced` does. Returns the connections that it outdates."""
+        announcing = self._nodes[source]
+        former, announcing.named, announcing.is_outdated = announcing.named, address, False
+        outdated = []
+        if former is not None and former != address:
+            are_listed = self._is_configured(self._find(former)) and self._is_configured(self._find(address))
+            outdated = [] if are_listed else self._outdate(former, now)
+        if all(node.is_outdated or node.named in (None, address) for node in self._nodes):
+            for node in self._nodes:
+                node.is_outdated &= node.named != address
+        return outdated
+
+    def _outdate(self, former: str, now: float) -> list[Session]:
+        outdated = []
+        for index, node in enumerate(self._nodes):
+            if node.session is not None and node.named == former and not node.is_outdated:
+                node.is_outdated = True
+                outdated.append(node.session)
+            if index == self._leader and (node.is_outdated or node.address == former):
+                self._leader = None
+            if index == self._served and node.is_outdated:
+                self._served = None
+        self._searching_since = None
+        self._update_leaderless(now)
+        return outdated
 
     def leader_announced(self, source: int, address: str, now: float) -> int | None:
         """The node ``source`` says that the node at ``address`` leads. Returns that node if it is worth
@@ -134,9 +177,12 @@ class Routes(Generic[Session]):
         self._nodes[source].leader = leader
         if leader is None:
             return None
+        node = self._nodes[leader]
         if leader == source:
-            self._nodes[leader].refused = False
-        if self._nodes[leader].refused:
+            node.refused = node.is_outdated = False
+        # Until a followed address is connected, it may be an unreachable name of the node that serves.
+        is_unproven = node.session is None and not self._is_configured(leader) and self.leader() is not None
+        if node.refused or node.is_outdated or is_unproven:
             return leader
         self._served = None
         self._leader = leader
@@ -156,8 +202,9 @@ class Routes(Generic[Session]):
 
     def served(self, index: int) -> None:
         """The lock table answered on the connection of this node."""
-        self._nodes[index].refused = False
-        if self._nodes[index].session is not None and self._connected_leader() is None:
+        node = self._nodes[index]
+        node.refused = False
+        if node.session is not None and not node.is_outdated and self._connected_leader() is None:
             self._leader = None
             self._served = index
             self._leaderless_since = None
@@ -176,16 +223,19 @@ class Routes(Generic[Session]):
             known = self._served
         if known is not None:
             return known, None
+        if self._searching_since is None:
+            self._searching_since = now
         earliest: float | None = None
         for offset in range(len(self._nodes)):
             index = (self._next + offset) % len(self._nodes)
             node = self._nodes[index]
             if node.session is None:
                 continue
-            tried_from = self._tried_from(node)
+            tried_from = self._tried_from(node, self._searching_since)
             if tried_from > now:
                 earliest = tried_from if earliest is None else min(earliest, tried_from)
                 continue
+            node.is_outdated = False
             leader = self._announced_leader()
             if leader is not None:
                 self._leader = leader
@@ -195,24 +245,27 @@ class Routes(Generic[Session]):
             return index, None
         return None, earliest
 
-    def _tried_from(self, node: _Node[Session]) -> float:
+    def _tried_from(self, node: _Node[Session], searching_since: float) -> float:
+        leaderless_since = node.connected_at if self._leaderless_since is None else self._leaderless_since
+        if node.is_outdated:
+            return max(searching_since, leaderless_since) + LEADER_TIMEOUT
         if node.announced:
-            is_leader_unknown = node.leader is None and self._leader is None
+            # A followed address may be unreachable from here, and another name of a configured one.
+            is_leader_unknown = not self._is_configured(node.leader) and not self._is_configured(self._leader)
         else:
             is_leader_unknown = not self._is_cluster
         if is_leader_unknown:
             return node.connected_at + ANNOUNCEMENT_TIMEOUT
-        since = self._leaderless_since
-        return max(node.connected_at, node.connected_at if since is None else since) + LEADER_TIMEOUT
+        return max(node.connected_at, leaderless_since) + LEADER_TIMEOUT
 
     def _announced_leader(self) -> int | None:
         """Returns the leader by the newest announcement that can still be true."""
         found = []
         for source, node in enumerate(self._nodes):
-            if node.session is None or node.leader is None:
+            if node.session is None or node.leader is None or node.is_outdated:
                 continue
             leader = self._nodes[node.leader]
-            if leader.session is not None and not leader.refused:
+            if leader.session is not None and not leader.refused and not leader.is_outdated:
                 found.append((node.leader == source, node.announced, node.leader))
         return max(found)[2] if found else None
 

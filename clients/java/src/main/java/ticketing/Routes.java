@@ -28,6 +28,14 @@ import java.util.regex.Pattern;
  * <p>If no node announces a leader at a configured address (a single server, or nodes that know each other
  * by other addresses), any connection is tried after a short pause.
  *
+ * <p>A listed address may be an alias of a node that announces another one, so announcements are also compared
+ * with each other. When one connection changes from naming X to naming Y, and they are not both listed, all
+ * that still name X are outdated. They are not chosen, their announcements do not count, and their calls move.
+ * That avoids a silent leader, and spares the successor's connection until it can serve. The first announcement
+ * on a connection outdates nothing, because it may be old news. A connection stops being outdated when it
+ * announces anything, when X is announced again without dispute, or when its turn comes after {@link
+ * #LEADER_TIMEOUT}.
+ *
  * @param <S> a connection
  */
 final class Routes<S> {
@@ -72,6 +80,11 @@ final class Routes<S> {
         /** The number of its last announcement; 0 if there was none on this connection. */
         long announcement;
 
+        /** The address in its last {@code L} on this connection, or null. */
+        String named;
+
+        boolean isOutdated;
+
         Node(String address) {
             this.address = address;
         }
@@ -103,6 +116,12 @@ final class Routes<S> {
     /** The time since which neither of these two is connected. */
     private long leaderlessSince;
 
+    /**
+     * When a call first found no leader after connections became outdated, or null. Their timeout starts no earlier,
+     * or a client that was idle would begin with the silent node.
+     */
+    private Long searchingSince;
+
     /** The leader's address, if a node refused a request for it and no leader has served since. */
     private String referredTo;
 
@@ -117,7 +136,7 @@ final class Routes<S> {
     /** The node to try next when no leader is known. */
     private int next;
 
-    /** {@code superseded} is told the connections of all other nodes when a new one leads. */
+    /** {@code superseded} is told the connections of all other nodes when a new one leads, and outdated ones. */
     Routes(List<String> addresses, int followedMax, Consumer<S> superseded) {
         for (String address : addresses) nodes.add(new Node(address));
         this.configured = addresses.size();
@@ -241,6 +260,8 @@ final class Routes<S> {
         Node node = nodes.get(index);
         node.hasRefused |= reason.isRefusal();
         node.session = null;
+        node.named = null;
+        node.isOutdated = false;
         node.down = reason;
         node.credentialFault = reason.isCredentialFault() ? reason : null;
         if (served == index) served = NONE;
@@ -254,7 +275,35 @@ final class Routes<S> {
      * it is configured and worth dialling now, otherwise a negative number.
      */
     int leaderAnnounced(int from, String address, long now) {
+        compareAnnouncement(nodes.get(from), address, now);
         return leaderAnnounced(from, address, now, NONE);
+    }
+
+    private void compareAnnouncement(Node source, String address, long now) {
+        String former = source.named;
+        source.named = address;
+        source.isOutdated = false;
+        boolean isChange = former != null && !former.equals(address);
+        if (isChange && !(isConfigured(indexOf(former)) && isConfigured(indexOf(address)))) outdate(former, now);
+        for (Node node : nodes) {
+            if (!node.isOutdated && node.named != null && !node.named.equals(address)) return;
+        }
+        for (Node node : nodes) node.isOutdated &= !address.equals(node.named);
+    }
+
+    private void outdate(String former, long now) {
+        boolean wasKnown = isLeaderKnown();
+        for (int index = 0; index < nodes.size(); index++) {
+            Node node = nodes.get(index);
+            if (node.isConnected() && former.equals(node.named) && !node.isOutdated) {
+                node.isOutdated = true;
+                superseded.accept(node.session);
+            }
+            if (index == leader && (node.isOutdated || node.address.equals(former))) leader = NONE;
+            if (index == served && node.isOutdated) served = NONE;
+        }
+        searchingSince = null;
+        if (wasKnown && !isLeaderKnown()) leaderlessSince = now;
     }
 
     /** The calls of the node at {@code refusing} are not superseded, as it is about to refuse them. */
@@ -269,8 +318,10 @@ final class Routes<S> {
         Node announced = nodes.get(index);
         if (index == from) announced.hasRefused = false;
         // A node that refused announces itself as soon as it can serve.
-        if (announced.hasRefused) return announced.isConnected() ? NONE : index;
+        if (announced.hasRefused || announced.isOutdated) return announced.isConnected() ? NONE : index;
         boolean wasKnown = isLeaderKnown();
+        // Until a followed address is connected, it may be an unreachable name of the node that serves.
+        if (wasKnown && !announced.isConnected() && !isConfigured(index)) return index;
         served = NONE;
         if (leader != index) {
             leader = index;
@@ -311,7 +362,7 @@ final class Routes<S> {
         referredTo = null;
         nodes.get(index).hasRefused = false;
         nodes.forEach(node -> node.isDue = false);
-        if (nodes.get(index).isConnected() && connectedLeader() == NONE) {
+        if (nodes.get(index).isConnected() && !nodes.get(index).isOutdated && connectedLeader() == NONE) {
             leader = NONE;
             served = index;
         }
@@ -321,6 +372,7 @@ final class Routes<S> {
     Route<S> choose(long now) {
         if (nodes.size() == 1 && nodes.get(0).isConnected()) return to(0);
         if (isLeaderKnown()) return to(connectedLeader() == NONE ? served : leader);
+        if (searchingSince == null) searchingSince = now;
         long earliest = Long.MAX_VALUE;
         for (int offset = 0; offset < nodes.size(); offset++) {
             int index = (next + offset) % nodes.size();
@@ -330,6 +382,7 @@ final class Routes<S> {
                 earliest = Math.min(earliest, from);
                 continue;
             }
+            nodes.get(index).isOutdated = false;
             // The leader that was announced last can't be reached, so an older announcement is the best
             // there is.
             int announced = announcedLeader();
@@ -346,6 +399,7 @@ final class Routes<S> {
 
     /** Returns the time from which on a connected node is tried although none is known to lead. */
     private long triedFrom(Node node) {
+        if (node.isOutdated) return Math.max(leaderlessSince, searchingSince) + LEADER_TIMEOUT;
         if (node.isDue) return node.connectedSince;
         // A followed address may be unreachable from here, and another name of a configured one.
         boolean isLeaderUnknown =
@@ -360,9 +414,9 @@ final class Routes<S> {
         long bestRank = 0;
         for (int from = 0; from < nodes.size(); from++) {
             Node node = nodes.get(from);
-            if (!node.isConnected() || node.announcedLeader == NONE) continue;
+            if (!node.isConnected() || node.announcedLeader == NONE || node.isOutdated) continue;
             Node announced = nodes.get(node.announcedLeader);
-            if (!announced.isConnected() || announced.hasRefused) continue;
+            if (!announced.isConnected() || announced.hasRefused || announced.isOutdated) continue;
             // That of a node that announced itself comes first.
             long rank = node.announcement + (node.announcedLeader == from ? announcements : 0);
             if (rank > bestRank) {

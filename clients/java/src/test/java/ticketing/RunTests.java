@@ -13,6 +13,7 @@ public final class RunTests {
             List.of(
                     ProtocolTest.class,
                     AcquireStateTest.class,
+                    RoutesTest.class,
                     DispatcherTest.class,
                     ClaimTest.class,
                     BacklogTest.class,

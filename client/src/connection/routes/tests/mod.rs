@@ -1,5 +1,7 @@
 //! The routes against single events, against random ones, and against all that two nodes can say.
 
+mod aliases;
+
 use std::collections::{HashSet, VecDeque};
 
 use proptest::prelude::*;
@@ -436,9 +438,13 @@ impl Fixture {
             routes.next,
             usize::from(routes.is_cluster),
             routes.leaderless_since.map_or(0, passed),
+            routes
+                .searching_since
+                .filter(|_| routes.nodes.iter().any(KnownNode::is_outdated))
+                .map_or(0, passed),
         ];
         for (from, node) in routes.nodes.iter().enumerate() {
-            print.push(usize::from(node.refused));
+            print.extend([node.refused, node.is_outdated()].map(usize::from));
             print.extend(match &node.connection {
                 NodeConnection::NotTried => [0, 0],
                 NodeConnection::Down(_) => [0, 1],

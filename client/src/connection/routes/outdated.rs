@@ -1,0 +1,90 @@
+//! Finds the connections whose node still names a former leader.
+//!
+//! Handles: *a silent leader, when the client lists aliases.* An alias is a listed address of a
+//! node that announces another one. The client cannot tell which alias an announcement means, but
+//! it can compare announcements. When one connection changes from naming X to naming Y, all that
+//! still name X are *outdated*: they are not chosen, their announcements do not count, and their
+//! calls move. That includes the successor's own connection until it announces itself, so no early
+//! request costs that connection. A change between two listed addresses needs none of this.
+//!
+//! Handles: *old news.* A lagging node can greet a new connection with a former leader, so the
+//! first announcement on a connection outdates nothing. A change can be late too, when leadership
+//! has already returned to X. So a connection stops being outdated when:
+//!
+//! - it announces anything;
+//! - another one announces X, and no connection that is up to date disagrees;
+//! - or calls have found no leader for `LEADER_TIMEOUT`, and its turn comes.
+//!
+//! It stays outdated when the connection that brought the news ends, as a follower's does with its
+//! refusal. The rule is safe because it only chooses among open connections, and moves only the
+//! calls that any change of leader moves.
+
+use tokio::time::Instant;
+
+use super::{KnownNode, NodeConnection, Routes, SessionMessage};
+
+impl Routes {
+    /// Compares an announcement of `address` by the node at `from` with the earlier ones.
+    pub(super) fn compare_announcement(&mut self, from: usize, address: &str, now: Instant) {
+        let NodeConnection::Up(source) = &mut self.nodes[from].connection else {
+            return;
+        };
+        source.is_outdated = false;
+        let former = source.named.replace(address.to_owned());
+        let is_news = |former: &String| {
+            former != address && !(self.is_listed(former) && self.is_listed(address))
+        };
+        if let Some(former) = former.filter(is_news) {
+            self.outdate(&former, now);
+        }
+        let disagrees = |node: &KnownNode| {
+            !node.is_outdated() && node.named().is_some_and(|named| named != address)
+        };
+        if !self.nodes.iter().any(disagrees) {
+            for node in &mut self.nodes {
+                if node.named() == Some(address) {
+                    node.set_outdated(false);
+                }
+            }
+        }
+    }
+
+    fn outdate(&mut self, former: &str, now: Instant) {
+        for node in &mut self.nodes {
+            if node.named() == Some(former) && !node.is_outdated() {
+                node.set_outdated(true);
+                node.tell(SessionMessage::Superseded);
+            }
+        }
+        let nodes = &self.nodes;
+        self.leader
+            .take_if(|leader| nodes[*leader].is_outdated() || nodes[*leader].address == former);
+        self.served.take_if(|served| nodes[*served].is_outdated());
+        self.searching_since = None;
+        self.update_leaderless(now);
+    }
+
+    fn is_listed(&self, address: &str) -> bool {
+        self.index_of(address)
+            .is_some_and(|index| index < self.configured)
+    }
+}
+
+impl KnownNode {
+    pub(super) fn is_outdated(&self) -> bool {
+        matches!(&self.connection, NodeConnection::Up(connected) if connected.is_outdated)
+    }
+
+    pub(super) fn set_outdated(&mut self, is_outdated: bool) {
+        if let NodeConnection::Up(connected) = &mut self.connection {
+            connected.is_outdated = is_outdated;
+        }
+    }
+
+    fn named(&self) -> Option<&str> {
+        match &self.connection {
+            NodeConnection::Up(connected) => connected.named.as_deref(),
+            _ => None,
+        }
+    }
+}
