@@ -271,7 +271,12 @@ part_network() {
             pythons+=${pythons:+:}$python
         fi
     done
-    PYTHONS=${pythons:-python3} SERVER_BINARY=$server optional "its tools" tests/network/run
+    PYTHONS=${pythons:-python3} SERVER_BINARY=$server optional "its tools" tests/network/run "$@"
+}
+
+# All of that table's rows with a cluster. The part `network` has two of them.
+part_aliases() {
+    part_network silent-leader waiters
 }
 
 # The pinned seeds, and those that follow from the gate's.

@@ -58,6 +58,8 @@ class Client:
         self.log = Path(f"{name}.log")
         self.log.touch()
         self.process = None
+        # Durations in seconds, which are printed below the row.
+        self.figures = {}
 
     def start(self, *command):
         options = {"env": {**os.environ, **self.settings}, "group": self.link.group, "text": True}
@@ -92,8 +94,11 @@ class Client:
 
 
 class Library(Client):
-    def acquire(self, lease_s=LEASE_S):
+    def open(self):
         self.start(*ADAPTERS[self.name])
+
+    def acquire(self, lease_s=LEASE_S):
+        self.open()
         self.send("acquire", key=self.key, label=LABEL, wait_s=WAIT_S, lease_s=lease_s, retry=True, renew=True)
 
     def send(self, verb, **fields):

@@ -14,9 +14,12 @@ from servers import await_that
 
 CLIENT_PORT, ADMIN_PORT = 5225, 7225
 
-NAME_SERVER = "192.0.2.53"
+NAME_SERVER, SPARE_NAME_SERVER = "192.0.2.53", "192.0.2.54"
 NODE, OTHER_NODE = "192.0.2.1", "192.0.2.2"
 NODE_V6 = "2001:db8::1"
+MEMBERS = ["192.0.2.11", "192.0.2.12", "192.0.2.13"]
+# Each connection reaches a random member.
+BALANCER = "192.0.2.10"
 # Nothing listens here.
 REFUSING = "192.0.2.20"
 # Connections are accepted, and never read.
@@ -77,6 +80,7 @@ class Network:
         run("mount", "--types", "tmpfs", "tmpfs", "/run")
         os.chdir("/run")
         addresses = [NAME_SERVER, NODE, OTHER_NODE, NODE_V6, REFUSING, FROZEN, SLOW, *DEAD, DEAD_V6]
+        addresses += [SPARE_NAME_SERVER, BALANCER, *MEMBERS]
         run("ip", "-batch", "-", input="link set lo up\n" + "".join(f"addr add {ip} dev lo\n" for ip in addresses))
         nft(RULES)
         self.frozen = [socket.create_server((FROZEN, port)) for port in (CLIENT_PORT, ADMIN_PORT)]
@@ -86,6 +90,7 @@ class Network:
         self.write_zone()
         options = ["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--no-round-robin"]
         options += ["--addn-hosts=/run/zone", "--local=/#/", "--bind-interfaces", f"--listen-address={NAME_SERVER}"]
+        options.append(f"--listen-address={SPARE_NAME_SERVER}")
         self.dnsmasq = subprocess.Popen(["dnsmasq", *options], stderr=subprocess.DEVNULL)
         await_that("dnsmasq replies", lambda: resolve("ns.test"))
 
@@ -98,8 +103,8 @@ class Network:
         self.dnsmasq.send_signal(signal.SIGHUP)
         await_that(f"{name} resolves to {addresses}, in that order", lambda: resolve(name) == addresses)
 
-    def lose_first_name_server(self):
-        Path("resolv.conf").write_text(f"nameserver {DEAD[0]}\nnameserver {NAME_SERVER}\n")
+    def prefer_name_server(self, ip):
+        Path("resolv.conf").write_text(f"nameserver {ip}\nnameserver {NAME_SERVER}\n")
 
 
 def resolve(name):

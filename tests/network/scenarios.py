@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import drivers
-from network import NODE, OTHER_NODE, WITH_KEY, WITH_KEY_AND_LABEL, Network
+from network import DEAD, NODE, OTHER_NODE, WITH_KEY, WITH_KEY_AND_LABEL, Network
 from node import AUTHORITY, SIGNS, Node, certify
 from servers import await_that
 
@@ -72,7 +72,7 @@ def connect(
     certify(certified, root)
     trial.start(drivers.COLUMNS, Node(host, node, trust))
     if first_name_server_down:
-        trial.network.lose_first_name_server()
+        trial.network.prefer_name_server(DEAD[0])
 
     def check(client):
         cause = (refused or {}).get(client.name)

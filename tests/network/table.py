@@ -2,7 +2,9 @@
 
 from functools import partial as row
 
+from cluster import ALIASES, BALANCED, NAMES
 from drivers import ADMIN_COMMANDS, COLUMNS, LOCKERS
+from failovers import queued_waiters, silent_leader
 from network import (
     DEAD,
     DEAD_V6,
@@ -86,3 +88,20 @@ OUTAGES = {
     f"outage-{seconds:.1f}s": row(outage, seconds=seconds, tls=index % 2 == 0)
     for index, seconds in enumerate(4 + 13 * step / 19 for step in range(20))
 }
+
+# Each has the machine to itself, because a busy one would change leaders.
+CLUSTERS = {
+    f"{name}-{'following' if follows else 'not-following'}": row(case, follows=follows)
+    for name, case in {
+        "silent-leader-announced-names": row(silent_leader, listed=NAMES),
+        "silent-leader-unreachable-names": row(silent_leader, unreachable="all"),
+        "silent-leader-stale-successor": row(silent_leader, unreachable="followers"),
+        "silent-leader-and-name-server": row(silent_leader, loses_name_server=True),
+        "waiters-with-aliases": row(queued_waiters, listed=ALIASES),
+        "waiters-behind-balancer": row(queued_waiters, listed=[BALANCED]),
+    }.items()
+    for follows in (True, False)
+}
+
+ROWS = TABLE | OUTAGES | CLUSTERS
+DEFAULT_ROWS = [*TABLE, "silent-leader-stale-successor-following", "silent-leader-unreachable-names-not-following"]

@@ -1,11 +1,11 @@
-"""Runs one row inside the namespaces that `run` has made. Prints each client's failure, or null, as JSON."""
+"""Runs one row inside the namespaces that `run` has made. Prints each client's failure, or null, and its figures as JSON."""
 
 import json
 import sys
 
 from scenarios import Trial
-from table import OUTAGES, TABLE
+from table import ROWS
 
 trial = Trial()
-(TABLE | OUTAGES)[sys.argv[1]](trial)
-print(json.dumps({client.name: trial.failures.get(client.name) for client in trial.clients}))
+ROWS[sys.argv[1]](trial)
+print(json.dumps({client.name: [trial.failures.get(client.name), client.figures] for client in trial.clients}))
