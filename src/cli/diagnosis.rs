@@ -45,9 +45,10 @@ const GREETING: &[u8] = b"SHA-256 ";
 /// A request that a server for HTTP answers.
 const HTTP_REQUEST: &[u8] = b"GET /livez HTTP/1.1\r\nHost: ticketing\r\n\r\n";
 
-/// The remedy when every server answers, and none leads.
+/// The remedy when every server answers, and none serves. A full node with waiters answers too.
 const NO_LEADER_ADVICE: &str = "a majority of the nodes must be running and reach each other's \
-                                peer ports. `ticketing status` on a node shows what is wrong";
+                                peer ports, and the leader must not be full (MAX_CONNECTIONS). \
+                                `ticketing status` on a node shows what is wrong";
 
 /// The state of one address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]

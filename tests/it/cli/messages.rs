@@ -75,6 +75,22 @@ fn a_server_without_room_is_said_to_be_full() {
     unserved(&server.address, &[], "the server is full");
 }
 
+#[test]
+fn a_full_server_that_answers_on_a_spare_connection_has_its_limit_named() {
+    let server = Server::single(&["--max-connections", "1"]);
+    let _only = eventually("the one place has a waiter", PATIENCE, || {
+        let mut only = Raw::try_connect(&server.address, b"").ok()?;
+        for (key, owner) in [("held", 1), ("held", 2), ("after", 3)] {
+            only.try_send(acquire(key, 250, 250, owner)).ok()?;
+        }
+        // The second grant shows that the request before it has been queued.
+        only.reply().token();
+        only.reply().token();
+        Some(only)
+    });
+    fails(&server.address, &[], code::NO_SERVER, &["MAX_CONNECTIONS"]);
+}
+
 /// Starts a server with a certificate for `host`.
 fn serve(authority: &Authority, host: &str) -> (Server, TlsFiles) {
     let files = TlsFiles::new(authority);
