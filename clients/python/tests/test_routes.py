@@ -2,7 +2,10 @@
 
 import random
 import unittest
+from unittest import mock
 
+from ticketing._api.settings import Settings
+from ticketing._connection.connections import Connections
 from ticketing._connection.routes import ANNOUNCEMENT_TIMEOUT, LEADER_TIMEOUT, Routes
 
 
@@ -37,6 +40,17 @@ class Choice(unittest.TestCase):
         self.assertEqual([routes.stop_following(0), routes.stop_following(1)], [False, True])
         self.assertEqual(routes.follow("c"), 1)
 
+    def test_a_followed_leader_that_disconnects_is_awaited_until_there_is_news(self):
+        routes = Routes(["a", "b"], followed_max=1)
+        routes.follow("X")
+        for index, address in enumerate("abX"):
+            routes.connected(index, address, 0.0)
+            routes.leader_announced(index, "X", 0.0)
+        routes.disconnected(2, False, 1.0)
+        self.assertEqual(routes.choose(1.0), (None, 1.0 + LEADER_TIMEOUT))
+        routes.leader_announced(1, "X", 1.0)
+        self.assertEqual(routes.choose(1.0), ("b", None))
+
     def test_the_leader_is_found_whatever_was_announced_before(self):
         for seed in range(500):
             chance = random.Random(seed)
@@ -70,3 +84,18 @@ class Choice(unittest.TestCase):
                     routes.connected(node, session, now)
                 self.assertLess(refusals, 12, seed)
                 self.assertLess(now, 12 * LEADER_TIMEOUT, seed)
+
+
+class Moves(unittest.IsolatedAsyncioTestCase):
+    @mock.patch.object(Connections, "_keep_connected", mock.AsyncMock())
+    async def test_an_alias_keeps_its_calls_until_another_node_leads(self):
+        connections = Connections(Settings(["a:1"], "", None, True, None, None), mock.Mock(), mock.Mock())
+        alias, followed = mock.Mock(index=0), mock.Mock(index=1)
+        for session in alias, followed:
+            connections.session_opened(session)
+            connections.leader_announced(session, "X:1")
+            connections.served(session)
+        alias.superseded.assert_not_called()
+        connections.leader_announced(followed, "Y:1")
+        alias.superseded.assert_called()
+        await connections.close()

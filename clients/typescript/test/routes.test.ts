@@ -1,4 +1,4 @@
-/** The choices of a connection that all libraries share. */
+/** The choice of a connection when the list has aliases. */
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -34,4 +34,31 @@ test("connections are chosen as in the other libraries", () => {
       }
     }
   }
+});
+
+/** Returns routes whose leader has served as `a`, and is now also connected by its own name. */
+function followedLeader(superseded: string[]): Routes<string> {
+  const routes = new Routes<string>(["a", "b"], (session) => superseded.push(session), 1);
+  routes.follow("X");
+  for (const [index, address] of ["a", "b", "X"].entries()) {
+    routes.connected(index, address, 0);
+    routes.compareAnnouncement(index, "X", 0);
+    routes.leaderAnnounced(index, "X", 0);
+    if (index === 0) routes.answered(index);
+  }
+  return routes;
+}
+
+test("an alias keeps its calls when the leader's own name connects", () => {
+  const superseded: string[] = [];
+  assert.deepEqual(followedLeader(superseded).choose(0), { session: "X" });
+  assert.deepEqual(superseded, []);
+});
+
+test("a followed leader that disconnects is awaited until there is news", () => {
+  const routes = followedLeader([]);
+  routes.disconnected(2, { kind: "lost" }, 1000);
+  assert.deepEqual(routes.choose(1000), { waitUntil: 4000 });
+  routes.leaderAnnounced(1, "X", 1000);
+  assert.deepEqual(routes.choose(1000), { session: "b" });
 });

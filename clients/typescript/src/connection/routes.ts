@@ -44,7 +44,12 @@ type Announcement =
   /** A leader whose address is not configured. It may be a configured node by another name. */
   | "unlisted"
   /** The leader's index, and a number that grows with each announcement. */
-  | { readonly leader: number; readonly number: number };
+  | {
+      readonly leader: number;
+      readonly number: number;
+      /** True if the connection to that leader has ended since. */
+      awaitsNews?: boolean;
+    };
 
 interface ConnectedNode<S> {
   readonly session: S;
@@ -206,6 +211,10 @@ export class Routes<S> {
   /** The connection to the node at `index` has ended or could not be made. */
   disconnected(index: number, reason: DisconnectReason, now: number): void {
     const node = this.node(index);
+    for (const other of node.connected ? this.nodes : []) {
+      const announced = other.connected?.announced;
+      if (typeof announced === "object" && announced.leader === index) announced.awaitsNews = true;
+    }
     if (isRefusal(reason)) node.refused = true;
     node.connected = undefined;
     node.down = reason;
@@ -273,7 +282,9 @@ export class Routes<S> {
     const former = formerIndex === undefined ? undefined : this.node(formerIndex).connected;
     this.leader = index;
     this.updateLeaderless(now);
-    if (former && formerIndex !== index) this.superseded(former.session);
+    // The leader's alias keeps its calls when its own name connects. A repeated release would not report success.
+    const isAlias = formerIndex !== from && former?.named === address && !this.isConfigured(index);
+    if (former && formerIndex !== index && !isAlias) this.superseded(former.session);
     return index;
   }
 
@@ -350,9 +361,10 @@ export class Routes<S> {
   private triedFrom({ announced, since, isOutdated }: ConnectedNode<S>, searchingSince: number): number {
     if (isOutdated) return Math.max(this.leaderlessSince ?? since, searchingSince) + LEADER_TIMEOUT_MS;
     // A followed address may be unreachable from here, and another name of a configured one.
-    const namesConfigured = typeof announced === "object" && this.isConfigured(announced.leader);
+    // One that has just worked is worth the wait, because this node may have gone silent long ago.
+    const namesReachable = typeof announced === "object" && (announced.awaitsNews || this.isConfigured(announced.leader));
     const isLeaderUnknown =
-      announced === "nothing" ? !this.isCluster : !namesConfigured && !this.isConfigured(this.leader);
+      announced === "nothing" ? !this.isCluster : !namesReachable && !this.isConfigured(this.leader);
     if (isLeaderUnknown) return since + ANNOUNCEMENT_TIMEOUT_MS;
     return Math.max(this.leaderlessSince ?? since, since) + LEADER_TIMEOUT_MS;
   }

@@ -360,7 +360,9 @@ class Connections:
         self._dial_leader(self._routes.leader_announced(session.index, address, self._loop.time()))
         if address != self._referred_to:
             self._referred_to = None
-        self._supersede(former)
+        # The leader's alias keeps its calls when its own name connects. A repeated release would not report success.
+        if former is None or former is session or not self._routes.names_followed_leader(former.index):
+            self._supersede(former)
         named = self._routes.leader()
         if former is not None and named is not None and named not in (former, session):
             self._loop.call_later(HEARSAY_TIMEOUT, self._doubt, named, named.replies, former)

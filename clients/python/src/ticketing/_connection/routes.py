@@ -50,6 +50,8 @@ class _Node(Generic[Session]):
         #: The address in its last ``L`` on this connection.
         self.named: str | None = None
         self.is_outdated = False
+        #: True if the connection to the leader that it announced has ended since.
+        self.awaits_news = False
 
 
 class Routes(Generic[Session]):
@@ -107,6 +109,10 @@ class Routes(Generic[Session]):
     def announces_itself(self, index: int) -> bool:
         return self._nodes[index].session is not None and self._nodes[index].leader == index
 
+    def names_followed_leader(self, index: int) -> bool:
+        leader = self._leader
+        return leader is not None and leader >= self._configured and self._nodes[index].leader == leader
+
     def is_connected(self) -> bool:
         return any(node.session is not None for node in self._nodes)
 
@@ -130,6 +136,9 @@ class Routes(Generic[Session]):
     def disconnected(self, index: int, refused: bool, now: float) -> None:
         """The connection has ended, or could not be made. ``refused``: the node refused to serve."""
         node = self._nodes[index]
+        if node.session is not None:
+            for other in self._nodes:
+                other.awaits_news |= other.leader == index
         node.refused |= refused
         node.session, node.named, node.is_outdated = None, None, False
         if self._served == index:
@@ -175,6 +184,7 @@ class Routes(Generic[Session]):
         leader = self._find(address)
         self._nodes[source].announced = self._announcements
         self._nodes[source].leader = leader
+        self._nodes[source].awaits_news = False
         if leader is None:
             return None
         node = self._nodes[leader]
@@ -252,6 +262,8 @@ class Routes(Generic[Session]):
         if node.announced:
             # A followed address may be unreachable from here, and another name of a configured one.
             is_leader_unknown = not self._is_configured(node.leader) and not self._is_configured(self._leader)
+            # One that has just worked is worth the wait, because this node may have gone silent long ago.
+            is_leader_unknown &= not node.awaits_news
         else:
             is_leader_unknown = not self._is_cluster
         if is_leader_unknown:
