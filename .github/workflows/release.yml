@@ -9,6 +9,11 @@ on:
 permissions:
   contents: read
 
+# Git 3.0 defaults to SHA-256 and reftable, with which Go 1.19 and `cargo package` fail.
+env:
+  GIT_DEFAULT_HASH: sha1
+  GIT_DEFAULT_REF_FORMAT: files
+
 jobs:
   check:
     runs-on: ubuntu-24.04
@@ -63,7 +68,7 @@ jobs:
       - uses: actions/setup-node@v6
         with: { node-version: 20 }
       - uses: azure/setup-helm@v5
-        with: { version: v4.2.0 }
+        with: { version: v4.2.4 }
       - run: rustup toolchain install && pip install --requirement deploy/release/requirements.txt && npm install --global typescript@5.9.3
       - run: sudo apt-get update && sudo apt-get install --yes qemu-user-static binutils-aarch64-linux-gnu libc6-arm64-cross maven
       # Ubuntu's Maven, as in the gate. The runner's own follows the newest release.
@@ -126,7 +131,7 @@ jobs:
           node-version: 24
       - if: matrix.destination == 'registry'
         uses: azure/setup-helm@v5
-        with: { version: v4.2.0 }
+        with: { version: v4.2.4 }
       - uses: actions/download-artifact@v8
         with:
           name: release-files

@@ -93,7 +93,7 @@ class StandIns(SimpleHTTPRequestHandler):
 
     def find_tag(self, body: bytes) -> object:
         tag = json.loads(body)["variables"]["tagName"]
-        commit = subprocess.check_output(["git", "-C", f"{self.directory}/remote.git", "rev-parse", tag], text=True)
+        commit = subprocess.check_output(["git", f"--git-dir={self.directory}/remote.git", "rev-parse", tag], text=True)
         return {"data": {"repository": {"ref": {"id": commit}}}}
 
     def release(self, body: bytes) -> object:

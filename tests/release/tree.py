@@ -45,6 +45,9 @@ class Tree:
             "HOME": str(work / "home"),
             "LANG": "C.UTF-8",
             "RUSTUP_HOME": os.environ.get("RUSTUP_HOME", str(Path.home() / ".rustup")),
+            # Git 3.0 defaults to SHA-256 and reftable, with which Go 1.19 and `cargo package` fail.
+            "GIT_DEFAULT_HASH": "sha1",
+            "GIT_DEFAULT_REF_FORMAT": "files",
         }
         listed = subprocess.check_output(
             ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"], cwd=ROOT
@@ -54,6 +57,8 @@ class Tree:
                 (self.root / path).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy(ROOT / path, self.root / path, follow_symlinks=False)
         (work / "home/.gitconfig").write_text("[user]\nname = test\nemail = test@example.org\n")
+        # Go and the tests run git inside bare repositories, which Git 3.0 refuses by default.
+        self.run("git", "config", "--global", "safe.bareRepository", "all")
         self.run("git", "init", "--quiet", "--initial-branch=main")
         # A repack in the background would race with the removal of the copy.
         self.run("git", "config", "maintenance.auto", "false")
