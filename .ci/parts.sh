@@ -190,9 +190,8 @@ part_proxies() {
             --start-directory tests/proxies
     fi
     # A current nginx has other defaults than Debian's.
-    current=$(realpath --canonicalize-missing "$target/tools/nginx-1.31.1")
-    if [ -x "$current/sbin/nginx" ] || obtain "a current nginx" from_conda "$current" nginx=1.31.1; then
-        run env SERVER_BINARY="$server" PROXIES="$current" python3 -B -m unittest discover --verbose \
+    if pinned nginx conda nginx=1.31.1; then
+        run env SERVER_BINARY="$server" PROXIES="$prefix" python3 -B -m unittest discover --verbose \
             --start-directory tests/proxies -k nginx_recipe_sends -k nginx_recipe_survives
     fi
 }
@@ -247,10 +246,8 @@ part_typescript_client() {
     install tsc node-typescript || true
     client typescript
     # Debian's compiler is the oldest supported one. A current one also checks the released programs.
-    current=$(realpath --canonicalize-missing "$target/tools/typescript-5.9.3")
-    tsc=$current/lib/node_modules/typescript/bin/tsc
-    if [ -f "$tsc" ] || obtain "a current TypeScript" from_conda "$current" typescript=5.9.3; then
-        run env PATH="$PATH:$current/bin" clients/typescript/check-types "$tsc"
+    if pinned typescript conda typescript=5.9.3; then
+        run env PATH="$PATH:$prefix/only/node" clients/typescript/check-types "$prefix/lib/node_modules/typescript/bin/tsc"
     fi
 }
 
@@ -276,7 +273,7 @@ part_network() {
 
 # All of that table's rows with a cluster. The part `network` has two of them.
 part_aliases() {
-    part_network silent-leader waiters
+    part_network silent-leader waiters reset-successor watch
 }
 
 # The pinned seeds, and those that follow from the gate's.
@@ -287,10 +284,17 @@ part_simulation() {
     run nice "$target/simulation/simulation" --brief --seeds "$seed..$((seed + count))"
 }
 
-# Checks that all patches apply, and plants those that the day decides. All have their turn within two weeks.
-part_planted_bugs() {
+# Checks that all patches apply: the planted bugs, and those that make the next version.
+part_patches() {
     run cargo test --locked "${checking_tools[@]}" -- --ignored every_patch_with_a_bug
     grep -q '^test every_patch_with_a_bug.* ok$' "$logs/$part.log"
+    # As one input, so that each is checked against the result of those before it.
+    cat tests/it/next_version/next-version.patch jepsen/failpoints.patch tests/simulation/two-versions.patch |
+        run git apply --check
+}
+
+# Plants the bugs that the day decides. All have their turn within two weeks.
+part_planted_bugs() {
     install_cluster_tools
     install_fault_tools
     run jepsen/bugs/run --turn $(($(date +%s) / 86400)) 8
@@ -298,7 +302,7 @@ part_planted_bugs() {
 
 part_fuzzing() {
     if install c++ g++ &&
-        { cargo fuzz --version || obtain cargo-fuzz run cargo install --locked --debug cargo-fuzz@0.13.2; } &&
+        pinned_tool cargo-fuzz cargo cargo-fuzz@0.13.2 &&
         cp Cargo.lock tests/fuzz/ && run cargo fetch --manifest-path tests/fuzz/Cargo.toml; then
         run env FUZZ_SEED="$seed" tests/fuzz/run 30
     else
@@ -489,7 +493,7 @@ part_dependencies() {
 # A test whose tool is missing fails if CI is set, and is reported as skipped otherwise.
 part_recipes() {
     install pg_ctlcluster postgresql || true
-    conda_tool mysqld mysql-server=9.6 mysql-client=9.6 || true
+    conda_tool mysqld,mysql mysql-server=9.6 mysql-client=9.6 || true
     conda_tool minio minio-server=2025.01.20 || true
     conda_tool tofu opentofu=1.11 || true
     install systemd-analyze systemd || true
@@ -498,8 +502,7 @@ part_recipes() {
     install faketime faketime || true
     install sqlite3 sqlite3 || true
     install /usr/share/zoneinfo/UTC tzdata
-    export PYTHONPATH=$target/boto3
-    python3 -c 'import boto3' || run python3 -m pip install --quiet --target "$PYTHONPATH" boto3==1.43.11 || true
+    python_tools boto3 boto3==1.43.11
     run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents
 }
 
@@ -521,7 +524,8 @@ part_book() {
 
 # The manifests, without a cluster.
 part_kubernetes() {
-    if conda_tool kubectl kubernetes-client=1.34.3 && python_tools kubernetes kubernetes-validate==1.37.0; then
+    python_tools kubernetes kubernetes-validate==1.37.0
+    if conda_tool kubectl kubernetes-client=1.34.3 && python3 -c 'import kubernetes_validate'; then
         conda_tool helm kubernetes-helm=4 || true
         run python3 deploy/test/kubernetes.py "$server"
     else
@@ -550,12 +554,13 @@ part_real_kubernetes() {
     install javac default-jdk-headless
     install go golang-go
     install /usr/bin/python3 python3
-    conda_tool coredns coredns prometheus kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4 etcd cni-plugins
+    pinned control-plane conda kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4 \
+        coredns prometheus etcd cni-plugins || return 0
     # Debug builds need more CPU than the pods get, and then let leases expire.
     if released=$(PROFILE=release tests/it/released_version/build ba1e580a); then
         run cargo build --release --locked --bin ticketing
         optional "root, containerd and runc" deploy/test/real-kubernetes/run \
-            "$target/release/ticketing" "$released" "$target/tools/coredns"
+            "$target/release/ticketing" "$released" "$prefix"
     else
         [ $? = 2 ]
         not_run "the real Kubernetes needs the history of the repository"
@@ -565,12 +570,13 @@ part_real_kubernetes() {
 # on_oldest_glibc ARCHITECTURE PLATFORM [COMMAND...]: tests a release's binary with the glibc 2.28 of that conda platform.
 on_oldest_glibc() {
     install patchelf patchelf
-    glibc=$(realpath --canonicalize-missing "$target/tools/glibc-$1")
-    sysroot=$glibc/$1-conda-linux-gnu/sysroot
-    [ -d "$sysroot" ] || obtain "glibc 2.28" from_conda "$glibc" "sysroot_$2=2.28"
-    curl=$(realpath --canonicalize-missing "$target/tools/current-curl")
-    [ -x "$curl/bin/curl" ] || obtain "a current curl" from_conda "$curl" curl=8 'openssl>=3.5'
-    run env CURL="$curl/bin/curl" "${@:3}" tests/platforms/run "$target/dist/$1/ticketing" "$sysroot"
+    pinned "glibc-$1" conda "sysroot_$2=2.28" || return 0
+    sysroot=$prefix/$1-conda-linux-gnu/sysroot
+    curl=curl
+    if pinned current-curl conda curl=8 'openssl>=3.5'; then
+        curl=$prefix/bin/curl
+    fi
+    run env CURL="$curl" "${@:3}" tests/platforms/run "$target/dist/$1/ticketing" "$sysroot"
 }
 
 # The binary as it is shipped for x86-64, under the end-to-end tests.

@@ -35,9 +35,27 @@ SKIPS = [
 ]
 
 
-class Gate(unittest.TestCase):
+# Stands in for micromamba, pip and cargo. Its programs print the pin, from a file that they find by their own path.
+INSTALLER = """
+folder=$(dirname "$0")/..
+for pin; do
+    case $previous in --prefix | --root) folder=$pin ;; --requirement) pin=$(cat "$pin") ;; esac
+    previous=$pin
+done
+echo "$pin" >>installed
+mkdir -p "$folder/bin"
+echo "$pin" >>"$folder/version"
+for name in tool second openssl python3.9; do
+    printf '#!/bin/sh\\ncat "$(dirname "$0")/../version"' >"$folder/bin/$name"
+    chmod +x "$folder/bin/$name"
+done
+eval "$AFTERWARDS"
+"""
+
+
+class CopiedGate(unittest.TestCase):
     def setUp(self):
-        self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.root = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="the gate's ")))
         shutil.copytree(HERE, self.root / ".ci")
         self.program("apt-get", "exit 100")
         self.program("micromamba", "exit 1")
@@ -52,6 +70,65 @@ class Gate(unittest.TestCase):
         environment = {"PATH": f"{self.root}:{os.environ['PATH']}", "CI": ci}
         ended = subprocess.run([self.root / ".ci/run", part], env=environment, capture_output=True, check=False)
         return ended.returncode, re.findall(f"^not run in {part}: (.*)", ended.stdout.decode(), re.MULTILINE)
+
+
+class Pins(CopiedGate):
+    KINDS = ("conda_tool tool", "python_tools library", "pinned_tool tool cargo")
+
+    def setUp(self):
+        super().setUp()
+        for name in ("micromamba", "pip", "cargo"):
+            self.program(name, INSTALLER)
+        self.program("python3", 'mkdir -p "$3/bin"; cp pip "$3/bin"')
+        for name in ("tool", "second", "openssl"):
+            self.program(name, "echo host")
+
+    def output(self, setup, commands="tool"):
+        self.assertEqual(self.gate(f"{setup}\n({commands}) >output"), (0, []), setup)
+        return (self.root / "output").read_text().split()
+
+    def test_a_pin_wins_over_the_host_and_is_installed_again_only_when_it_changes(self):
+        for kind in self.KINDS:
+            for pin in ("v1", "v1", "v2"):
+                self.assertEqual(self.output(f"{kind} {pin}"), [pin], kind)
+        self.assertEqual((self.root / "installed").read_text().split(), ["v1", "v2"] * len(self.KINDS))
+
+    def test_a_pin_may_change_inside_a_file(self):
+        for pin in ("v1", "v2"):
+            self.assertEqual(self.output(f"echo {pin} >pins; python_tools library --requirement pins"), [pin])
+
+    def test_only_the_named_commands_hide_those_of_the_host(self):
+        self.assertEqual(self.output("conda_tool tool,second v1", "tool; second; openssl"), ["v1", "v1", "host"])
+
+    def test_a_pin_that_lacks_its_command_fails_the_part(self):
+        self.assertEqual(self.gate("conda_tool sh v1 || true", ci=""), (1, []))
+
+    def test_a_failed_installation_is_a_skip_and_leaves_the_tool_of_the_host(self):
+        for kind in self.KINDS:
+            self.output(f"{kind} v1")
+            code, skips = self.gate(f'AFTERWARDS=false {kind} v2; [ "$(tool)" = host ]', ci="")
+            self.assertEqual((code, len(skips)), (0, 1), kind)
+
+    def test_an_interrupted_installation_is_repeated(self):
+        self.gate("""AFTERWARDS='echo half >"$folder/version"; kill -9 $$' conda_python 3.9""")
+        self.assertEqual(self.output("conda_python 3.9", '"$python"'), ["python=3.9"])
+
+    def test_parts_side_by_side_share_one_installation(self):
+        together = "for _ in 1 2 3; do (AFTERWARDS='sleep 0.3' conda_tool tool v1; tool >>seen) & done; wait"
+        self.assertEqual(self.output(together, "cat seen installed"), ["v1"] * 4)
+
+    def test_a_moved_folder_is_installed_again(self):
+        self.output("conda_tool tool v1")
+        self.assertEqual(self.output("mkdir new; mv target/tools new; target=new; conda_tool tool v1"), ["v1"])
+
+    def test_no_part_installs_a_pin_by_itself(self):
+        parts = (HERE / "parts.sh").read_text()
+        self.assertEqual(re.findall(r"pip install|cargo install|micromamba create", parts), [])
+
+
+class Gate(CopiedGate):
+    def test_the_quick_gate_checks_the_patches(self):
+        self.assertIn("patches", self.schedule()[0])
 
     def test_a_skip_is_always_reported_and_fails_in_ci(self):
         for body in SKIPS:

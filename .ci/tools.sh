@@ -55,31 +55,47 @@ from_apt() (
     } 9>&-
 ) 9>"$logs/apt.lock"
 
-# conda_tool COMMAND PACKAGE...: the same for what Debian does not have. Fails without micromamba.
-conda_tool() {
+# The host's libraries would come before the pinned ones.
+unset PYTHONPATH
+# Cargo looks for a subcommand in this folder first, unless PATH gives the folder a place.
+PATH+=:${CARGO_HOME:-~/.cargo}/bin
+
+# pinned NAME REGISTRY ARGUMENT...: installs with `.ci/pin`, whatever the host has, and sets `prefix` to the folder.
+# A name must have the same pin in all parts, or they would replace each other's tools.
+pinned() {
     prefix=$(realpath --canonicalize-missing "$target/tools/$1")
-    PATH+=:$prefix/bin
-    command -v "$1" >/dev/null || obtain "$1" from_conda "$prefix" "${@:2}"
+    obtain "$1" run .ci/pin "$prefix" "${@:2}"
+}
+
+# pinned_tool COMMAND[,COMMAND...] REGISTRY PACKAGE...: puts only these commands first in PATH, because a package may
+# bring its own python3, openssl or curl. Without the pin it reports a skip, and fails unless the host has the commands.
+pinned_tool() {
+    local name names
+    IFS=, read -r -a names <<<"$1"
+    if ! pinned "${names[0]}" "${@:2}"; then
+        type "${names[@]}"
+        return
+    fi
+    for name in "${names[@]}"; do
+        [ -d "$prefix/only/$name" ] || { echo "${*:3} has no command $name" && exit 1; }
+        PATH=$prefix/only/$name:$PATH
+    done
+}
+
+conda_tool() {
+    pinned_tool "$1" conda "${@:2}"
 }
 
 # conda_python VERSION: installs that Python, and sets `python` to its path. A version manager may have a shim of
 # the same name that only fails.
 conda_python() {
-    prefix=$(realpath --canonicalize-missing "$target/tools/python$1")
-    python=$prefix/bin/python$1
-    [ -x "$python" ] || obtain "python$1" from_conda "$prefix" "python=$1"
-}
-
-from_conda() {
-    # micromamba refuses a folder that an interrupted attempt has left.
-    rm -rf "$1"
-    run timeout 300 micromamba create --quiet --yes --prefix "$1" --channel conda-forge "${@:2}"
+    pinned "python$1" conda "python=$1" && python=$prefix/bin/python$1
 }
 
 # python_tools NAME PACKAGE...: installs packages from PyPI in an environment of their own, and puts it first in PATH.
+# If that fails, it reports a skip, and the part continues with the host's packages.
 python_tools() {
-    prefix=$(realpath --canonicalize-missing "$target/tools/$1")
-    [ -x "$prefix/bin/pip" ] || run python3 -m venv "$prefix"
-    obtain "$1" run "$prefix/bin/pip" install --quiet --disable-pip-version-check --no-compile "${@:2}" || return
-    PATH=$prefix/bin:$PATH
+    if pinned "$1" pypi "${@:2}"; then
+        PATH=$prefix/bin:$PATH
+    fi
 }

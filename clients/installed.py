@@ -30,6 +30,9 @@ SUITE_TIMEOUT = 1800
 FRAMEWORKS = ["celery==5.7.0", "gunicorn==27.0.1", "pytest==9.2.0", "uvicorn==0.58.0", "uvloop==0.24.0"]
 FRAMEWORKS += ["apscheduler==3.11.4", "django==5.2.20", "gevent==26.9.0", "eventlet==0.41.4", "freezegun==1.5.5"]
 
+#: Git 3.0 defaults to SHA-256 and reftable, with which Go 1.19 cannot fetch a module.
+GIT_FORMATS = {"GIT_DEFAULT_HASH": "sha1", "GIT_DEFAULT_REF_FORMAT": "files"}
+
 #: Debian's Maven plugins, with which no registry is needed.
 DEBIAN_MAVEN = Path("/usr/share/maven-repo")
 
@@ -72,7 +75,7 @@ class Project:
             self.run("go", "mod", "edit", "-module=ticketing", root / "clients/go/go.mod")
         author = ["-c", "user.name=test", "-c", "user.email=test@example.invalid"]
         for command in (["init", "--quiet"], ["add", "."], [*author, "commit", "--quiet", "--message", "Add it"]):
-            self.run("git", "-C", root, *command)
+            self.run("git", "-C", root, *command, **GIT_FORMATS)
         return root.as_uri()
 
     def examples(self, fence: str) -> list[str]:
@@ -102,10 +105,8 @@ def require_licences(files: Iterable[str | Path]) -> None:
 
 def check_python(project: Project) -> None:
     python = project.cache / "venv/bin/python"
-    if not python.exists():
-        project.run("python3", "-m", "venv", project.cache / "venv")
+    project.run(CLIENTS.parent / ".ci/pin", project.cache / "venv", "pypi", *FRAMEWORKS)
     install = [str(python), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
-    project.run(*install, *FRAMEWORKS)
     project.run(*install, "--target", "from-git", f"git+{project.repository()}#subdirectory=clients/python")
     require_licences(project.folder.glob("from-git/ticketing_client-*/licenses/*"))
     project.run(python, "-S", "-c", "import ticketing.blocking", PYTHONPATH="from-git")
@@ -128,13 +129,17 @@ def check_go(project: Project) -> None:
     module = "example.invalid/repository.git/clients/go"
     # git maps the host to the local repository, and may use no other transport.
     offline = {
-        "GIT_CONFIG_COUNT": "3",
+        **GIT_FORMATS,
+        "GIT_CONFIG_COUNT": "4",
         "GIT_CONFIG_KEY_0": f"url.{project.repository()}.insteadOf",
         "GIT_CONFIG_VALUE_0": "https://example.invalid/repository",
         "GIT_CONFIG_KEY_1": "protocol.allow",
         "GIT_CONFIG_VALUE_1": "never",
         "GIT_CONFIG_KEY_2": "protocol.file.allow",
         "GIT_CONFIG_VALUE_2": "always",
+        # Go runs git inside the bare repositories of its cache, which Git 3.0 refuses by default.
+        "GIT_CONFIG_KEY_3": "safe.bareRepository",
+        "GIT_CONFIG_VALUE_3": "all",
         "GOPRIVATE": "example.invalid",
         "GOPROXY": "off",
         "GOMODCACHE": str(project.folder / "modules"),

@@ -13,6 +13,11 @@ on:
 permissions:
   contents: read
 
+# Git 3.0 defaults to SHA-256 and reftable, with which Go 1.19 and `cargo package` fail.
+env:
+  GIT_DEFAULT_HASH: sha1
+  GIT_DEFAULT_REF_FORMAT: files
+
 jobs:
   plan:
     runs-on: ubuntu-24.04
@@ -57,8 +62,6 @@ jobs:
       - uses: actions/setup-node@v6
         with: { node-version: 20 }
       - run: npm install --global typescript@5.9.3
-      # The gate installs its pinned version of a tool only if the command is missing.
-      - run: type -aP helm kubectl mysql mysqld | xargs sudo rm --force
       # The gate installs everything else itself.
       - uses: mamba-org/setup-micromamba@v3
         with:
