@@ -19,6 +19,7 @@ pub mod cluster;
 pub mod command_line;
 pub mod connect;
 pub mod data;
+mod destination;
 mod diagnosis;
 mod dial;
 mod doubtful_values;

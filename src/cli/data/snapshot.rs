@@ -16,6 +16,7 @@ use super::new_cluster::{NewClusterArgs, job_count};
 use super::stopped_node::StoppedNode;
 use crate::cli::admin_client::{ANSWER_BYTES_MAX, AdminArgs};
 use crate::cli::answering_nodes::AnsweringNodes;
+use crate::cli::destination::{self, Destination};
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
 use crate::cli::format::{FormatArgs, OutputFormat};
@@ -80,7 +81,15 @@ pub fn run(command: &SnapshotCommand) -> Result<(), CliError> {
 }
 
 async fn save(args: &SaveArgs) -> Result<(), CliError> {
-    let is_stream = args.file.as_os_str() == STANDARD_STREAM;
+    let destination = match args.file.as_os_str() == STANDARD_STREAM {
+        true => Destination::StandardOutput,
+        false => Destination::of(&args.file),
+    };
+    if destination == Destination::Special {
+        let advice = "pass - instead, and redirect standard output";
+        return Err(failure(destination::refusal(&args.file), advice));
+    }
+    let is_stream = destination == Destination::StandardOutput;
     if is_stream && io::stdout().is_terminal() {
         return Err(CliError::usage(
             "a backup is binary: redirect standard output",
@@ -99,6 +108,7 @@ async fn save(args: &SaveArgs) -> Result<(), CliError> {
         return written.map_err(|error| failure("standard output", error));
     }
     write(&args.file, &answer.body).map_err(|error| failure(args.file.display(), error))?;
+    destination.warn_if_link(&args.file);
     show(backup, args.admin.output() == OutputFormat::Json);
     Ok(())
 }

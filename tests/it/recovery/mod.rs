@@ -5,6 +5,7 @@ mod corrupt_reads;
 pub(crate) mod disks;
 mod full_disks;
 pub(crate) mod jobs;
+mod links;
 mod members;
 mod mistakes;
 mod new_cluster;

@@ -23,6 +23,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use crate::cli::destination::{self, Destination};
 use crate::cli::error::CliError;
 use crate::input::{secrets, text};
 
@@ -147,9 +148,21 @@ impl Directory {
         free.expect("a directory has fewer entries")
     }
 
+    /// Fails if one of `files` is a link that must not be replaced.
+    pub(super) fn check_replaceable(&self, files: &[NewFile]) -> Result<(), CliError> {
+        for path in files.iter().map(|file| self.join(&file.path)) {
+            if let Destination::StandardOutput | Destination::Special = Destination::of(&path) {
+                let line = format!("{}: nothing was changed", destination::refusal(&path));
+                return Err(CliError::failure(line));
+            }
+        }
+        Ok(())
+    }
+
     /// Writes `files` in their order, after copying those that exist to an archive, which it
     /// returns. After an interruption, only some of them are new.
     pub(super) fn update(&self, files: Vec<NewFile>) -> Result<PathBuf, CliError> {
+        self.check_replaceable(&files)?;
         let (archive, mut copies) = (self.free_archive(), Vec::new());
         for NewFile { path, .. } in files.iter().filter(|file| self.join(&file.path).exists()) {
             let copy = match path.strip_prefix(NODES) {
@@ -168,7 +181,10 @@ impl Directory {
     fn replace(&self, file: NewFile) -> Result<(), CliError> {
         let (partial, path) = (self.join(PARTIAL), file.path.clone());
         self.stage(&[file])?;
-        rename(&partial.join(&path), &self.join(path))?;
+        let target = self.join(&path);
+        let destination = Destination::of(&target);
+        rename(&partial.join(path), &target)?;
+        destination.warn_if_link(&target);
         fs::remove_dir_all(&partial).map_err(about(&partial))
     }
 

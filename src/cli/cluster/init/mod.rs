@@ -345,6 +345,7 @@ fn open_admin(args: &InitArgs) -> Result<(), CliError> {
     let mut files = admin::files(&nodes, &shared, &std::path::absolute(&args.dir)?);
     files.push(token);
     files.retain(|file| !directory.join(&file.path).exists());
+    directory.check_replaceable(&updated)?;
     // The token comes first, so that a repeated run finds it.
     directory.add(&files)?;
     directory.update(updated)?;
