@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use crate::cli::error::CliError;
 use crate::cli::exit::EXIT_FAILURE;
 use crate::cli::server_settings::ServerSettings;
-use crate::config::{Config, ShownSetting};
+use crate::config::{Config, LogFormat, ShownSetting};
 use crate::logging::{Log, LogFilter};
 use crate::{VERSION, node};
 
@@ -35,6 +35,7 @@ pub fn run(args: &ServeArgs) -> Result<(), CliError> {
         .map_err(|error| CliError::failure(format!("the log could not start: {error}")))?;
     log_start(&config, &args.settings);
     raise_file_limit();
+    let is_json = matches!(config.log_format, LogFormat::Json);
     // Sessions and the driver share one thread: waking a second one costs more than a request does.
     // Raft, the disk and the admin endpoint have threads of their own.
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -45,6 +46,10 @@ pub fn run(args: &ServeArgs) -> Result<(), CliError> {
         Err(error) => Err(node::Error::Runtime(error)),
     };
     outcome.map_err(|error| {
+        if is_json {
+            // A log shipper may drop the plain line.
+            tracing::error!(%error, "the node has failed");
+        }
         // Through the log's queue, so that it is the last line.
         log.fail(error);
         CliError::silent(EXIT_FAILURE)

@@ -406,3 +406,25 @@ fn data_that_this_program_does_not_know_or_cannot_trust_is_refused_and_left_alon
         Frame::released(token, "k")
     );
 }
+
+#[test]
+fn a_json_log_has_the_cause_of_a_failed_start_before_the_plain_line() {
+    let _gate = gate::shared();
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let port = taken.local_addr().expect("an address").port().to_string();
+    for (format, objects) in [("json", 1), ("text", 0)] {
+        let mut command = binary();
+        command.args(["serve", "--bind", "127.0.0.1", "--port", &port]);
+        command.args(["--admin-bind", "off", "--log-format", format]);
+        let ended = output(command, SETTLE);
+        let (plain, log) = (complaint(&ended), String::from_utf8_lossy(&ended.stderr));
+        assert_eq!(log.lines().last(), Some(plain.as_str()));
+        let errors: Vec<_> = log.lines().filter(|line| line.contains("ERROR")).collect();
+        assert_eq!(errors.len(), objects, "{log}");
+        for line in errors {
+            let object: serde_json::Value = serde_json::from_str(line).expect("an object");
+            let cause = plain.strip_prefix("ticketing: ");
+            assert_eq!(object["fields"]["error"].as_str(), cause);
+        }
+    }
+}
