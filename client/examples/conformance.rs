@@ -149,7 +149,12 @@ async fn acquire_all(client: Client, call: String, instruction: Value, mut order
 }
 
 async fn watch(client: Client, call: String, instruction: Value, mut orders: Orders) {
-    let mut watch = client.watch(instruction["key"].as_str().expect("a key"));
+    let watch = client.watch(instruction["key"].as_str().expect("a key"));
+    let mut watch = watch.on_contact(|has_contact| {
+        if !has_contact {
+            eprintln!("a watch has lost contact");
+        }
+    });
     loop {
         let holders = tokio::select! {
             _ = orders.recv() => return report(&call, "cancelled", json!({})),

@@ -24,9 +24,36 @@ const (
 //     whatever the identity's rights. At level 1 the probes of legacy.go do this job.
 //   - A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server
 //     with a backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
+//   - An outdated connection whose machine was reset. It would never announce that its node now leads, so it gets one
+//     keep-alive, which that machine answers with a reset. Not at once: a former leader may be closing the connection,
+//     and a reset could discard its refusals.
 type heartbeat struct {
 	isTicking, isPinging bool
 	quietTicks           int
+	keepAliveTimer       *time.Timer
+}
+
+// scheduleKeepAlive writes a keep-alive after one tick, if the session is idle then.
+func (s *session) scheduleKeepAlive() {
+	s.cancelKeepAlive()
+	s.keepAliveTimer = time.AfterFunc(tickInterval, func() {
+		s.client.mu.Lock()
+		defer s.client.mu.Unlock()
+		if !s.isEnded && s.isIdle() {
+			s.output = append(s.output, keepAlive...)
+			s.wake()
+		}
+	})
+}
+
+func (s *session) cancelKeepAlive() {
+	if s.keepAliveTimer != nil {
+		s.keepAliveTimer.Stop()
+	}
+}
+
+func (s *session) isIdle() bool {
+	return len(s.acquires)+len(s.queries)+len(s.releases) == 0
 }
 
 // beforeAcquire pings unless that is being done anyway, and starts the heartbeat.
@@ -79,7 +106,7 @@ func (c *connections) foundDead(dead *session) {
 	// A firewall that forgot one connection has probably forgotten all, as none has brought news of a leader. Finding
 	// them dead one by one would take seconds for each.
 	for index := range c.routes.nodes {
-		if s := c.routes.nodes[index].session; s != nil && len(s.acquires)+len(s.queries)+len(s.releases) == 0 {
+		if s := c.routes.nodes[index].session; s != nil && s.isIdle() {
 			s.end(endReplaced, "")
 		}
 	}

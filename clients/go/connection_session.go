@@ -310,6 +310,7 @@ func (s *session) end(reason endReason, text string) {
 	}
 	s.isEnded = true
 	close(s.ended)
+	s.cancelKeepAlive()
 	isRefused := reason == endRefused || reason == endNotLeading || reason == endAuth
 	if len(s.acquires) > 0 && !isRefused {
 		// After a plain close the kernel keeps sending, so an acquire could be granted after an outage, when its call

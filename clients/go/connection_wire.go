@@ -32,6 +32,8 @@ const (
 	specialFormToken = math.MaxUint64
 	// pingFrame shows a server at level 3 that the client is alive.
 	pingFrame = "p\n"
+	// keepAlive is ignored by every server.
+	keepAlive = "\n"
 )
 
 // A refusalCause is the reason in a 'b'.

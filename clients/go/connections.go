@@ -351,6 +351,7 @@ func (c *connections) leaderAnnounced(source int, address string) {
 	}
 	for _, outdated := range c.routes.compareAnnouncement(source, address, time.Now()) {
 		outdated.superseded()
+		outdated.scheduleKeepAlive()
 	}
 	former := c.routes.leader
 	c.follow(address)

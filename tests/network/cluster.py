@@ -6,8 +6,9 @@ import ssl
 import subprocess
 import threading
 import urllib.request
+from pathlib import Path
 
-from network import ADMIN_PORT, BALANCER, CLIENT_PORT, MEMBERS, nft
+from network import ADMIN_PORT, BALANCER, CLIENT_PORT, MEMBERS, nft, run
 from node import TOKENS, certify
 from servers import BINARY, PATIENCE, await_that
 
@@ -73,6 +74,27 @@ class Cluster:
 
     def leader(self, among=INDEXES):
         return await_that("a node leads", lambda: [i for i in among if "\nticketing_active 1" in self.get(i, "/metrics")])[0]
+
+    def transfer(self, successor):
+        admins = ",".join(f"{member}:{ADMIN_PORT}" for member in MEMBERS)
+        settings = {**TOKENS, "TICKETING_ADMIN_ADDRS": admins}
+        run(BINARY, "leader", "transfer", "--yes", f"--to={NAMES[successor]}:{CLIENT_PORT}", env=settings)
+
+    def reset(self, index):
+        """Restarts a node as after a power cut: no FIN reaches its clients, and its sockets are forgotten."""
+        Path("/proc/sys/net/ipv4/tcp_orphan_retries").write_text("1")
+        sockets = ["ss", "--tcp", "--no-header", "src", f"{MEMBERS[index]}:{CLIENT_PORT}"]
+        with self.silent(index):
+            self.processes[index].kill()
+            self.processes[index].wait(PATIENCE)
+            await_that("its sockets are gone", lambda: not run(*sockets))
+        self.start(index)
+        self.await_ready()
+
+    def leave_behind(self, leader, follower):
+        """Commits an entry that the follower does not receive, so that it cannot win the next election."""
+        nft(f"add rule ip cluster input ct mark {GROUPS[leader]} ip daddr {MEMBERS[follower]} drop")
+        run(BINARY, "acquire", f"--addrs={NAMES[leader]}:{CLIENT_PORT}", "behind", env=self.client_settings)
 
     @contextlib.contextmanager
     def silent(self, index, *other_ips):

@@ -25,6 +25,7 @@ from scenarios import (
     outage,
     retried_acquire,
 )
+from successors import keep_alive, quiet_watch, reset_successor
 
 
 def by(*columns):
@@ -62,6 +63,9 @@ TABLE = {
     "first-address-refuses": row(connect, addresses=[REFUSING, NODE]),
     "first-address-frozen": row(connect, addresses=[FROZEN, NODE]),
     "only-a-slow-address-works": row(connect, addresses=[SLOW, *DEAD], node=SLOW),
+    # Checking a connection that may be dead.
+    "keep-alive-with-aliases": row(keep_alive, lists_aliases=True),
+    "keep-alive-not-with-announced-names": row(keep_alive, lists_aliases=False),
     # Verifying.
     "ipv4-literal": row(connect, host=NODE, certified=f"IP:{NODE}"),
     "ipv6-literal": row(connect, host=NODE_V6, node=NODE_V6, certified=f"IP:{NODE_V6}"),
@@ -99,9 +103,15 @@ CLUSTERS = {
         "silent-leader-and-name-server": row(silent_leader, loses_name_server=True),
         "waiters-with-aliases": row(queued_waiters, listed=ALIASES),
         "waiters-behind-balancer": row(queued_waiters, listed=[BALANCED]),
+        "watch-with-announced-names": row(quiet_watch, listed=NAMES),
+        "watch-with-aliases": row(quiet_watch, listed=ALIASES),
     }.items()
     for follows in (True, False)
+} | {
+    "reset-successor-after-transfer": row(reset_successor, is_planned=True),
+    "reset-successor-of-silent-leader": row(reset_successor, is_planned=False),
 }
 
 ROWS = TABLE | OUTAGES | CLUSTERS
 DEFAULT_ROWS = [*TABLE, "silent-leader-stale-successor-following", "silent-leader-unreachable-names-not-following"]
+DEFAULT_ROWS += ["reset-successor-after-transfer", "watch-with-aliases-not-following"]

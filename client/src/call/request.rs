@@ -217,6 +217,8 @@ pub(crate) enum Repeatable {
     },
     Watch {
         after: Version,
+        /// True for a user's watch, which reports lost contact.
+        needs_contact: bool,
         reply: oneshot::Sender<Result<Arc<Holders>, Error>>,
     },
     /// An `s`, `x` or `u`, whose owner is set when it is written. A server below level 4 gets it

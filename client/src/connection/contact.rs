@@ -3,14 +3,20 @@
 //! Handles: a watcher that takes an outage for a key on which nothing happens. Contact is lost when
 //! no leader was connected for [`CONTACT_TIMEOUT`], or when the answer to a poll is overdue. Only
 //! an answer restores it.
+//!
+//! Handles: a false alarm after a change of leader. Only an answer shows that a node leads under an
+//! alias, and the long poll of a quiet key would bring none. So while no leader is known, a poll is
+//! sent without its version. The poller drops an answer that repeats the last state.
 
 use std::future::pending;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::Key;
+use wire::level3::Version;
 
 use super::dispatcher::Dispatcher;
+use crate::call::request::{Call, Repeatable, RepeatableCall};
 use crate::clock::timeout_at;
 use crate::logging;
 
@@ -67,5 +73,20 @@ impl Contact {
         if let Some(listener) = &mut self.listener {
             listener(has_contact);
         }
+    }
+}
+
+/// Turns the poll of a user's watch into one that a leader answers at once.
+pub(super) fn ask_for_answer(call: &mut Call) {
+    let Call::Repeatable(RepeatableCall { request, .. }) = call else {
+        return;
+    };
+    if let Repeatable::Watch {
+        after,
+        needs_contact: true,
+        ..
+    } = request
+    {
+        *after = Version::NONE;
     }
 }

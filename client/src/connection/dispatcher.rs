@@ -25,6 +25,7 @@ use crate::call::request::{
     Repeatable, RepeatableCall,
 };
 use crate::clock::{Clock, timeout_at};
+use crate::connection::contact;
 use crate::connection::dial::Dialer;
 use crate::connection::holdings::Holdings;
 use crate::connection::lifecycle::{ClientPhase, Lifecycle};
@@ -600,9 +601,13 @@ impl BackgroundWithdrawal for Dispatcher {
 
 impl RoutesAndQueue {
     /// Gives `call` to a session or queues it. Returns it if no session will ever take it.
-    fn send_or_queue(&mut self, call: Call, now: Instant) -> Option<(Call, Error)> {
+    fn send_or_queue(&mut self, mut call: Call, now: Instant) -> Option<(Call, Error)> {
+        let has_leader = self.routes.has_leader();
         match self.routes.choose(now) {
             Route::Session(session) => {
+                if !has_leader {
+                    contact::ask_for_answer(&mut call);
+                }
                 let sent = session.send(SessionMessage::Call(call));
                 if let Err(SendError(SessionMessage::Call(call))) = sent {
                     self.queue.push(call);

@@ -129,7 +129,8 @@ impl KeyPoller {
                     }
                 };
                 let deadline = Instant::now() + POLL_WAIT + RELEASE_TIMEOUT;
-                let answer = submit(dispatcher, self.key.clone(), after, deadline, permit);
+                let (key, needs_contact) = (self.key.clone(), self.ticket_permit.is_none());
+                let answer = submit(dispatcher, key, after, needs_contact, deadline, permit);
                 self.in_flight.insert((answer, deadline))
             }
         };
@@ -151,7 +152,7 @@ pub(crate) async fn holders(dispatcher: &Dispatcher, key: Key) -> Result<Vec<Hol
     // Closing waits for this place. The future holds it, so an abandoned look-up delays nothing.
     let _place = dispatcher.limits.admit_release(deadline).await?;
     let permit = Arc::new(dispatcher.limits.admit_look_up(deadline).await?);
-    let answer = submit(dispatcher, key, Version::NONE, deadline, permit);
+    let answer = submit(dispatcher, key, Version::NONE, false, deadline, permit);
     let state = dispatcher.receive(answer, deadline).await?;
     Ok(level2::Holders::from(&*state).holders)
 }
@@ -160,10 +161,16 @@ fn submit(
     dispatcher: &Dispatcher,
     key: Key,
     after: Version,
+    needs_contact: bool,
     deadline: Instant,
     permit: Arc<Permit>,
 ) -> PollAnswer {
     let (reply, answer) = oneshot::channel();
-    dispatcher.submit_repeatable(key, Repeatable::Watch { after, reply }, deadline, permit);
+    let request = Repeatable::Watch {
+        after,
+        needs_contact,
+        reply,
+    };
+    dispatcher.submit_repeatable(key, request, deadline, permit);
     answer
 }

@@ -58,6 +58,8 @@ pub(crate) enum SessionMessage {
     Cancel(Owner),
     /// Another node leads now.
     Superseded,
+    /// This node still names a former leader, perhaps because the connection is dead.
+    Outdated,
     /// Another connection was found dead, and this one may be dead too.
     ReplaceIfIdle,
     /// The client is being closed: no caller waits for an acquire any more.

@@ -291,6 +291,7 @@ impl Session {
                             self.dispatcher.submit(call);
                         }
                     }
+                    SessionMessage::Outdated => self.pending.outdated(now),
                     SessionMessage::ReplaceIfIdle => is_suspect = true,
                     SessionMessage::Close => {
                         self.pending.close(now);

@@ -79,3 +79,26 @@ async fn a_watch_ends_without_the_right_and_does_not_delay_closing() {
     assert_error!(closed.unwrap_err(), Error::Closed);
     assert_eq!(started.elapsed(), ms(0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_observer_that_lists_an_alias_keeps_contact_with_one_more_poll_for_each_leader() {
+    let (mut server, client, mut peer) = connected2().await;
+    let mut leaders = client.leaders("k").on_contact(|_| panic!("a false alarm"));
+    let observer = tokio::spawn(async move {
+        leaders.next().await.unwrap();
+        leaders.next().await.unwrap()
+    });
+    for leader in ["x:1", "y:1", "z:1"] {
+        peer.say(Reply::Leader(leader.into())).await;
+        let poll = peer.poll().await;
+        assert_eq!(poll.after, Version::NONE);
+        peer.held_by(&poll, 5, &[7]).await;
+        assert_eq!(peer.poll().await.after, Version(5));
+        peer.expect_silence(4000).await;
+        drop(peer);
+        peer = accept(&mut server).await;
+    }
+    let poll = peer.poll().await;
+    peer.held_by(&poll, 6, &[8]).await;
+    assert_eq!(observer.await.unwrap().unwrap().token, Token::new(8));
+}

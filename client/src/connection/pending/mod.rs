@@ -16,6 +16,7 @@
 #[cfg(test)]
 mod exhaustive;
 mod heartbeat;
+mod keep_alive;
 mod liveness;
 mod releases;
 mod repeatables;
@@ -30,6 +31,7 @@ use wire::level4::{Attributes, Envelope, Level};
 use wire::{Key, Owner, Token};
 
 use self::heartbeat::Heartbeat;
+use self::keep_alive::KeepAlive;
 use self::liveness::Liveness;
 use self::releases::PendingReleases;
 use self::repeatables::PendingRepeatables;
@@ -69,6 +71,7 @@ pub(crate) struct PendingRequests {
     legacy: Adapter,
     heartbeat: Heartbeat,
     liveness: Liveness,
+    keep_alive: KeepAlive,
     queue: VecDeque<UnwrittenRequest>,
     /// The requests that wait for the negotiation.
     held: VecDeque<UnwrittenRequest>,
@@ -96,6 +99,7 @@ impl PendingRequests {
             legacy: Adapter::new(legacy, now),
             heartbeat: Heartbeat::default(),
             liveness: Liveness::default(),
+            keep_alive: KeepAlive::default(),
             queue: VecDeque::new(),
             held: VecDeque::new(),
             acquires: PendingAcquires::new(round_trip),
@@ -222,6 +226,11 @@ impl PendingRequests {
         calls
     }
 
+    /// Notes that the node still names a former leader.
+    pub(crate) fn outdated(&mut self, now: Instant) {
+        self.keep_alive.schedule(now);
+    }
+
     /// Returns whether there are requests, and all of them are acquires whose caller is gone.
     pub(crate) fn has_only_cancelled(&self) -> bool {
         self.acquires.len() > 0 && !self.acquires.has_callers() && !self.has_others()
@@ -247,6 +256,7 @@ impl PendingRequests {
         let timers = [self.next_legacy_tick(), self.next_ping()];
         !self.queue.is_empty()
             || self.liveness.is_probe_due()
+            || self.keep_alive == KeepAlive::Due
             || timers.into_iter().flatten().any(|due| due <= now)
     }
 
@@ -295,6 +305,7 @@ impl PendingRequests {
             }
         }
         self.liveness.encode(out);
+        self.keep_alive.encode(out);
         let is_ping_due = self.next_ping().is_some_and(|due| due <= now);
         self.heartbeat.finish(out, is_ping_due, now);
     }
@@ -324,6 +335,7 @@ impl PendingRequests {
         [acquire, release, repeatable, legacy, ping, liveness]
             .into_iter()
             .flatten()
+            .chain(self.keep_alive.next_tick())
             .min()
     }
 
@@ -331,6 +343,7 @@ impl PendingRequests {
     pub(crate) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
         let is_waiting = || self.acquires.len() > 0 || self.repeatables.has_watches();
         self.liveness.tick(now, is_waiting)?;
+        self.keep_alive.tick(now, self.is_idle());
         let ticked = self.acquires.tick(now, self.has_others());
         let ticked = ticked.and_then(|()| self.releases.tick(now));
         let ticked = ticked.and_then(|()| self.repeatables.tick(now));

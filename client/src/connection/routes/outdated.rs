@@ -54,6 +54,7 @@ impl Routes {
             if node.named() == Some(former) && !node.is_outdated() {
                 node.set_outdated(true);
                 node.tell(SessionMessage::Superseded);
+                node.tell(SessionMessage::Outdated);
             }
         }
         let nodes = &self.nodes;

@@ -90,7 +90,7 @@ export interface Query {
   readonly isReadOnly?: boolean;
   /** It fails if no leader has had it for `ms`, or if the answer, due after `dueMs`, is that late. */
   readonly contact?: { readonly ms: number; readonly dueMs: number };
-  frame(owner: bigint, level: number): Buffer;
+  frame(owner: bigint, level: number, hasServed: boolean): Buffer;
   /** Gets each answer, also a late one, with the time before its request was sent and the connection's level. */
   replied?(reply: QueryReply, sentAt: ClockReading, level: number): void;
   /** Gets the first answer, or why there is none, and whether a try without an answer may have had effect. */

@@ -314,7 +314,10 @@ export class Dispatcher implements SessionEvents, Attempts {
     const former = this.routes.leaderSession();
     const outdated = this.routes.compareAnnouncement(session.index, address, this.time.now());
     this.leaderNamed(session, address, former);
-    for (const each of outdated) this.superseded(each);
+    for (const each of outdated) {
+      each.heartbeat.scheduleKeepAlive();
+      this.superseded(each);
+    }
     this.sendQueued();
     return !this.routes.isOtherNode(session.index, address);
   }

@@ -63,7 +63,8 @@ export function poll(key: string, version: bigint, limits: PollLimits, answer: A
     isLasting: timeoutMs === undefined,
     isReadOnly: true,
     ...(contactMs && { contact: { ms: contactMs, dueMs: version === 0n ? 0 : waitSeconds * 1000 } }),
-    frame: (owner) => watchFrame(waitSeconds, owner, version, key),
+    // Only an answer counts as contact with a new leader, and the long poll of a quiet key would bring none.
+    frame: (owner, _level, hasServed) => watchFrame(waitSeconds, owner, contactMs && !hasServed ? 0n : version, key),
     answer: (reply) => answer(errorOf(reply) ?? (reply as Holders)),
   };
 }

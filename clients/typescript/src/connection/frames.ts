@@ -30,6 +30,9 @@ export const HELLO_KEY = "\0level2";
 /** Shows the server that a client with a queued acquire is alive. */
 export const PING = Buffer.from("p\n");
 
+/** Every server ignores it. */
+export const KEEP_ALIVE = Buffer.from("\n");
+
 /** The longest frame in bytes, without its newline. */
 const FRAME_BYTES_MAX = 192;
 const LONG_FRAME_BYTES_MAX = 512;

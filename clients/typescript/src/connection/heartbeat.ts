@@ -9,9 +9,12 @@
  * - A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so
  *   a server with a backlog keeps its connection. The silence is counted in ticks, so a blocked event loop
  *   counts as one.
+ * - An outdated connection whose machine was reset. It would never announce that its node now leads, so it
+ *   gets one keep-alive, which that machine answers with a reset. Not at once: a former leader may be
+ *   closing the connection, and a reset could discard its refusals.
  */
 
-import { HELLO_KEY, PING, releaseFrame } from "./frames.js";
+import { HELLO_KEY, KEEP_ALIVE, PING, releaseFrame } from "./frames.js";
 import type { Time, Timer } from "../lease/time.js";
 
 /** The time between two ticks, and so between two pings. The server drops waiters after 3 s without a byte. */
@@ -34,15 +37,17 @@ export interface Connection {
   readonly level: number;
   readonly acquires: { readonly size: number };
   hasWatches(): boolean;
+  isIdle(): boolean;
   /** Sends what is due. */
   write(): void;
   foundDead(): void;
 }
 
 export class Heartbeat {
-  /** The ping or probe that the next write begins with. */
+  /** The ping, probe or keep-alive that the next write begins with. */
   due: Buffer | undefined;
   private timer: Timer | undefined;
+  private keepAliveTimer: Timer | undefined;
   private isPinging = false;
   private quietTicks = 0;
 
@@ -71,8 +76,21 @@ export class Heartbeat {
     this.quietTicks = 0;
   }
 
+  /** Writes a keep-alive after one tick, if the connection is idle then. */
+  scheduleKeepAlive(): void {
+    this.keepAliveTimer?.cancel();
+    this.keepAliveTimer = this.time.after(TICK_MS, () => this.keepAlive(), "background");
+  }
+
   stop(): void {
     this.timer?.cancel();
+    this.keepAliveTimer?.cancel();
+  }
+
+  private keepAlive(): void {
+    if (!this.connection.isIdle()) return;
+    this.due ??= KEEP_ALIVE;
+    this.connection.write();
   }
 
   private tick(): void {

@@ -103,7 +103,7 @@ export class Session {
   /** True if a release of token 0 is to be sent, whose answer shows whether the node leads. */
   private wantsCheck = false;
   private isAskedIfLeading = false;
-  private readonly heartbeat: Heartbeat;
+  readonly heartbeat: Heartbeat;
   /** The number of replies so far. */
   replies = 0;
   private readonly legacy: Adapter;
@@ -294,7 +294,7 @@ export class Session {
     this.queries.set(owner, { call, at, timers });
     call.session = this;
     this.events.querySent(call);
-    return call.query.frame(owner, this.level);
+    return call.query.frame(owner, this.level, this.hasServed);
   }
 
   private suspect(replies: number, patienceMs: number): void {

@@ -285,10 +285,14 @@ class Remote:
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
         # A watch waits without a deadline. A leader answers version 0 at once.
         is_watch, due = deadline == math.inf, wait_s if version else 0
+
+        def send(session: Session) -> Answer:
+            # Only an answer counts as contact with a new leader, and the long poll of a quiet key would bring none.
+            needs_answer = patience < math.inf and not session.has_served
+            return session.queries.poll(key, 0 if needs_answer else version, wait_s)
+
         try:
-            reply = await self._ask(
-                lambda at: at.queries.poll(key, version, wait_s), deadline, patience, due, is_lasting=is_watch
-            )
+            reply = await self._ask(send, deadline, patience, due, is_lasting=is_watch)
         except Indeterminate:
             raise self._connections.no_leader() from None
         if reply.op == "b":

@@ -352,6 +352,7 @@ class Connections:
         former = self._routes.leader()
         for outdated in self._routes.compare_announcement(session.index, address, self._loop.time()):
             outdated.superseded()
+            outdated.heartbeat.schedule_keep_alive()
         self._leader_named(session, address, former)
         return self._routes.is_other_node(session.index, address)
 

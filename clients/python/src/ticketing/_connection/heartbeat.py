@@ -8,6 +8,9 @@ Handles:
   whatever the identity's rights.
 - A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server with a
   backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
+- An outdated connection whose machine was reset. It would never announce that its node now leads, so it gets one
+  keep-alive, which that machine answers with a reset. Not at once: a former leader may be closing the connection, and a
+  reset could discard its refusals.
 """
 
 from __future__ import annotations
@@ -39,6 +42,8 @@ class Connection(Protocol):
 
     def has_watches(self) -> bool: ...
 
+    def is_idle(self) -> bool: ...
+
     def write(self, frame: bytes) -> None: ...
 
     def found_dead(self) -> None: ...
@@ -50,6 +55,7 @@ class Heartbeat:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._timer: asyncio.TimerHandle | None = None
+        self._keep_alive_timer: asyncio.TimerHandle | None = None
         self._is_pinging = False
         self._quiet_ticks = 0
 
@@ -68,9 +74,20 @@ class Heartbeat:
     def received(self) -> None:
         self._quiet_ticks = 0
 
+    def schedule_keep_alive(self) -> None:
+        """Writes a keep-alive after one tick, if the connection is idle then."""
+        if self._keep_alive_timer is not None:
+            self._keep_alive_timer.cancel()
+        self._keep_alive_timer = asyncio.get_running_loop().call_later(TICK, self._keep_alive)
+
     def stop(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        for timer in (self._timer, self._keep_alive_timer):
+            if timer is not None:
+                timer.cancel()
+
+    def _keep_alive(self) -> None:
+        if self._connection.is_idle():
+            self._connection.write(wire.KEEP_ALIVE)
 
     def _tick(self) -> None:
         connection = self._connection

@@ -46,6 +46,9 @@ HELLO_KEY = b"\0level2"
 #: Shows the server that a client with a queued acquire is alive.
 PING = b"p\n"
 
+#: Every server ignores it.
+KEEP_ALIVE = b"\n"
+
 _CHALLENGE = b"SHA-256 "
 _NONCE_BYTES = 8
 

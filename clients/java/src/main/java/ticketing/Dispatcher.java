@@ -447,6 +447,7 @@ final class Dispatcher implements Backend, Session.Events {
         queueFirst(acquires.superseded(former));
         queueFirst(former.queries.takeBack(true));
         former.superseded();
+        if (routes.isOutdated(former.index)) former.heartbeat.scheduleKeepAlive();
     }
 
     /** Puts calls that a connection had before those in the queue, which are newer. */

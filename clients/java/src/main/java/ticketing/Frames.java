@@ -150,6 +150,10 @@ final class Frames {
         claim.put(out.put((byte) 'w').putLong(owner).putLong(token)).put(key).put(NEWLINE);
     }
 
+    static void putKeepAlive(ByteBuffer out) {
+        out.put(NEWLINE);
+    }
+
     static void putPing(ByteBuffer out) {
         out.put((byte) 'p').put(NEWLINE);
     }

@@ -14,6 +14,9 @@ import java.util.List;
  *       and whatever the identity's rights. At level 1 the probes of {@link Legacy} do this job.
  *   <li>A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server
  *       with a backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
+ *   <li>An outdated connection whose machine was reset. It would never announce that its node now leads, so it gets one
+ *       keep-alive, which that machine answers with a reset. Not at once: a former leader may be closing the
+ *       connection, and a reset could discard its refusals.
  * </ul>
  */
 final class Heartbeat {
@@ -36,7 +39,9 @@ final class Heartbeat {
     private boolean isPinging;
     private boolean isPingDue;
     private boolean isProbeDue;
+    private boolean isKeepAliveDue;
     private int quietTicks;
+    private Time.Timer keepAliveTimer;
 
     Heartbeat(Session session, Time time, Session.Events events) {
         this.session = session;
@@ -65,15 +70,31 @@ final class Heartbeat {
         quietTicks = 0;
     }
 
+    /** Writes a keep-alive after one tick, if the session is idle then. */
+    void scheduleKeepAlive() {
+        cancelKeepAlive();
+        keepAliveTimer = time.after(TICK, this::keepAlive);
+    }
+
+    void cancelKeepAlive() {
+        if (keepAliveTimer != null) keepAliveTimer.cancel();
+    }
+
     boolean isDue() {
-        return isPingDue || isProbeDue;
+        return isPingDue || isProbeDue || isKeepAliveDue;
     }
 
     /** Appends the frame that is due. The {@code H} for a probe needs no bookkeeping: a server may push one anyway. */
     void put(ByteBuffer out) {
         if (isProbeDue) Frames.putRelease(out, 0, Frames.keyBytes(Frames.HELLO_KEY));
         else if (isPingDue) Frames.putPing(out);
-        isPingDue = isProbeDue = false;
+        else if (isKeepAliveDue) Frames.putKeepAlive(out);
+        isPingDue = isProbeDue = isKeepAliveDue = false;
+    }
+
+    private void keepAlive() {
+        isKeepAliveDue = session.isIdle();
+        session.write(List.of());
     }
 
     private void tick() {

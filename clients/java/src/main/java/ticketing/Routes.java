@@ -144,6 +144,10 @@ final class Routes<S> {
         this.superseded = superseded;
     }
 
+    boolean isOutdated(int index) {
+        return nodes.get(index).isOutdated;
+    }
+
     String address(int index) {
         return nodes.get(index).address;
     }

@@ -249,6 +249,7 @@ final class Session {
         if (isRefused || acquires.isEmpty() && setAside.isEmpty()) link.close();
         else link.reset();
         queries.stopTimers();
+        heartbeat.cancelKeepAlive();
         if (isRefused) {
             setAside.values().forEach(call -> call.openAttempts--);
             acquires.values().stream().filter(call -> call.isClaimed).forEach(call -> call.openAttempts--);
