@@ -271,7 +271,7 @@ part_network() {
     PYTHONS=${pythons:-python3} SERVER_BINARY=$server optional "its tools" tests/network/run "$@"
 }
 
-# All of that table's rows with a cluster. The part `network` has two of them.
+# All of that table's rows with a cluster. The part `network` has four of them.
 part_aliases() {
     part_network silent-leader waiters reset-successor watch
 }

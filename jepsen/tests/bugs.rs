@@ -1,11 +1,11 @@
 //! Applies the patches in `bugs` to the sources as they are. Each is a bug that `jepsen` must find.
-//! Even small changes break some, so only the full gate checks this.
+//! Even small changes break some, so the gate checks this, and `cargo test` does not.
 
 use std::fs;
 use std::path::Path;
 
 #[test]
-#[ignore = "only in the full gate"]
+#[ignore = "only in the gate"]
 fn every_patch_with_a_bug_applies_to_the_sources() {
     let jepsen = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut patches = 0;
