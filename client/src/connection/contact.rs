@@ -6,7 +6,8 @@
 //!
 //! Handles: a false alarm after a change of leader. Only an answer shows that a node leads under an
 //! alias, and the long poll of a quiet key would bring none. So while no leader is known, a poll is
-//! sent without its version. The poller drops an answer that repeats the last state.
+//! sent without its version. That ends with a connection's first answer, so a watch cannot spin.
+//! The poller drops an answer that repeats the last state.
 
 use std::future::pending;
 use std::time::Duration;

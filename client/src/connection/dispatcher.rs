@@ -25,7 +25,6 @@ use crate::call::request::{
     Repeatable, RepeatableCall,
 };
 use crate::clock::{Clock, timeout_at};
-use crate::connection::contact;
 use crate::connection::dial::Dialer;
 use crate::connection::holdings::Holdings;
 use crate::connection::lifecycle::{ClientPhase, Lifecycle};
@@ -273,10 +272,15 @@ impl Dispatcher {
         state.was_accepted && state.routes.refusal().is_some()
     }
 
+    /// See [`Routes::has_leader`].
+    pub(crate) fn has_leader(&self) -> bool {
+        self.state().routes.has_leader()
+    }
+
     /// Returns once [`Routes::has_leader`] is `expected`.
     pub(crate) async fn until_has_leader(&self, expected: bool) {
         let mut changed = self.changed.subscribe();
-        while self.state().routes.has_leader() != expected {
+        while self.has_leader() != expected {
             // The sender lives as long as `self`.
             let _ = changed.changed().await;
         }
@@ -601,13 +605,9 @@ impl BackgroundWithdrawal for Dispatcher {
 
 impl RoutesAndQueue {
     /// Gives `call` to a session or queues it. Returns it if no session will ever take it.
-    fn send_or_queue(&mut self, mut call: Call, now: Instant) -> Option<(Call, Error)> {
-        let has_leader = self.routes.has_leader();
+    fn send_or_queue(&mut self, call: Call, now: Instant) -> Option<(Call, Error)> {
         match self.routes.choose(now) {
             Route::Session(session) => {
-                if !has_leader {
-                    contact::ask_for_answer(&mut call);
-                }
                 let sent = session.send(SessionMessage::Call(call));
                 if let Err(SendError(SessionMessage::Call(call))) = sent {
                     self.queue.push(call);

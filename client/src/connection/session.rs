@@ -32,6 +32,7 @@ use wire::level3::{Decode, REPLY_BYTES_MAX, Reason, Reply};
 use wire::level4::{ATTRIBUTES_BYTES_MAX, Envelope, decode_reply};
 
 use crate::call::carrier::Carrier as _;
+use crate::connection::contact;
 use crate::connection::dial::{Connection, Stream};
 use crate::connection::dispatcher::Dispatcher;
 use crate::connection::pending::{NodeNews, PendingRequests};
@@ -284,7 +285,12 @@ impl Session {
             let now = Instant::now();
             for message in self.taken.drain(..) {
                 match message {
-                    SessionMessage::Call(call) => self.pending.submit(call, now),
+                    SessionMessage::Call(mut call) => {
+                        if !self.served && !self.dispatcher.has_leader() {
+                            contact::ask_for_answer(&mut call);
+                        }
+                        self.pending.submit(call, now);
+                    }
                     SessionMessage::Cancel(owner) => self.pending.cancel(owner, now),
                     SessionMessage::Superseded => {
                         for call in self.pending.superseded(now) {

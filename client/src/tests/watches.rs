@@ -102,3 +102,18 @@ async fn an_observer_that_lists_an_alias_keeps_contact_with_one_more_poll_for_ea
     peer.held_by(&poll, 6, &[8]).await;
     assert_eq!(observer.await.unwrap().unwrap().token, Token::new(8));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_does_not_spin_at_an_alias_of_a_leader_whose_own_name_is_unreachable() {
+    let (mut servers, client) = network::client::<2>();
+    let mut alias = accept(&mut servers[0]).await;
+    let mut watch = client.watch("k");
+    tokio::spawn(async move { while watch.next().await.is_ok() {} });
+    for _ in 0..2 {
+        // From the second time on, the client knows no leader although the alias answers.
+        alias.say(Reply::Leader("b:1".into())).await;
+        let poll = alias.poll().await;
+        alias.held_by(&poll, 5, &[7]).await;
+        assert_eq!(alias.poll().await.after, Version(5));
+    }
+}
