@@ -29,3 +29,4 @@ program!(commit_08c43209, "fixtures/08c43209/program.rs");
 program!(commit_440e5ff7, "fixtures/440e5ff7/program.rs");
 program!(commit_ba1e580a, "fixtures/ba1e580a/program.rs");
 program!(commit_b916e669, "fixtures/b916e669/program.rs");
+program!(commit_94906df2, "fixtures/94906df2/program.rs");
