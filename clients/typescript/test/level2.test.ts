@@ -233,7 +233,7 @@ test("earlier keys are renewed while a later one is awaited, and withdrawn at th
   await assert.rejects(asked, { code: "indeterminate" });
 });
 
-test("a watch continues at the next leader with its version, and ends with the client", async () => {
+test("a watch gets one answer from the next leader, continues with its version, and ends with the client", async () => {
   const [cluster, former, next] = start(2);
   const stream = cluster.client.watch("k");
   const first = stream.next();
@@ -244,6 +244,11 @@ test("a watch continues at the next leader with its version, and ends with the c
   await Promise.resolve();
   former.next("o");
   next.say("L", [], "b:1");
+  const check = next.next("o");
+  assert.equal(check.version, 0n);
+  next.say("h", [check.owner, 5n, "0001"], "k");
+  next.say("e", [7n], "a b");
+  await new Promise<void>((resolve) => setTimeout(resolve, 0));
   assert.equal(next.next("o").version, 5n);
   await cluster.client.close();
   await assert.rejects(second, { code: "closed" });
