@@ -1,13 +1,16 @@
 """Runs a copy of the gate with planted parts, and with installers that are only scripts."""
 
+import contextlib
 import json
 import os
 import re
+import runpy
 import shutil
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 HERE = Path(__file__).resolve().parent
 
@@ -124,6 +127,28 @@ class Pins(CopiedGate):
     def test_no_part_installs_a_pin_by_itself(self):
         parts = (HERE / "parts.sh").read_text()
         self.assertEqual(re.findall(r"pip install|cargo install|micromamba create", parts), [])
+
+
+class KubernetesPins(CopiedGate):
+    def setUp(self):
+        super().setUp()
+        self.pinned = runpy.run_path(HERE.parent / "deploy/test/real-kubernetes/pinned.py")
+        self.enterContext(contextlib.chdir(self.root))
+        self.enterContext(mock.patch.dict(os.environ, PATH=str(self.root)))
+        Path("tools/bin").mkdir(parents=True)
+        for name in (*self.pinned["PROGRAMS"], "openssl"):
+            self.program(name, "echo host")
+            self.program(f"tools/bin/{name}", "echo pin")
+
+    def test_only_the_named_programs_hide_those_of_the_host(self):
+        self.pinned["put_first"](self.root / "tools")
+        output = subprocess.check_output("kubectl; helm; prometheus; openssl", shell=True, text=True)
+        self.assertEqual(output.split(), ["pin", "pin", "pin", "host"])
+
+    def test_the_host_does_not_replace_a_missing_program(self):
+        Path("tools/bin/helm").unlink()
+        with self.assertRaisesRegex(FileNotFoundError, "tools/bin/helm"):
+            self.pinned["put_first"](self.root / "tools")
 
 
 class Gate(CopiedGate):

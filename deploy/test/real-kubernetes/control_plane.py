@@ -84,7 +84,7 @@ def start(server: Path, released: Path, tools: Path) -> None:
     """Starts everything in the working directory. It ends with the PID namespace."""
     for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
         del os.environ[name]
-    os.environ.update(PATH=f"{tools}/bin:{os.environ['PATH']}", HOME=os.getcwd())
+    os.environ["HOME"] = os.getcwd()
     isolate()
     start_containerd(server, released, tools / "lib/cni")
     key = write("accounts.key", run("openssl", "genrsa", "2048"))

@@ -9,6 +9,7 @@ import evictions
 import faults
 import first_month
 import page
+import pinned
 import upgrades
 from shell import attempt
 
@@ -26,6 +27,7 @@ SCENARIOS = {
 def main(scenario: str, server: Path, released: Path, tools: Path, work: Path) -> None:
     check = SCENARIOS[scenario]
     os.chdir(work)
+    pinned.put_first(tools)
     page.copy_sources()
     try:
         control_plane.start(server, released, tools)
