@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 
+use rustix::fs::statvfs;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -10,6 +11,19 @@ use crate::harness::process::{
     Process, children, detached, detached_shell, is_alive, output, show,
 };
 use crate::harness::{PATIENCE, SETTLE, eventually, gate};
+
+/// Room for the clusters of all these tests at once. A container's `/dev/shm` often has less.
+const MEMORY_BYTES_MIN: u64 = 1 << 30;
+
+/// Makes a directory in memory if there is room. The timers of `dev` can't be set, and a disk that
+/// other programs write to can stall for longer than they allow.
+fn steady_directory() -> TempDir {
+    let has_room = |dir: &TempDir| {
+        statvfs(dir.path()).is_ok_and(|space| space.f_bavail * space.f_frsize >= MEMORY_BYTES_MIN)
+    };
+    let in_memory = TempDir::new_in("/dev/shm").ok().filter(has_room);
+    in_memory.unwrap_or_else(|| TempDir::new().expect("a temporary directory"))
+}
 
 /// The command, in the background.
 struct Dev {
@@ -33,7 +47,7 @@ impl Dev {
 
     fn start_on(port: u16, ports: Ports, environment: &[(&str, &str)]) -> Self {
         let gate = gate::shared();
-        let dir = TempDir::new().expect("a temporary directory");
+        let dir = steady_directory();
         let mut command = detached();
         command
             .args(["dev", "--port", &port.to_string()])
@@ -154,22 +168,27 @@ fn it_serves_http_where_the_port_is_free_and_starts_anyway() {
 fn administer(dev: &mut Dev, setup: &str) {
     let exports =
         ["ADDRS", "TOKEN"].map(|name| dev.until(&format!("export TICKETING_ADMIN_{name}")));
-    let script = format!(
-        "set -e\n{}\n{setup}
-        token=$(\"$0\" acquire --addrs 127.0.0.1:{} --follow --lease 250 --output token job)
+    let run = |script: &str| {
+        let mut shell = detached_shell(&["set -e", &exports.join("\n"), setup, script].join("\n"));
+        shell.current_dir(&dev._dir);
+        output(shell, SETTLE)
+    };
+    let said = run(&format!(
+        "token=$(\"$0\" acquire --addrs 127.0.0.1:{} --follow --lease 250 --output token job)
         for command in locks members 'inspect job' 'release --force job --reason test --yes'; do
             \"$0\" $command
         done
-        \"$0\" snapshot save - | \"$0\" snapshot inspect - | grep \"last token *$token\"
-        \"$0\" leader transfer --yes",
-        exports.join("\n"),
+        \"$0\" snapshot save - | \"$0\" snapshot inspect - | grep \"last token *$token\"",
         dev.port
-    );
-    let mut shell = detached_shell(&script);
-    shell.current_dir(&dev._dir);
-    let said = output(shell, SETTLE);
+    ));
     assert!(said.status.success(), "{said:?}");
     assert!(!dev._dir.path().join("-").exists());
+    // A transfer fails if the machine stalls for an election timeout or two.
+    eventually("leadership is transferred", SETTLE, || {
+        let said = run("\"$0\" leader transfer --yes");
+        eprint!("{}", String::from_utf8_lossy(&said.stderr));
+        said.status.success().then_some(())
+    });
 }
 
 #[test]
