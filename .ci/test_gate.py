@@ -225,6 +225,16 @@ class Gate(CopiedGate):
             self.assertEqual((ended.returncode, re.findall(r"(\w+) \(failed\)", ended.stdout)), (1, [failing]))
             self.assertIn(f"ran {last}\n", ended.stdout)
 
+    def test_the_summary_keeps_both_ends_of_a_long_failure(self):
+        panic = f"thread 'planted' panicked at a.rs:1:1:\nstatus: 69, stdout: {'x' * 5000}, stderr: the cause"
+        for later_lines in (0, 100):
+            (self.root / ".ci/parts.sh").write_text(f'part_planted() {{ echo "{panic}"; seq {later_lines}; false; }}')
+            command, environment = [self.root / ".ci/run", "planted"], {"PATH": os.environ["PATH"]}
+            ended = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+            summary = ended.stdout.partition("--- the end of the output of planted")[2]
+            [line] = set(re.findall("status: 69.*", summary))
+            self.assertRegex(line, "^.{,700}stderr: the cause$")
+
     def jobs(self, *arguments):
         """Returns the parts of each job of a forge."""
         return [job.split() for job in json.loads(subprocess.check_output([self.root / ".ci/jobs", *arguments]))]
