@@ -67,12 +67,16 @@ class CopiedGate(unittest.TestCase):
         (self.root / name).write_text(f"#!/bin/sh\n{script}\n")
         (self.root / name).chmod(0o755)
 
-    def gate(self, body, ci="true", part="planted"):
-        """Runs one part with this body. Returns the gate's exit code and the skips of its summary."""
+    def run_part(self, body, ci, part):
         (self.root / ".ci/parts.sh").write_text(f"part_{part}() {{\n{body}\n}}\n")
         environment = {"PATH": f"{self.root}:{os.environ['PATH']}", "CI": ci}
-        ended = subprocess.run([self.root / ".ci/run", part], env=environment, capture_output=True, check=False)
-        return ended.returncode, re.findall(f"^not run in {part}: (.*)", ended.stdout.decode(), re.MULTILINE)
+        command = [self.root / ".ci/run", part]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+    def gate(self, body, ci="true", part="planted"):
+        """Runs one part with this body. Returns the gate's exit code and the skips of its summary."""
+        ended = self.run_part(body, ci, part)
+        return ended.returncode, re.findall(f"^not run in {part}: (.*)", ended.stdout, re.MULTILINE)
 
 
 class Pins(CopiedGate):
@@ -228,9 +232,7 @@ class Gate(CopiedGate):
     def test_the_summary_keeps_both_ends_of_a_long_failure(self):
         panic = f"thread 'planted' panicked at a.rs:1:1:\nstatus: 69, stdout: {'x' * 5000}, stderr: the cause"
         for later_lines in (0, 100):
-            (self.root / ".ci/parts.sh").write_text(f'part_planted() {{ echo "{panic}"; seq {later_lines}; false; }}')
-            command, environment = [self.root / ".ci/run", "planted"], {"PATH": os.environ["PATH"]}
-            ended = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+            ended = self.run_part(f'echo "{panic}"; seq {later_lines}; false', ci="", part="planted")
             summary = ended.stdout.partition("--- the end of the output of planted")[2]
             [line] = set(re.findall("status: 69.*", summary))
             self.assertRegex(line, "^.{,700}stderr: the cause$")
