@@ -1,5 +1,7 @@
 //! The subcommands, and the error about a command line that can't be parsed.
 
+use std::ffi::OsString;
+
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
@@ -11,7 +13,7 @@ use super::exit::EXIT_USAGE;
 use super::locks::lock::{launch, supervisor};
 use super::locks::{acquire, history, inspect, jobs, list, lock, once, release, renew, watch};
 use super::tools::{bench, conformance, reference};
-use super::{doubtful_values, help};
+use super::{doubtful_values, help, signals, slips};
 use crate::VERSION;
 
 /// A clustered lock service: named locks with leases and fencing tokens.
@@ -94,10 +96,19 @@ enum Internal {
     Launch(launch::LaunchArgs),
 }
 
-/// Parses the command line and runs one subcommand; returns the exit code.
+/// Parses the command line and runs one subcommand; returns the exit code. After Ctrl-C on a
+/// terminal, the process may die of INT instead.
 pub fn run() -> u8 {
     support::tls::install_crypto_provider();
-    parse_and_dispatch().map_or_else(CliError::report, |()| 0)
+    let Err(error) = parse_and_dispatch() else {
+        return 0;
+    };
+    let is_ctrl_c = error.is_ctrl_c();
+    let code = error.report();
+    if is_ctrl_c {
+        signals::die_of_interrupt();
+    }
+    code
 }
 
 fn parse_and_dispatch() -> Result<(), CliError> {
@@ -112,15 +123,28 @@ fn parse_and_dispatch() -> Result<(), CliError> {
         };
     }
     let mut program = definition();
+    let words: Vec<OsString> = std::env::args_os().collect();
     // Arranging the help takes longer than a TLS handshake, so it is done only if it may be shown.
-    let parsed = (program.try_get_matches_from_mut(std::env::args_os()))
+    let parsed = (program.try_get_matches_from_mut(&words))
         .or_else(|_| help::arranged(definition()).try_get_matches());
     match parsed.and_then(|matches| Ok((CommandLine::from_arg_matches(&matches)?, matches))) {
         Ok((line, matches)) => {
             doubtful_values::warn(&program, &matches);
-            dispatch(line.command)
+            let findings = slips::examine(&program, &words, &slips::ThisHost);
+            for warning in findings.warnings {
+                complain!("warning: {warning}");
+            }
+            match findings.refusal {
+                Some(refusal) => Err(CliError::usage(refusal)),
+                None => dispatch(line.command),
+            }
         }
-        Err(error) => refuse(&error),
+        Err(error) => match slips::misplaced_help(&program, &words) {
+            Some(refusal) if error.kind() == ErrorKind::DisplayHelp => {
+                Err(CliError::usage(refusal))
+            }
+            _ => refuse(&error),
+        },
     }
 }
 
@@ -311,9 +335,12 @@ mod tests {
                     0 => Vec::from_iter(part.split_whitespace()),
                     _ => vec![part],
                 });
-                if let Err(error) = CommandLine::try_parse_from(words) {
+                let words = Vec::from_iter(words.map(OsString::from));
+                if let Err(error) = CommandLine::try_parse_from(&words) {
                     panic!("{line}: {error}");
                 }
+                let findings = slips::examine(&program, &words, &slips::ThisHost);
+                assert_eq!(findings, slips::Findings::default(), "{line}");
             }
             commands.extend(command.get_subcommands());
         }

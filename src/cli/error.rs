@@ -14,12 +14,18 @@ pub struct CliError {
     code: u8,
     /// Empty if there is nothing to print.
     message: String,
+    /// True if the process is to die of INT, in place of exiting with the code.
+    is_ctrl_c: bool,
 }
 
 impl CliError {
     pub(super) fn new(code: u8, message: impl fmt::Display) -> Self {
         let message = message.to_string();
-        Self { code, message }
+        Self {
+            code,
+            message,
+            is_ctrl_c: false,
+        }
     }
 
     /// The request was rejected, or failed in a way that has no exit code of its own.
@@ -48,6 +54,18 @@ impl CliError {
             return self;
         }
         Self::new(self.code, format_args!("{subject}: {self}"))
+    }
+
+    /// Marks the error as the result of Ctrl-C on the terminal.
+    pub(super) fn by_ctrl_c(self) -> Self {
+        Self {
+            is_ctrl_c: true,
+            ..self
+        }
+    }
+
+    pub(super) fn is_ctrl_c(&self) -> bool {
+        self.is_ctrl_c
     }
 
     pub(super) fn code(&self) -> u8 {

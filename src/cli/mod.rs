@@ -32,6 +32,7 @@ pub mod locks;
 mod runtime;
 mod server_settings;
 mod signals;
+mod slips;
 mod text_table;
 pub mod tools;
 mod unit;

@@ -6,16 +6,27 @@
 //!
 //! A signal that was ignored when the process started stays ignored (`nohup`, and shells do it to
 //! background jobs): [`listen`] does not deliver it.
+//!
+//! Handles: *a script that continues after Ctrl-C.* bash stops a script only if the program that it
+//! waits for has died of the INT. So after its cleanup, this process does that in place of exiting
+//! 130, which a shell reports as the same code. An INT from a program still gives an exit: Python
+//! would otherwise see -2, and systemd would count it as a success.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Signal, getpid};
 use signal_hook::consts::signal as number;
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::origin::WithOrigin;
+use signal_hook::low_level::emulate_default_handler;
 use signal_hook::low_level::siginfo::Cause;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
+
+use super::error::CliError;
+use super::exit::signal_code;
 
 /// The signals that people and service managers send; each ends a process that does not handle it.
 pub(super) const REQUESTS: [Signal; 6] = [
@@ -78,6 +89,15 @@ pub(super) fn stop_ignoring_children() -> io::Result<()> {
     signal(SignalKind::child()).map(drop)
 }
 
+/// Ends this process by INT. It returns only in process 1, which is immune to its own signals.
+pub(super) fn die_of_interrupt() {
+    // There the emulation would abort.
+    if !getpid().is_init() {
+        // It fails only for an unknown signal.
+        let _ = emulate_default_handler(number::SIGINT);
+    }
+}
+
 /// True if the process whose `/proc/PID/status` this is ignores the signal.
 fn is_ignored(status: &str, signal: i32) -> bool {
     let mask = status
@@ -88,22 +108,34 @@ fn is_ignored(status: &str, signal: i32) -> bool {
 }
 
 /// The signals that this process is sent, for tasks.
-pub(super) struct Signals(mpsc::Receiver<Received>);
+pub(super) struct Signals {
+    queue: mpsc::Receiver<Received>,
+    /// True if the terminal has sent the latest INT, also if that is still queued.
+    is_interrupt_typed: Arc<AtomicBool>,
+}
 
 impl Signals {
     /// Catches [`REQUESTS`] from now on.
     pub(super) fn listen() -> io::Result<Self> {
-        let (received, signals) = mpsc::channel(QUEUED_MAX);
+        let (received, queue) = mpsc::channel(QUEUED_MAX);
+        let is_interrupt_typed = Arc::<AtomicBool>::default();
+        let is_typed = Arc::clone(&is_interrupt_typed);
         listen(&REQUESTS, move |signal| {
+            if signal.signal == Signal::INT {
+                is_typed.store(signal.by_kernel, Ordering::SeqCst);
+            }
             // A full queue holds equal signals already.
             let _ = received.try_send(signal);
         })?;
-        Ok(Self(signals))
+        Ok(Self {
+            queue,
+            is_interrupt_typed,
+        })
     }
 
     /// Waits for the next one.
     pub(super) async fn next(&mut self) -> Received {
-        match self.0.recv().await {
+        match self.queue.recv().await {
             Some(signal) => signal,
             // The listening thread does not end.
             None => std::future::pending().await,
@@ -112,7 +144,16 @@ impl Signals {
 
     /// Returns one that came already.
     pub(super) fn pending(&mut self) -> Option<Received> {
-        self.0.try_recv().ok()
+        self.queue.try_recv().ok()
+    }
+
+    /// Marks a subcommand's final error if it has the code of INT, and the terminal has sent that.
+    pub(super) fn note_ctrl_c(&self, error: CliError) -> CliError {
+        let is_typed = self.is_interrupt_typed.load(Ordering::SeqCst);
+        match is_typed && error.code() == signal_code(number::SIGINT) {
+            true => error.by_ctrl_c(),
+            false => error,
+        }
     }
 }
 

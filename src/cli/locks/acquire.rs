@@ -111,9 +111,11 @@ async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
         style: WaitStyle::Interactive,
     };
     if let Some(holder) = &args.holder {
-        return acquire_sticky(args, &request, holder.as_str(), &mut signals).await;
+        let result = acquire_sticky(args, &request, holder.as_str(), &mut signals).await;
+        return result.map_err(|error| signals.note_ctrl_c(error));
     }
-    let tickets = request.acquire(&mut signals).await?;
+    let tickets = request.acquire(&mut signals).await;
+    let tickets = tickets.map_err(|error| signals.note_ctrl_c(error))?;
     let ticket = tickets.iter().next().expect("there is one key");
     let saved = claim_file.zip(ticket.claim());
     let lease = args.request.lease();

@@ -10,7 +10,7 @@
 //! A command may itself exit with 126 or 127. So this process tells the supervisor whether it has
 //! become the command: `true` before the `exec`, and `false` if that returns.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -50,6 +50,11 @@ pub(in crate::cli::locks) struct CommandArgs {
 }
 
 impl CommandArgs {
+    /// Returns the command's first word, unless a line takes its place.
+    pub(in crate::cli::locks) fn program(&self) -> Option<&OsStr> {
+        self.command.first().map(OsString::as_os_str)
+    }
+
     /// Returns the program and its arguments.
     pub(super) fn words(&self) -> Vec<OsString> {
         match &self.line {

@@ -217,20 +217,25 @@ impl LockArgs {
 pub fn run(args: &LockArgs) -> Result<(), CliError> {
     block_on(async {
         let mut job = LockedJob::new(args)?;
-        let tickets = job.acquire(WaitStyle::Interactive).await?;
-        let until = SharedInstant::now() + args.hold();
-        let end = job.run_command(&tickets, &[]).await?;
-        // A lock that may be lost is released at once, because only the reply decides the exit
-        // code. So is one under which nothing was done.
-        let may_be_lost =
-            end.is_out_of_time() || end.lease_over.is_some() || end.cause == StopCause::Refused;
-        let is_kept = end.ending != Ending::NotStarted && !may_be_lost;
-        if is_kept && !keep(until, &tickets, end.is_interrupted, &mut job.signals).await {
-            let _ = tickets.detach();
-            return exit_with(end.code);
-        }
-        job.exit(end, &tickets.release().await)
+        let result = run_locked(args, &mut job).await;
+        result.map_err(|error| job.note_ctrl_c(error))
     })
+}
+
+async fn run_locked(args: &LockArgs, job: &mut LockedJob<'_>) -> Result<(), CliError> {
+    let tickets = job.acquire(WaitStyle::Interactive).await?;
+    let until = SharedInstant::now() + args.hold();
+    let end = job.run_command(&tickets, &[]).await?;
+    // A lock that may be lost is released at once, because only the reply decides the exit
+    // code. So is one under which nothing was done.
+    let may_be_lost =
+        end.is_out_of_time() || end.lease_over.is_some() || end.cause == StopCause::Refused;
+    let is_kept = end.ending != Ending::NotStarted && !may_be_lost;
+    if is_kept && !keep(until, &tickets, end.is_interrupted, &mut job.signals).await {
+        let _ = tickets.detach();
+        return exit_with(end.code);
+    }
+    job.exit(end, &tickets.release().await)
 }
 
 /// The steps of a command under its locks, for `lock` and `once`.
@@ -238,6 +243,8 @@ pub(super) struct LockedJob<'a> {
     args: &'a LockArgs,
     wanted: WantedLocks,
     budget: Duration,
+    /// True if the command has exited with a code of its own choice.
+    has_exited: bool,
     pub(super) client: Client,
     pub(super) signals: Signals,
 }
@@ -259,6 +266,7 @@ impl<'a> LockedJob<'a> {
             args,
             wanted,
             budget,
+            has_exited: false,
             client: args.connect.client()?,
             signals: Signals::listen()?,
         })
@@ -301,6 +309,7 @@ impl<'a> LockedJob<'a> {
         set_environment(&mut command.process, args, &self.wanted, tickets);
         set_or_remove(&mut command.process, variables);
         let ran = command.run(&args.key, &mut self.signals).await?;
+        self.has_exited = ran.ending == Ending::Exited;
         let lease_end = ran.lease_end;
         let end = CommandEnd {
             code: ran.code,
@@ -331,6 +340,15 @@ impl<'a> LockedJob<'a> {
             complain!("{line}");
         }
         exit_with(code)
+    }
+
+    /// Marks the final error if Ctrl-C has caused it. A command that handles INT keeps its exit
+    /// code, even if that is 130.
+    pub(super) fn note_ctrl_c(&self, error: CliError) -> CliError {
+        match self.has_exited {
+            true => error,
+            false => self.signals.note_ctrl_c(error),
+        }
     }
 }
 

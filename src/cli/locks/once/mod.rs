@@ -44,6 +44,7 @@ use crate::cli::exit::{
 };
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
+use crate::cli::slips;
 use crate::schedule::NamedRun;
 
 /// A command that dies of one of these was asked to stop. A service manager signals all processes
@@ -217,27 +218,46 @@ async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), C
         args.command.clone(),
     );
     let mut job = LockedJob::new(&lock)?;
+    let result = run_or_skip(args, &mut job, &request, run, record, called).await;
+    result.map_err(|error| job.note_ctrl_c(error))
+}
+
+async fn run_or_skip(
+    args: &OnceArgs,
+    job: &mut LockedJob<'_>,
+    request: &LockRequestArgs,
+    run: &NamedRun,
+    record: &str,
+    called: SharedInstant,
+) -> Result<(), CliError> {
     if !run.early.is_zero() {
         notices::early(record, run.early, request.is_quiet());
-        unless_signalled(&mut job, tokio::time::sleep(run.early)).await?;
+        unless_signalled(job, tokio::time::sleep(run.early)).await?;
     }
     let tickets = job.acquire(WaitStyle::Scheduled { record }).await?;
     let mut ticket = tickets.into_iter().next().expect("there is one key");
     let once = args.describe(run, &request.label(std::process::id(), None));
     let is_too_late = || called.elapsed() >= run.remember;
     let begun = ticket.begin_run_in_time(once, is_too_late);
-    let decision = begin(args, &mut job, begun).await.map(|begun| {
+    let decision = begin(args, job, begun).await.map(|begun| {
         if let Some(warning) = begun.warning.filter(|_| !request.is_quiet()) {
             let zones = args.naming.zone_hint(&warning).unwrap_or_default();
             complain!("warning: {record:?}: {warning}{zones}");
         }
         begun.decision
     });
+    if matches!(decision, Ok(RunDecision::Skip { .. }))
+        && !request.is_quiet()
+        && let Some(program) = args.command.program()
+        && let Some(warning) = slips::skipped_program(program, &slips::ThisHost)
+    {
+        complain!("warning: {record:?} is skipped, but {warning}");
+    }
     let has_succeeded = |record: &Label| RunOutcome::of_label(record.as_str()) == RunOutcome::Ok;
     let result = match decision {
         Ok(RunDecision::Work) => {
             request.warn_if_volatile(&job.client, "the record of this run");
-            return work(args, &mut job, ticket, record).await;
+            return work(args, job, ticket, record).await;
         }
         Ok(RunDecision::Skip { label, is_peek }) => match args.max_attempts {
             // A peek has not asked for an attempt, so there may be one left.

@@ -25,7 +25,8 @@ pub(super) struct NamingArgs {
     /// UTC of 1 January 1970, on this host's clock. Under cron, prefer --schedule
     #[arg(long, value_name = "DURATION", value_parser = parse_period)]
     per: Option<Duration>,
-    /// Run once for this id, such as a release. It has no space or `@`
+    /// Run once for this id, such as a release. It is remembered for a day, or for --remember, and
+    /// can then run again. It has no space or `@`
     #[arg(long, value_name = "TEXT", conflicts_with = "per")]
     id: Option<String>,
 }
