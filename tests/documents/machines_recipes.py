@@ -278,6 +278,42 @@ class Machines(unittest.TestCase):
             self.assertEqual(state(host, "report", "Result"), "success", host.run("journalctl --unit report"))
         self.assertEqual(len(self.runs("timer-report")), 1)
 
+    def start_unit(self, host: Machine, name: str, work: str, more: str = "") -> str:
+        """Runs the recipe's service with its own key, other work and more settings. Returns the steps that ran.
+
+        The program `step` notes its first argument, and exits with its second. An id keeps a tick from dividing the calls.
+        """
+        unit = block("guide/RECIPES.md", "systemd timers").replace("timer/report -- make-report", f"timer/{name} {work}")
+        unit = re.sub(r"--schedule .* --tz \S+", "--id tonight", unit)
+        call = re.search(r"ticketing once .* timer/\S+", unit)[0]
+        host.write("/usr/local/bin/step", f'#!/bin/sh\necho "$1" >>/home/report/{name}\nexit "${{2:-0}}"\n', "755")
+        host.write(f"/etc/systemd/system/{name}.service", f"{unit}{more.format(call=call)}\n")
+        host.run(f"systemctl daemon-reload; systemctl start --no-block {name}")
+        has_ended = f"! systemctl list-jobs | grep {name} && systemctl is-active {name} | grep -x 'inactive\\|failed'"
+        await_that("the service has ended", lambda: host.succeeds(has_ended), pause=0.5)
+        return " ".join(host.run(f"cat /home/report/{name} || true").split())
+
+    def test_only_one_wrapped_line_runs_all_steps_of_a_unit_once(self) -> None:
+        first, second, _ = self.hosts
+        self.assertEqual(self.start_unit(first, "two-lines", "-- step make", "ExecStart={call} -- step send"), "make")
+        self.assertEqual(state(first, "two-lines", "Result"), "success")
+        self.assertNotIn("skipped", first.run("journalctl --unit two-lines"))
+
+        (line,) = re.findall("`(-c 'make-report && .*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
+        line = re.sub(r"(\w+)-report", r"step \1", line)
+        self.assertEqual([self.start_unit(host, "one-line", line) for host in (first, second)], ["make send", ""])
+
+    def test_exec_start_post_runs_on_the_hosts_that_skip_a_failed_run(self) -> None:
+        steps = [self.start_unit(host, "with-post", "-- step make 3", "ExecStartPost=step post") for host in self.hosts]
+        self.assertEqual(steps, ["make", "post", "post"])
+
+    def test_a_restart_repeats_a_failed_run_only_with_retry_failed(self) -> None:
+        host = self.hosts[0]
+        restart = "ExecStartPre=step start\nRestart=on-failure\n[Unit]\nStartLimitIntervalSec=1h\nStartLimitBurst=2"
+        self.assertEqual(self.start_unit(host, "restarted", "-- step make 3", restart), "start make start")
+        self.assertEqual(state(host, "restarted", "Result"), "success")
+        self.assertEqual(self.start_unit(host, "retried", "--retry-failed -- step make 3", restart), "start make start make")
+
     def test_a_third_machine_reboots_when_one_is_healthy_again(self) -> None:
         def permits() -> str:
             return self.nodes[0].run(". clients/env.sh; ticketing watch --once --json reboot")

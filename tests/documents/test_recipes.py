@@ -315,6 +315,77 @@ class Recipes(ServerTest):
         await_that("the job is overdue", lambda: self.jobs() == [("cron/report", "overdue")])
         self.assertIn(reason, self.shell("ticketing jobs").stdout)
 
+    def runner_and_standby(self, flags: str = "") -> tuple[str, subprocess.Popen[str], subprocess.Popen[str]]:
+        """Returns the cron job's command and two hosts. The first runs it, and after a TERM continues until `done` exists."""
+        line = due_at(self.follow("cron"), hours_ago=0).replace("once", f"once --lease 250 --kill-after 200 {flags}")
+        self.use_admin_ports()
+        self.script("make-report", f"trap 'touch stopping' TERM; {JOB}; {UNTIL_DONE}; touch stopped-$TICKETING_TOKEN")
+        runner = self.start(f"exec {line}")
+        await_that("the first host runs the job", self.runs)
+        standby = self.start(f"exec {line}")
+        self.addCleanup((self.folder / "done").touch)
+        await_that("the second host waits", lambda: "1 waiter" in self.shell("ticketing inspect cron/report").stdout)
+        return line, runner, standby
+
+    def force_behind_a_pause(self, lease: str = "2h") -> int:
+        """Runs the commands that cancel a run, and returns the exit code of `acquire`."""
+        pause, inspect, force = block("guide/RECIPES.md", "Cancelling a run").splitlines()
+        pausing = self.start(f"exec {pause.removesuffix('&').replace('2h', lease)}")
+        token = await_that("the pause is queued", lambda: re.search(r"(?s)token (\d+).*urgent", self.shell(inspect).stdout))[1]
+        self.assertEqual(self.code(force.replace("TOKEN", token)), 0)
+        await_that("the work gets TERM", (self.folder / "stopping").exists)
+        return pausing.wait(PATIENCE)
+
+    def cancel(self, runner: subprocess.Popen[str]) -> None:
+        """Follows the recipe, and lets the work stop only when the pause has begun."""
+        self.assertEqual(self.force_behind_a_pause(), 0)
+        (self.folder / "done").touch()
+        self.assertEqual((runner.wait(PATIENCE), len(self.runs())), (76, 1))
+        await_that("the job is interrupted", lambda: self.jobs() == [("cron/report", "interrupted")])
+
+    def end_pause(self) -> None:
+        (release,) = re.findall("`(ticketing release --holder pause.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
+        self.assertEqual(self.code(release), 0)
+
+    def test_without_a_pause_a_forced_release_starts_a_second_copy_beside_the_first(self) -> None:
+        self.runner_and_standby()
+        *_, force = block("guide/RECIPES.md", "Cancelling a run").splitlines()
+        self.assertEqual(self.code(force.replace("TOKEN", str(self.runs()[0]))), 0)
+        await_that("the second copy starts", lambda: len(self.runs()) == 2 and (self.folder / "stopping").exists())
+        (self.folder / "done").touch()
+        await_that("the first copy was still running", (self.folder / f"stopped-{self.runs()[0]}").exists)
+
+    def test_a_cancelled_run_is_repeated_only_when_the_pause_is_released(self) -> None:
+        _, runner, standby = self.runner_and_standby()
+        self.cancel(runner)
+        self.assertEqual((standby.poll(), len(self.runs())), (None, 1))
+        self.end_pause()
+        self.assertEqual((standby.wait(PATIENCE), len(self.runs())), (0, 2))
+
+    def test_a_cancelled_run_is_repeated_when_the_pause_expires(self) -> None:
+        *_, standby = self.runner_and_standby()
+        # On a busy machine this lease can end before `acquire` has printed it.
+        self.force_behind_a_pause(lease="5s")
+        (self.folder / "done").touch()
+        self.assertEqual((standby.wait(PATIENCE), len(self.runs())), (0, 2))
+
+    def test_a_cancelled_run_stays_dropped_until_a_late_call(self) -> None:
+        line, runner, standby = self.runner_and_standby()
+        self.cancel(runner)
+        # A call with a short wait stands in for the standby, which would wait for an hour.
+        standby.terminate()
+        standby.wait(PATIENCE)
+        self.check_gives_up(line, "pause")
+        self.end_pause()
+        self.assertEqual((self.jobs(), len(self.runs())), ([("cron/report", "interrupted")], 1))
+        self.assertEqual((self.code(line), len(self.runs())), (0, 2))
+
+    def test_a_cancelled_run_with_at_most_once_is_not_repeated(self) -> None:
+        _, runner, standby = self.runner_and_standby("--at-most-once")
+        self.cancel(runner)
+        self.end_pause()
+        self.assertEqual((standby.wait(PATIENCE), len(self.runs())), (0, 1))
+
     def job_and_its_rename(self) -> list[str]:
         lines = due_at(self.follow("cron") + "\n" + block("guide/RECIPES.md", "Renaming a job"), hours_ago=3)
         self.use_admin_ports()
