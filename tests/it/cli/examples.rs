@@ -181,6 +181,11 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
+        "ticketing acquire --urgent",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
         ". ticketing-cluster",
         Trial::Elsewhere("tests/documents"),
     ),
