@@ -27,23 +27,53 @@ const (
 //   - An outdated connection whose machine was reset. It would never announce that its node now leads, so it gets one
 //     keep-alive, which that machine answers with a reset. Not at once: a former leader may be closing the connection,
 //     and a reset could discard its refusals.
+//   - A keep-alive that is never acknowledged. The kernel then stops its own probes, and keeps the dead connection for
+//     minutes, until its node may lead again. So a connection that is still outdated, silent and idle 5 s later is
+//     replaced. That is safe: it has no call to lose, and a healthy node would have announced the new leader.
 type heartbeat struct {
 	isTicking, isPinging bool
 	quietTicks           int
 	keepAliveTimer       *time.Timer
+	// isSilent is true if no byte has arrived since the session became outdated.
+	isSilent bool
 }
 
 // scheduleKeepAlive writes a keep-alive after one tick, if the session is idle then.
 func (s *session) scheduleKeepAlive() {
 	s.cancelKeepAlive()
-	s.keepAliveTimer = time.AfterFunc(tickInterval, func() {
-		s.client.mu.Lock()
-		defer s.client.mu.Unlock()
-		if !s.isEnded && s.isIdle() {
+	s.isSilent = true
+	s.afterKeepAliveTick(func() {
+		if s.isIdle() {
 			s.output = append(s.output, keepAlive...)
 			s.wake()
+			s.awaitByte(answerTicks)
 		}
 	})
+}
+
+func (s *session) awaitByte(ticksLeft int) {
+	switch {
+	case !s.isSilent:
+	case ticksLeft > 0:
+		s.afterKeepAliveTick(func() { s.awaitByte(ticksLeft - 1) })
+	case s.isIdle() && s.client.routes.nodes[s.index].isOutdated:
+		// Only this one: the others work, and a name server may have failed with the leader.
+		s.end(endReplaced, "")
+	}
+}
+
+// afterKeepAliveTick runs step under the client's lock after one tick.
+func (s *session) afterKeepAliveTick(step func()) {
+	var timer *time.Timer
+	timer = time.AfterFunc(tickInterval, func() {
+		s.client.mu.Lock()
+		defer s.client.mu.Unlock()
+		// Stop comes too late for a timer that already waits for the lock.
+		if !s.isEnded && s.keepAliveTimer == timer {
+			step()
+		}
+	})
+	s.keepAliveTimer = timer
 }
 
 func (s *session) cancelKeepAlive() {

@@ -134,7 +134,7 @@ func (s *session) read(input []byte) {
 	buffer := make([]byte, readBytes)
 	for {
 		s.client.mu.Lock()
-		s.quietTicks = 0
+		s.quietTicks, s.isSilent = 0, false
 		input = s.takeReplies(input)
 		isEnded := s.isEnded
 		s.client.mu.Unlock()

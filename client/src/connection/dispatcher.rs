@@ -241,6 +241,11 @@ impl Dispatcher {
         self.dial_leader(leader, address);
     }
 
+    /// See [`Routes::is_outdated`].
+    pub(crate) fn is_outdated(&self, index: usize) -> bool {
+        self.state().routes.is_outdated(index)
+    }
+
     /// See [`Routes::moved`].
     pub(crate) fn moved(&self, from: usize, address: &str) {
         let mut state = self.state();

@@ -174,6 +174,12 @@ impl Session {
         loop {
             let now = Instant::now();
             self.pending.tick(now)?;
+            if self.pending.take_unanswered_keep_alive() && self.dispatcher.is_outdated(self.index)
+            {
+                // Not `Dead`, which would replace the other idle connections too. They work, and a
+                // name server may have failed with the leader.
+                return Err(DisconnectReason::Lost);
+            }
             self.write(cx, now)?;
             if !self.is_tick_due(cx, now) {
                 break;

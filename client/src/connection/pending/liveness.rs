@@ -17,7 +17,7 @@ use wire::level3::{PING_INTERVAL, Request, encode_request};
 use crate::error::DisconnectReason;
 
 /// The same as the interval of pings, so that a probe takes the place of a ping.
-const TICK: Duration = PING_INTERVAL;
+pub(super) const TICK: Duration = PING_INTERVAL;
 
 /// The quiet ticks before a probe: 3 s. Every probe costs the leader a write.
 const PROBE_AFTER_TICKS: u32 = 6;
@@ -26,7 +26,7 @@ const PROBE_AFTER_TICKS: u32 = 6;
 const FIRST_PROBE_AFTER_TICKS: u32 = 2;
 
 /// The ticks for which the answer is awaited: 5 s, as long as a release is tried.
-const ANSWER_TICKS: u32 = 10;
+pub(super) const ANSWER_TICKS: u32 = 10;
 
 /// The probes of one connection.
 #[derive(Default)]

@@ -231,6 +231,11 @@ impl PendingRequests {
         self.keep_alive.schedule(now);
     }
 
+    /// Returns true once, if the connection has stayed silent after its keep-alive, and is idle.
+    pub(crate) fn take_unanswered_keep_alive(&mut self) -> bool {
+        self.keep_alive.take_unanswered()
+    }
+
     /// Returns whether there are requests, and all of them are acquires whose caller is gone.
     pub(crate) fn has_only_cancelled(&self) -> bool {
         self.acquires.len() > 0 && !self.acquires.has_callers() && !self.has_others()
@@ -256,7 +261,7 @@ impl PendingRequests {
         let timers = [self.next_legacy_tick(), self.next_ping()];
         !self.queue.is_empty()
             || self.liveness.is_probe_due()
-            || self.keep_alive == KeepAlive::Due
+            || self.keep_alive.is_due()
             || timers.into_iter().flatten().any(|due| due <= now)
     }
 
@@ -305,7 +310,7 @@ impl PendingRequests {
             }
         }
         self.liveness.encode(out);
-        self.keep_alive.encode(out);
+        self.keep_alive.encode(out, now);
         let is_ping_due = self.next_ping().is_some_and(|due| due <= now);
         self.heartbeat.finish(out, is_ping_due, now);
     }
@@ -358,6 +363,7 @@ impl PendingRequests {
     /// Notes that bytes have arrived, even if they complete no reply.
     pub(crate) fn received(&mut self) {
         self.liveness.received();
+        self.keep_alive.received();
     }
 
     /// Notes that the server may have announced itself as the leader.

@@ -49,6 +49,11 @@ impl Routes {
         }
     }
 
+    /// Returns whether the connection to the node at `index` is outdated.
+    pub(crate) fn is_outdated(&self, index: usize) -> bool {
+        self.nodes[index].is_outdated()
+    }
+
     fn outdate(&mut self, former: &str, now: Instant) {
         for node in &mut self.nodes {
             if node.named() == Some(former) && !node.is_outdated() {

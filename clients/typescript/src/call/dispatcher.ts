@@ -290,6 +290,10 @@ export class Dispatcher implements SessionEvents, Attempts {
     for (const other of this.routes.sessions()) if (other.isIdle()) other.end(replaced);
   }
 
+  isOutdated(session: Session): boolean {
+    return this.routes.isOutdated(session.index);
+  }
+
   foundLeading(session: Session): void {
     this.leaderNamed(session, this.address(session.index), this.routes.leaderSession());
     this.sendQueued();

@@ -12,6 +12,10 @@
  * - An outdated connection whose machine was reset. It would never announce that its node now leads, so it
  *   gets one keep-alive, which that machine answers with a reset. Not at once: a former leader may be
  *   closing the connection, and a reset could discard its refusals.
+ * - A keep-alive that is never acknowledged. The kernel then stops its own probes, and keeps the dead
+ *   connection for minutes, until its node may lead again. So a connection that is still outdated, silent and
+ *   idle 5 s later is replaced. That is safe: it has no call to lose, and a healthy node would have announced
+ *   the new leader.
  */
 
 import { HELLO_KEY, KEEP_ALIVE, PING, releaseFrame } from "./frames.js";
@@ -41,6 +45,7 @@ export interface Connection {
   /** Sends what is due. */
   write(): void;
   foundDead(): void;
+  replaceIfOutdated(): void;
 }
 
 export class Heartbeat {
@@ -50,6 +55,8 @@ export class Heartbeat {
   private keepAliveTimer: Timer | undefined;
   private isPinging = false;
   private quietTicks = 0;
+  /** True if no byte has arrived since the connection became outdated. */
+  private isSilent = false;
 
   constructor(
     private readonly connection: Connection,
@@ -74,10 +81,12 @@ export class Heartbeat {
 
   received(): void {
     this.quietTicks = 0;
+    this.isSilent = false;
   }
 
   /** Writes a keep-alive after one tick, if the connection is idle then. */
   scheduleKeepAlive(): void {
+    this.isSilent = true;
     this.keepAliveTimer?.cancel();
     this.keepAliveTimer = this.time.after(TICK_MS, () => this.keepAlive(), "background");
   }
@@ -90,7 +99,17 @@ export class Heartbeat {
   private keepAlive(): void {
     if (!this.connection.isIdle()) return;
     this.due ??= KEEP_ALIVE;
+    this.awaitByte(ANSWER_TICKS);
     this.connection.write();
+  }
+
+  private awaitByte(ticksLeft: number): void {
+    if (!this.isSilent) return;
+    if (ticksLeft > 0) {
+      this.keepAliveTimer = this.time.after(TICK_MS, () => this.awaitByte(ticksLeft - 1), "background");
+    } else if (this.connection.isIdle()) {
+      this.connection.replaceIfOutdated();
+    }
   }
 
   private tick(): void {

@@ -160,6 +160,10 @@ export class Routes<S> {
     return this.leader !== undefined && this.leaderSession() !== undefined && connected > this.configured / 2;
   }
 
+  isOutdated(index: number): boolean {
+    return this.node(index).connected?.isOutdated ?? false;
+  }
+
   announcesItself(index: number): boolean {
     const announced = this.node(index).connected?.announced;
     return typeof announced === "object" && announced.leader === index;

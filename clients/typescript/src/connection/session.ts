@@ -62,6 +62,7 @@ export interface SessionEvents {
   suspect(session: Session): void;
   /** Replaces a connection whose probe got no answer. */
   foundDead(session: Session): void;
+  isOutdated(session: Session): boolean;
   /** The node has shown that it leads, though another one counts as the leader. */
   foundLeading(session: Session): void;
   releaseAnswered(call: ReleaseCall, outcome: ReleaseOutcome): void;
@@ -205,6 +206,11 @@ export class Session {
 
   foundDead(): void {
     this.events.foundDead(this);
+  }
+
+  replaceIfOutdated(): void {
+    // Only this one: the others work, and a name server may have failed with the leader.
+    if (this.events.isOutdated(this)) this.end({ kind: "replaced", detail: "no answer in time" });
   }
 
   /** The bytes of the last write are sent. */

@@ -404,6 +404,9 @@ class Connections:
             for other in [each for each in self._sessions if each.is_idle()]:
                 other.end(EndReason.REPLACED)
 
+    def is_outdated(self, session: Session) -> bool:
+        return self._routes.is_outdated(session.index)
+
     def found_leading(self, session: Session) -> None:
         self._leader_named(session, self._routes.address(session.index), self._routes.leader())
 

@@ -11,6 +11,9 @@ Handles:
 - An outdated connection whose machine was reset. It would never announce that its node now leads, so it gets one
   keep-alive, which that machine answers with a reset. Not at once: a former leader may be closing the connection, and a
   reset could discard its refusals.
+- A keep-alive that is never acknowledged. The kernel then stops its own probes, and keeps the dead connection for
+  minutes, until its node may lead again. So a connection that is still outdated, silent and idle 5 s later is replaced.
+  That is safe: it has no call to lose, and a healthy node would have announced the new leader.
 """
 
 from __future__ import annotations
@@ -48,6 +51,8 @@ class Connection(Protocol):
 
     def found_dead(self) -> None: ...
 
+    def replace_if_outdated(self) -> None: ...
+
 
 class Heartbeat:
     """The pings and probes of one connection. At level 1 the adapter's own probes find a dead connection."""
@@ -58,6 +63,8 @@ class Heartbeat:
         self._keep_alive_timer: asyncio.TimerHandle | None = None
         self._is_pinging = False
         self._quiet_ticks = 0
+        #: True if no byte has arrived since the connection became outdated.
+        self._is_silent = False
 
     def before_acquire(self) -> None:
         if not self._is_pinging and self._connection.level >= 3:
@@ -73,9 +80,11 @@ class Heartbeat:
 
     def received(self) -> None:
         self._quiet_ticks = 0
+        self._is_silent = False
 
     def schedule_keep_alive(self) -> None:
         """Writes a keep-alive after one tick, if the connection is idle then."""
+        self._is_silent = True
         if self._keep_alive_timer is not None:
             self._keep_alive_timer.cancel()
         self._keep_alive_timer = asyncio.get_running_loop().call_later(TICK, self._keep_alive)
@@ -87,7 +96,16 @@ class Heartbeat:
 
     def _keep_alive(self) -> None:
         if self._connection.is_idle():
+            self._await_byte(ANSWER_TICKS)
             self._connection.write(wire.KEEP_ALIVE)
+
+    def _await_byte(self, ticks_left: int) -> None:
+        if not self._is_silent:
+            return
+        if ticks_left:
+            self._keep_alive_timer = asyncio.get_running_loop().call_later(TICK, self._await_byte, ticks_left - 1)
+        elif self._connection.is_idle():
+            self._connection.replace_if_outdated()
 
     def _tick(self) -> None:
         connection = self._connection

@@ -106,6 +106,9 @@ class Routes(Generic[Session]):
     def _is_configured(self, index: int | None) -> bool:
         return index is not None and index < self._configured
 
+    def is_outdated(self, index: int) -> bool:
+        return self._nodes[index].is_outdated
+
     def announces_itself(self, index: int) -> bool:
         return self._nodes[index].session is not None and self._nodes[index].leader == index
 

@@ -122,6 +122,8 @@ class SessionOwner(Protocol):
     def found_dead(self, session: Session) -> None:
         """Replaces a connection whose probe got no answer."""
 
+    def is_outdated(self, session: Session) -> bool: ...
+
     def found_leading(self, session: Session) -> None: ...
 
     def notify(self) -> None:
@@ -434,6 +436,11 @@ class Session(asyncio.BufferedProtocol):
 
     def found_dead(self) -> None:
         self._owner.found_dead(self)
+
+    def replace_if_outdated(self) -> None:
+        # Only this one: the others work, and a name server may have failed with the leader.
+        if self._owner.is_outdated(self):
+            self.end(EndReason.REPLACED, "no answer in time")
 
     def _wait_over(self, owner: int, call: _Acquire) -> None:
         call.is_late = True

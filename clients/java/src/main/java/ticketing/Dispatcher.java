@@ -389,6 +389,13 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
+    public void replaceIfOutdated(Session session) {
+        if (!routes.isOutdated(session.index)) return;
+        // Only this one: the others work, and a name server may have failed with the leader.
+        session.end(new DisconnectReason(DisconnectReason.Kind.REPLACED, "no answer in time"));
+    }
+
+    @Override
     public void accepted(Session session) {
         wasAccepted = true;
         routes.accepted(session.index);

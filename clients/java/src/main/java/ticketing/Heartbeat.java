@@ -17,6 +17,9 @@ import java.util.List;
  *   <li>An outdated connection whose machine was reset. It would never announce that its node now leads, so it gets one
  *       keep-alive, which that machine answers with a reset. Not at once: a former leader may be closing the
  *       connection, and a reset could discard its refusals.
+ *   <li>A keep-alive that is never acknowledged. The kernel then stops its own probes, and keeps the dead connection
+ *       for minutes, until its node may lead again. So a connection that is still outdated, silent and idle 5 s later
+ *       is replaced. That is safe: it has no call to lose, and a healthy node would have announced the new leader.
  * </ul>
  */
 final class Heartbeat {
@@ -43,6 +46,9 @@ final class Heartbeat {
     private int quietTicks;
     private Time.Timer keepAliveTimer;
 
+    /** True if no byte has arrived since the session became outdated. */
+    private boolean isSilent;
+
     Heartbeat(Session session, Time time, Session.Events events) {
         this.session = session;
         this.time = time;
@@ -68,11 +74,13 @@ final class Heartbeat {
 
     void received() {
         quietTicks = 0;
+        isSilent = false;
     }
 
     /** Writes a keep-alive after one tick, if the session is idle then. */
     void scheduleKeepAlive() {
         cancelKeepAlive();
+        isSilent = true;
         keepAliveTimer = time.after(TICK, this::keepAlive);
     }
 
@@ -94,7 +102,14 @@ final class Heartbeat {
 
     private void keepAlive() {
         isKeepAliveDue = session.isIdle();
+        if (isKeepAliveDue) awaitByte(ANSWER_TICKS);
         session.write(List.of());
+    }
+
+    private void awaitByte(int ticksLeft) {
+        if (!isSilent) return;
+        if (ticksLeft > 0) keepAliveTimer = time.after(TICK, () -> awaitByte(ticksLeft - 1));
+        else if (session.isIdle()) events.replaceIfOutdated(session);
     }
 
     private void tick() {

@@ -58,6 +58,9 @@ final class Session {
         /** Replaces a connection whose probe got no answer. */
         void foundDead(Session session);
 
+        /** Replaces an idle connection that has stayed silent after its keep-alive, if it is still outdated. */
+        void replaceIfOutdated(Session session);
+
         /** A frame shows that the node accepts the credentials. */
         void accepted(Session session);
 
