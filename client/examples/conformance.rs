@@ -84,13 +84,17 @@ fn configure<Held>(mut request: Acquire<Held>, instruction: &Value) -> Acquire<H
 /// Acquires a lock and follows the instructions for it until it is told to release it.
 async fn acquire(client: Client, call: String, instruction: Value, mut orders: Orders) {
     let key = instruction["key"].as_str().expect("a key");
+    let request = configure(client.lock(key, Duration::ZERO), &instruction);
     let acquired = tokio::select! {
         _ = orders.recv() => return report(&call, "cancelled", json!({})),
-        acquired = configure(client.lock(key, Duration::ZERO), &instruction) => acquired,
+        acquired = request.detailed() => acquired,
     };
     let ticket = match acquired {
         Ok(ticket) => Arc::new(ticket),
-        Err(error) => return report_error(&client, &call, &error),
+        Err(failure) => {
+            eprintln!("{failure}");
+            return report_error(&client, &call, &failure.error);
+        }
     };
     let mut granted = remaining(ticket.remaining());
     granted["token"] = ticket.token().to_string().into();

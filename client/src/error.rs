@@ -16,6 +16,10 @@ const LOCK_LOST: &str = "the lock was lost before the work was done";
 /// The remedy for an unknown outcome of an acquire that does not retry.
 const RETRY_ADVICE: &str = "with `.retry()`, an acquire survives a failover";
 
+/// The likely causes when an address connects without TLS, and then stays silent.
+pub(crate) const NO_CHALLENGE: &str = "accepted the connection but sent no challenge: it may expect \
+                                       TLS (set TICKETING_CA), or this may be the wrong port";
+
 /// The reason why a call did not do what was asked.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -108,7 +112,8 @@ pub enum Error {
     /// with this error. It may run again.
     #[error("the work was done but not recorded, and may run again: {}", .0.without_remedy())]
     NotRecorded(Box<Error>),
-    /// No server could be reached in time. Nothing was sent.
+    /// No server could be reached in time. Nothing was sent. If TLS may be missing or the port may
+    /// be wrong, [`AcquireError`] and the log report that.
     #[error("no server could be reached")]
     NotConnected,
     /// Servers were connected, but none that leads took the request in time: the cluster has no
@@ -241,6 +246,8 @@ pub struct AcquireError {
     pub(crate) refusal: Option<Cause>,
     /// True if the outcome is unknown, and the caller had not asked for retries.
     pub(crate) lacks_retry: bool,
+    /// An address that connected without TLS and sent no challenge, if no server was reached.
+    pub(crate) mute_address: Option<String>,
 }
 
 impl AcquireError {
@@ -255,6 +262,7 @@ impl AcquireError {
             is_nested: false,
             refusal,
             lacks_retry: false,
+            mute_address: None,
         }
     }
 
@@ -288,6 +296,9 @@ impl fmt::Display for AcquireError {
         }
         if let Some(obstacle) = &self.obstacle {
             write!(f, ": {obstacle}")?;
+        }
+        if let Some(address) = &self.mute_address {
+            write!(f, ": {address} {NO_CHALLENGE}")?;
         }
         if self.lacks_retry {
             write!(f, ": {RETRY_ADVICE}")?;

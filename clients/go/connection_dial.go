@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand"
 	"net"
+	"sync/atomic"
 	"time"
 )
 
@@ -41,6 +42,9 @@ type connector struct {
 	refusal error
 	// config has the credentials. Only the connector's goroutine changes it, between dials.
 	config Config
+	// isMute is true if TCP has connected without TLS, and no challenge has arrived. A server for TLS or HTTP waits for
+	// its client to speak. It is set during the dial, because a call may end before that does.
+	isMute atomic.Bool
 }
 
 // startConnector starts to dial the node at index. The caller has the lock mu.
@@ -180,7 +184,9 @@ func describe(err error) string {
 }
 
 // connect resolves the name each time, because a node that moves gets another address.
-func (c *connector) connect(ctx context.Context) dialResult {
+func (c *connector) connect(ctx context.Context) (result dialResult) {
+	var hasConnected atomic.Bool
+	defer func() { c.isMute.Store(hasConnected.Load() && result.err != nil) }()
 	host, port, err := net.SplitHostPort(c.address)
 	if err != nil {
 		return dialResult{err: err}
@@ -190,7 +196,10 @@ func (c *connector) connect(ctx context.Context) dialResult {
 		return dialResult{err: err}
 	}
 	return race(ctx, targets, func(ctx context.Context, target net.IPAddr) dialResult {
-		return c.attempt(ctx, host, net.JoinHostPort(target.String(), port))
+		return c.attempt(ctx, host, net.JoinHostPort(target.String(), port), func() {
+			hasConnected.Store(true)
+			c.isMute.Store(true)
+		})
 	})
 }
 
@@ -204,13 +213,17 @@ func resolve(ctx context.Context, host string) ([]net.IPAddr, error) {
 	return net.DefaultResolver.LookupIPAddr(ctx, host)
 }
 
-// attempt connects to one of the addresses of host, and authenticates.
-func (c *connector) attempt(ctx context.Context, host, target string) (result dialResult) {
+// attempt connects to one of the addresses of host, and authenticates. It calls onPlainTCP once it has connected
+// without TLS.
+func (c *connector) attempt(ctx context.Context, host, target string, onPlainTCP func()) (result dialResult) {
 	if result.conn, result.err = c.open(ctx, host, target); result.err != nil {
 		if isTLSFault(result.err) {
 			result.reason = endTLS
 		}
 		return result
+	}
+	if c.config.TLS == nil {
+		onPlainTCP()
 	}
 	stop := interruptWhenDone(ctx, result.conn)
 	result.roundTrip, result.input, result.reason, result.text, result.err = authenticate(result.conn, c.config.AuthToken)

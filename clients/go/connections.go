@@ -16,6 +16,9 @@ const (
 	tryTimeout = 5 * time.Second
 	// releaseTimeout is the time for which a release is tried, over new connections if necessary.
 	releaseTimeout = 5 * time.Second
+
+	noChallenge = "accepted the connection but sent no challenge: it may expect TLS (set TICKETING_CA), " +
+		"or this may be the wrong port"
 )
 
 var errReplaced = errors.New("no answer in time")
@@ -299,6 +302,12 @@ func (c *connections) unserved() error {
 			isReached = isReached || connector.failure == ErrNoLeader
 			errors.As(connector.failure, &unknown)
 			causes = append(causes, fmt.Sprintf("%s: %v", connector.address, connector.failure))
+		}
+	}
+	for _, connector := range c.connectors {
+		if connector != nil && connector.isMute.Load() {
+			causes = append(causes, connector.address+" "+noChallenge)
+			break
 		}
 	}
 	switch {

@@ -207,6 +207,7 @@ impl ClientBuilder {
                 auth_token: auth_token.unwrap_or_default(),
                 generation: AtomicU64::new(0),
                 last_error: Default::default(),
+                mute_address: Default::default(),
             },
             followed_max,
             legacy: self.legacy,

@@ -341,6 +341,7 @@ async fn send(
     let answer = dispatcher.receive(answer, deadline).await;
     let answer = answer.map_err(|error| AcquireError {
         obstacle: dispatcher.obstacle(),
+        mute_address: dispatcher.settings.dialer.explain(&error),
         ..error.into()
     })?;
     let Reply::Refused { cause, .. } = answer.reply else {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 #[cfg(any(test, feature = "simulation"))]
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::connection::credentials::Credential;
 use crate::connection::happy_eyeballs::{RESOLVE_TIMEOUT, connect_to_first, resolve};
 #[cfg(any(test, feature = "simulation"))]
 use crate::connection::memory::{MemoryNetwork, MemoryStream};
-use crate::error::DisconnectReason;
+use crate::error::{DisconnectReason, Error, NO_CHALLENGE};
 use crate::logging;
 
 /// The time limit for connecting to a resolved name, TLS and handshake included.
@@ -72,6 +72,10 @@ pub(crate) struct Dialer {
     /// The number of times that a credential has changed.
     pub(crate) generation: AtomicU64,
     pub(crate) last_error: Mutex<Option<String>>,
+    /// An address at which TCP has connected without TLS, and no challenge has arrived. A server
+    /// for TLS or HTTP waits for its client to speak. It is set during the dial, because a call may
+    /// end before that does.
+    pub(crate) mute_address: Mutex<Option<String>>,
 }
 
 /// A connection on which the client has answered the server's challenge.
@@ -137,9 +141,36 @@ impl Dialer {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the mute address that may explain the error of a call, and logs the hint.
+    pub(crate) fn explain(&self, error: &Error) -> Option<String> {
+        let address = self.mute_address().clone();
+        let address = address.filter(|_| matches!(error, Error::NotConnected))?;
+        logging::warn!("{error}: {address} {NO_CHALLENGE}");
+        Some(address)
+    }
+
+    fn mute_address(&self) -> MutexGuard<'_, Option<String>> {
+        self.mute_address
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Connects to `address` and sends the proof of the auth token. A server does not answer a
     /// right one, so a wrong one is noticed only by the first frame.
     pub(crate) async fn dial(&self, address: &str) -> Result<Connection, DisconnectReason> {
+        let has_plain_tcp = AtomicBool::new(false);
+        let dialled = self.resolve_and_connect(address, &has_plain_tcp).await;
+        if dialled.is_ok() || !has_plain_tcp.into_inner() {
+            self.mute_address().take_if(|mute| mute == address);
+        }
+        dialled
+    }
+
+    async fn resolve_and_connect(
+        &self,
+        address: &str,
+        has_plain_tcp: &AtomicBool,
+    ) -> Result<Connection, DisconnectReason> {
         let resolved = timeout(RESOLVE_TIMEOUT, self.resolve(address)).await;
         let resolved = resolved
             .unwrap_or_else(|late| Err(late.into()))
@@ -149,7 +180,7 @@ impl Dialer {
                 DisconnectReason::Lost
             })?;
         let cause = OnceLock::new();
-        let connect = |to| self.connect(to, address, &cause);
+        let connect = |to| self.connect(to, address, &cause, has_plain_tcp);
         let connected = connect_to_first(resolved, CONNECT_TIMEOUT, connect).await;
         connected.inspect_err(|_| {
             let silent = "no handshake: the server is down, refuses sessions or requires TLS";
@@ -176,6 +207,7 @@ impl Dialer {
         to: ResolvedAddress,
         address: &str,
         cause: &OnceLock<String>,
+        has_plain_tcp: &AtomicBool,
     ) -> Result<Connection, DisconnectReason> {
         let mut stream = self.open(to, address).await.map_err(|error| {
             logging::debug!(address, %error, "connecting failed");
@@ -188,6 +220,10 @@ impl Dialer {
                 _ => DisconnectReason::Lost,
             }
         })?;
+        if !self.transport.is_verified() {
+            has_plain_tcp.store(true, Ordering::Relaxed);
+            *self.mute_address() = Some(address.to_owned());
+        }
         let opened = Instant::now();
         let nonce = read_challenge(&mut stream).await?;
         let round_trip = opened.elapsed();

@@ -194,7 +194,9 @@ impl Dispatcher {
                 Route::Wait(until) => until,
             };
             if now >= deadline {
-                return Err(self.state().routes.unserved());
+                let error = self.state().routes.unserved();
+                self.settings.dialer.explain(&error);
+                return Err(error);
             }
             let until = until.map_or(deadline, |until| until.min(deadline));
             let _ = timeout_at(&self.settings.runtime, until, changed.changed()).await;

@@ -229,6 +229,10 @@ export class Dispatcher implements SessionEvents, Attempts {
     this.sendQueued();
   }
 
+  setMute(index: number, isMute: boolean): void {
+    this.routes.setMute(index, isMute);
+  }
+
   acquireSent(call: AcquireCall): void {
     if (!call.outlastsFrame) return;
     const ms = call.waitEnd - this.time.now();

@@ -47,6 +47,7 @@ export class Attempt {
     private readonly target: Target,
     private readonly options: DialOptions,
     private readonly time: Time,
+    private readonly onPlainTcp: () => void,
   ) {
     this.connection = this.connect().catch((failure: Error | DisconnectReason) => {
       this.abort();
@@ -64,6 +65,7 @@ export class Attempt {
     const tcp = net.connect({ ...this.options.tls, host: ip, port });
     tcp.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_AFTER_MS);
     await this.step<void>(tcp, (resolve) => tcp.once("connect", resolve));
+    if (!this.options.tls) this.onPlainTcp();
     const socket = this.options.tls ? startTls(tcp, host, this.options.tls) : tcp;
     let opened = this.time.now();
     socket.once("secureConnect", () => {

@@ -81,7 +81,8 @@ export class Connector {
   }
 
   private dial(): Promise<Connection | DisconnectReason> {
-    this.dialling = new Dial(this.address, this.options, this.time);
+    const setMute = (isMute: boolean) => this.dispatcher.setMute(this.index, isMute);
+    this.dialling = new Dial(this.address, this.options, this.time, setMute);
     return this.dialling.result;
   }
 

@@ -36,11 +36,17 @@ export class Dial {
   private failure: DisconnectReason | undefined;
   private timeout: Timer;
   private nextAttempt: Timer | undefined;
+  private hasPlainTcp = false;
 
+  /**
+   * `setMute` receives whether TCP has connected without TLS, and no challenge has arrived. A server for TLS or HTTP
+   * waits for its client to speak. It is also called during the dial, because a call may end before that does.
+   */
   constructor(
     private readonly address: string,
     private readonly options: DialOptions,
     private readonly time: Time,
+    private readonly setMute: (isMute: boolean) => void,
   ) {
     this.result = new Promise((resolve) => {
       this.settle = resolve;
@@ -70,7 +76,10 @@ export class Dial {
     const target = untried.shift();
     if (!target && this.attempts.size === 0) this.abort();
     if (!target || !this.settle) return;
-    const attempt = new Attempt(target, this.options, this.time);
+    const attempt = new Attempt(target, this.options, this.time, () => {
+      this.hasPlainTcp = true;
+      if (this.settle) this.setMute(true);
+    });
     this.attempts.add(attempt);
     this.nextAttempt = this.time.after(delayMs, () => this.startNext(untried, delayMs));
     attempt.connection.then(
@@ -91,6 +100,7 @@ export class Dial {
     this.timeout.cancel();
     this.nextAttempt?.cancel();
     for (const attempt of this.attempts) attempt.abort();
+    if (this.settle) this.setMute(this.hasPlainTcp && !("socket" in result));
     this.settle?.(result);
     this.settle = undefined;
   }

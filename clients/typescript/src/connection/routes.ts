@@ -38,6 +38,9 @@ const LEADER_TIMEOUT_MS = 3000;
 
 export const UNLISTED = "is not among the addresses: add it, or set followLeader or TICKETING_FOLLOW";
 
+const NO_CHALLENGE =
+  "accepted the connection but sent no challenge: it may expect TLS (set TICKETING_CA), or this may be the wrong port";
+
 /** The last announcement that a node made on its connection. */
 type Announcement =
   | "nothing"
@@ -68,6 +71,8 @@ interface ConfiguredNode<S> {
   down?: DisconnectReason | undefined;
   /** True if it refused a request and has neither announced itself nor served since. */
   refused: boolean;
+  /** True if TCP has connected without TLS, and no challenge has arrived. */
+  isMute?: boolean;
 }
 
 /** The way of the next call. */
@@ -201,7 +206,13 @@ export class Routes<S> {
       return new TicketingError("no_leader", `the leader is at ${leader}, which ${problem}`);
     }
     const detail = this.nodes.find((node) => node.down?.detail)?.down?.detail;
-    return new TicketingError("not_connected", detail);
+    const mute = this.nodes.find((node) => node.isMute);
+    const hint = mute && `${mute.address} ${NO_CHALLENGE}`;
+    return new TicketingError("not_connected", detail && hint ? `${detail}; ${hint}` : (hint ?? detail));
+  }
+
+  setMute(index: number, isMute: boolean): void {
+    this.node(index).isMute = isMute;
   }
 
   /** The node at `index` is connected. */

@@ -42,6 +42,9 @@ WORKING_AFTER = 5.0
 
 _NO_LEADER = "no server that leads took the request"
 _UNLISTED = "is not among the addresses: add it, or set follow_leader or TICKETING_FOLLOW"
+_NO_CHALLENGE = (
+    "accepted the connection but sent no challenge: it may expect TLS (set TICKETING_CA), or this may be the wrong port"
+)
 
 _log = logging.getLogger("ticketing")
 
@@ -62,6 +65,9 @@ class _Connector:
         self.credentials: _settings.Credentials | None = None
         #: The reason why the address is not connected; None while it is, or was not tried yet.
         self.failure: Error | None = None
+        #: The address, if TCP has connected without TLS and no challenge has arrived. A server for TLS or HTTP waits
+        #: for its client to speak. It is set during the dial, because a call may end before that does.
+        self.mute_address: str | None = None
 
     async def rest(self, seconds: float) -> None:
         with contextlib.suppress(asyncio.TimeoutError):
@@ -205,6 +211,8 @@ class Connections:
         if unknown:
             return copy.copy(unknown[0])
         causes = "; ".join(map(str, self._failures(Error))) or "no answer"
+        if mute := next(filter(None, [each.mute_address for each in tuple(self._connectors.values())]), None):
+            causes += f"; {mute} {_NO_CHALLENGE}"
         return NotConnected(f"no server could be reached: {causes}")
 
     def no_leader(self) -> NoLeader:
@@ -301,6 +309,7 @@ class Connections:
             with _ending_on_error(session, address):
                 connection = await sockets.connect(target)
                 connector.sockets.append(connection)
+                connector.mute_address = address if tls is None else None
                 await self._loop.create_connection(lambda: session, sock=connection, ssl=tls, server_hostname=name)
                 # Shielded, because a session that finds this done takes its next bytes for replies.
                 await asyncio.shield(session.opened)
@@ -311,6 +320,8 @@ class Connections:
         unreached = Session(self, index, auth_token)
         with _ending_on_error(unreached, address):
             await happy_eyeballs.race(await sockets.resolve(host, port), CONNECT_TIMEOUT, attempt)
+        if connector.winner is not None or not connector.sockets:
+            connector.mute_address = None
         if connector.winner is not None:
             return connector.winner
         unreached.end(EndReason.LOST, "no answer")

@@ -74,7 +74,7 @@ final class Connector implements Runnable {
             long started = System.nanoTime();
             DisconnectReason reason;
             try {
-                Session session = serve(dialer.dial(address));
+                Session session = serve(dialer.dial(address, isMute -> dispatcher.setMute(index, isMute)));
                 reason = session.endReason;
                 if (session.hasServed || System.nanoTime() - started >= WORKING_AFTER) {
                     failures = 0;

@@ -9,6 +9,8 @@ import java.net.SocketException;
 import java.net.StandardSocketOptions;
 import java.net.UnknownHostException;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import javax.net.ssl.SNIHostName;
 import javax.net.ssl.SSLException;
@@ -54,8 +56,27 @@ final class Dialer {
         credentials = credentials.reread();
     }
 
-    /** Connects to {@code address}. Only the system's resolver limits the time for resolving its name. */
-    Connection dial(String address) throws DialException {
+    /**
+     * Connects to {@code address}. Only the system's resolver limits the time for resolving its name.
+     *
+     * <p>{@code setMute} receives whether TCP has connected without TLS, and no challenge has arrived. A server for TLS
+     * or HTTP waits for its client to speak. It is also called during the dial, because a call may end before that does.
+     */
+    Connection dial(String address, Consumer<Boolean> setMute) throws DialException {
+        AtomicBoolean isMute = new AtomicBoolean();
+        try {
+            Connection connection = resolveAndRace(address, () -> {
+                isMute.set(true);
+                setMute.accept(true);
+            });
+            isMute.set(false);
+            return connection;
+        } finally {
+            setMute.accept(isMute.get());
+        }
+    }
+
+    private Connection resolveAndRace(String address, Runnable onPlainTcp) throws DialException {
         int colon = address.lastIndexOf(':');
         String host = address.substring(0, colon).replaceAll("^\\[(.*)]$", "$1");
         int port = Integer.parseInt(address.substring(colon + 1));
@@ -67,7 +88,7 @@ final class Dialer {
         }
         return newDial().race(address, resolved, (tcp, to) -> {
             try {
-                return connect(tcp, new InetSocketAddress(to, port), host);
+                return connect(tcp, new InetSocketAddress(to, port), host, onPlainTcp);
             } catch (IOException failure) {
                 boolean isName = kindOf(failure) == DisconnectReason.Kind.TLS && host.contains("_");
                 String detail = address + ": " + failure.getMessage() + (isName ? UNDERSCORE_ADVICE : "");
@@ -90,8 +111,10 @@ final class Dialer {
         return dialling;
     }
 
-    private Connection connect(Socket tcp, InetSocketAddress to, String host) throws IOException, DialException {
+    private Connection connect(Socket tcp, InetSocketAddress to, String host, Runnable onPlainTcp)
+            throws IOException, DialException {
         tcp.connect(to);
+        if (credentials.tls() == null) onPlainTcp.run();
         tcp.setTcpNoDelay(true);
         tcp.setOption(StandardSocketOptions.SO_KEEPALIVE, true);
         if (tcp.supportedOptions().contains(ExtendedSocketOptions.TCP_KEEPIDLE)) {

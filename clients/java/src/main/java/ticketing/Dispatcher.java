@@ -347,6 +347,10 @@ final class Dispatcher implements Backend, Session.Events {
         return session;
     }
 
+    synchronized void setMute(int index, boolean isMute) {
+        routes.setMute(index, isMute);
+    }
+
     /** The node at {@code index} can't be connected. */
     synchronized void unreachable(int index, DisconnectReason reason) {
         routes.disconnected(index, reason, time.now());

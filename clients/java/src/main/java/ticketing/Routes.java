@@ -49,6 +49,9 @@ final class Routes<S> {
 
     private static final Pattern IP_AND_PORT = Pattern.compile("([0-9.]+|.*:.*):\\d+");
 
+    private static final String NO_CHALLENGE = "accepted the connection but sent no challenge: "
+            + "it may expect TLS (set TICKETING_CA), or this may be the wrong port";
+
     private static final String DNS_CACHE_ADVICE =
             "if the nodes have new addresses, the JVM may have cached the old ones: start it with"
                     + " -Dsun.net.inetaddr.ttl=1, and see the client's README";
@@ -84,6 +87,9 @@ final class Routes<S> {
         String named;
 
         boolean isOutdated;
+
+        /** True if TCP has connected without TLS, and no challenge has arrived. */
+        boolean isMute;
 
         Node(String address) {
             this.address = address;
@@ -148,6 +154,10 @@ final class Routes<S> {
         return nodes.get(index).isOutdated;
     }
 
+    void setMute(int index, boolean isMute) {
+        nodes.get(index).isMute = isMute;
+    }
+
     String address(int index) {
         return nodes.get(index).address;
     }
@@ -206,6 +216,8 @@ final class Routes<S> {
         for (Node node : nodes) {
             if (detail == null && node.down != null) detail = node.down.detail();
         }
+        Node mute = nodes.stream().filter(node -> node.isMute).findFirst().orElse(null);
+        if (mute != null) detail = (detail == null ? "" : detail + "; ") + mute.address + " " + NO_CHALLENGE;
         return new TicketingException(TicketingException.Reason.NOT_CONNECTED, detail);
     }
 
