@@ -24,7 +24,8 @@ type Config struct {
 	// Addresses are those of all nodes, each as host:port and spelled as in the cluster's own configuration. No
 	// other address is dialled unless the client follows the leader.
 	Addresses []string
-	// AuthToken is the secret that clients and servers share. It is used byte for byte.
+	// AuthToken is the secret that clients and servers share. It is used byte for byte. Never log a Config, because it
+	// holds the token.
 	AuthToken []byte
 	// TLS turns TLS on, unless it is nil.
 	TLS *tls.Config
