@@ -8,7 +8,7 @@ import threading
 import urllib.request
 from pathlib import Path
 
-from network import ADMIN_PORT, BALANCER, CLIENT_PORT, MEMBERS, nft, run
+from network import ADMIN_PORT, BALANCER, CLIENT_PORT, MEMBERS, OTHER_NODE, nft, run
 from node import TOKENS, certify
 from servers import BINARY, PATIENCE, await_that
 
@@ -50,6 +50,7 @@ class Cluster:
         certify(",".join(f"DNS:{host}" for host in hosts))
         nft(RULES)
         self.processes = {}
+        self.client_ips = list(MEMBERS)
         for index in INDEXES:
             self.start(index)
         self.await_ready()
@@ -57,7 +58,8 @@ class Cluster:
     def start(self, index):
         ip = MEMBERS[index]
         peers = ",".join(f"{name}:{CLIENT_PORT}={member}:{PEER_PORT}" for name, member in zip(NAMES, MEMBERS))
-        command = [BINARY, "serve", f"--bind={ip}", f"--peer-bind={ip}", f"--admin-bind={ip}:{ADMIN_PORT}"]
+        command = [BINARY, "serve", f"--bind={self.client_ips[index]}", f"--peer-bind={ip}"]
+        command += [f"--admin-bind={ip}:{ADMIN_PORT}"]
         command += [f"--cluster-peers={peers}", f"--cluster-self={NAMES[index]}:{CLIENT_PORT}", f"--data-dir=data-{index}"]
         command += ["--cluster-secret=the-secret-of-the-cluster", "--tls-cert=chain.pem", "--tls-key=lock.test.key"]
         with open("node.log", "a") as log:
@@ -81,15 +83,28 @@ class Cluster:
         run(BINARY, "leader", "transfer", "--yes", f"--to={NAMES[successor]}:{CLIENT_PORT}", env=settings)
 
     def reset(self, index):
-        """Restarts a node as after a power cut: no FIN reaches its clients, and its sockets are forgotten."""
+        with self.powered_off(index):
+            pass
+
+    @contextlib.contextmanager
+    def powered_off(self, index):
+        """Stops a node as in a power cut: no FIN reaches its clients, and its sockets are forgotten."""
         Path("/proc/sys/net/ipv4/tcp_orphan_retries").write_text("1")
         sockets = ["ss", "--tcp", "--no-header", "src", f"{MEMBERS[index]}:{CLIENT_PORT}"]
         with self.silent(index):
             self.processes[index].kill()
             self.processes[index].wait(PATIENCE)
             await_that("its sockets are gone", lambda: not run(*sockets))
+            yield
         self.start(index)
         self.await_ready()
+
+    def move(self, index, network):
+        """Gives a stopped node another address for clients. Packets for the old one are dropped from now on."""
+        nft(f"add rule inet faults input ip daddr {MEMBERS[index]} tcp dport {CLIENT_PORT} drop")
+        self.client_ips[index] = OTHER_NODE
+        for host in NAMES[index], ALIASES[index]:
+            network.publish(host, [OTHER_NODE])
 
     def leave_behind(self, leader, follower):
         """Commits an entry that the follower does not receive, so that it cannot win the next election."""

@@ -88,6 +88,11 @@ class Client:
     def kill(self):
         self.process.kill()
 
+    def connections(self):
+        """Returns both addresses of each of the process's open connections."""
+        lines = run("ss", "--tcp", "--numeric", "--no-header", "--processes", "state", "established").splitlines()
+        return {tuple(line.split()[2:4]) for line in lines if f"pid={self.process.pid}," in line}
+
     def is_served(self):
         self.acquire()
         return self.is_granted() and self.release()

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from servers import await_that
 
-CLIENT_PORT, ADMIN_PORT = 5225, 7225
+CLIENT_PORT, ADMIN_PORT, HTTP_PORT = 5225, 7225, 8225
 
 NAME_SERVER, SPARE_NAME_SERVER = "192.0.2.53", "192.0.2.54"
 NODE, OTHER_NODE = "192.0.2.1", "192.0.2.2"

@@ -42,7 +42,7 @@ class Node:
     A durable one is a cluster of one node, which keeps its locks through a restart.
     """
 
-    def __init__(self, host, ip, trust, is_durable=False):
+    def __init__(self, host, ip, trust, is_durable=False, flags=()):
         address = with_port(host, CLIENT_PORT)
         self.client_settings = {
             **TOKENS,
@@ -51,6 +51,7 @@ class Node:
             "TICKETING_CA": f"{trust}.pem" if trust else "",
         }
         self.flags = ["--tls-cert=chain.pem", "--tls-key=lock.test.key", "--admin-tls"] if trust else []
+        self.flags += flags
         if is_durable:
             self.flags += [f"--cluster-peers={address}=127.0.0.1:6225", f"--cluster-self={address}"]
             self.flags += ["--peer-bind=127.0.0.1", "--data-dir=data", "--cluster-secret=the-secret-of-the-cluster"]

@@ -1,17 +1,35 @@
 """The kinds of row in the table. Each sets up its server and faults, and takes all clients through them at once."""
 
+import json
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import drivers
-from network import DEAD, NODE, OTHER_NODE, WITH_KEY, WITH_KEY_AND_LABEL, Network
+from network import (
+    CLIENT_PORT,
+    DEAD,
+    HTTP_PORT,
+    NODE,
+    OTHER_NODE,
+    REFUSING,
+    WITH_KEY,
+    WITH_KEY_AND_LABEL,
+    Network,
+)
 from node import AUTHORITY, SIGNS, Node, certify
 from servers import await_that
 
 # Seconds in which a node handles a request that it has received.
 SETTLING_S = 2
+
+# A call that ends during a library's first dial, which may take 5 s, and one that outlasts it.
+SHORT_WAIT_S, LONG_WAIT_S = 2, 7
+
+UNREACHED = "no server could be reached"
+HINT = "may expect TLS.*TICKETING_CA.*wrong port"
 
 
 class Trial:
@@ -78,6 +96,63 @@ def connect(
         cause = (refused or {}).get(client.name)
         assert client.is_served() == (cause is None), "it was served" if cause else "it was not served"
         assert not cause or re.search(cause, client.log.read_text()), f"its error does not match {cause}"
+
+    trial.each(check)
+
+
+def is_hinted(client, wait_s, calls=1):
+    """Makes a call that reaches no server, and returns whether its error has the hint. `calls` includes pending ones."""
+    client.send("acquire", call=str(time.monotonic_ns()), key="k", wait_s=wait_s, lease_s=1)
+    errors = [json.loads(client.next_line()).get("reason", "") for _ in range(calls)]
+    assert all(error.startswith(UNREACHED) for error in errors), f"the errors are {errors}"
+    if client.name == "rust":
+        # Only the detailed error can have a cause. The adapter writes it to standard error.
+        errors = [line for line in client.log.read_text().splitlines() if line.startswith(UNREACHED)][-calls:]
+    hints = {bool(re.search(HINT, error)) for error in errors}
+    assert len(hints) < 2, "only some errors have the hint"
+    return any(hints)
+
+
+def mute_port(trial, port, trust, diagnosis):
+    """Clients without a CA dial a port that waits for them to speak. The command line has its own `diagnosis`."""
+    trial.network.publish("lock.test", [REFUSING, NODE])
+    certify("DNS:lock.test")
+    node = Node("lock.test", NODE, trust, flags=[f"--http-bind={NODE}:{HTTP_PORT}"])
+    # The other address, and the name's first one, fail in a way that must not hide the hint.
+    node.client_settings |= {"TICKETING_ADDRS": f"{REFUSING}:{port},lock.test:{port}", "TICKETING_CA": ""}
+    trial.start([*drivers.ADAPTERS, "lock"], node)
+
+    def check(client):
+        if client.name == "lock":
+            client.settings = client.settings | {"TICKETING_ADDRS": f"{NODE}:{port}"}
+            assert not client.is_served(), "it was served"
+            assert diagnosis in client.log.read_text(), "it does not name the cause"
+            assert not re.search(HINT, client.log.read_text()), "it repeats the library's hint"
+            return
+        client.open()
+        client.send("acquire", key="k", wait_s=LONG_WAIT_S, lease_s=1)
+        await_that("it has connected", client.connections, pause=0.2)
+        assert is_hinted(client, SHORT_WAIT_S, calls=2), "its errors lack the hint"
+
+    def check_stopped(client):
+        if client.name != "lock":
+            await_that("the hint is gone", lambda: not is_hinted(client, 1))
+
+    trial.each(check)
+    node.stop()
+    trial.each(check_stopped)
+
+
+def no_hint(trial, ip, trust=""):
+    """TCP does not connect, or the clients have a CA."""
+    certify("DNS:lock.test")
+    settings = {"TICKETING_ADDRS": f"{ip}:{CLIENT_PORT}", "TICKETING_CA": trust}
+    trial.start(drivers.ADAPTERS, SimpleNamespace(client_settings=settings))
+
+    def check(client):
+        client.open()
+        client.send("acquire", key="k", wait_s=LONG_WAIT_S, lease_s=1)
+        assert not is_hinted(client, SHORT_WAIT_S, calls=2), "its errors have the hint"
 
     trial.each(check)
 

@@ -6,9 +6,11 @@ from cluster import ALIASES, BALANCED, NAMES
 from drivers import ADMIN_COMMANDS, COLUMNS, LOCKERS
 from failovers import queued_waiters, silent_leader
 from network import (
+    CLIENT_PORT,
     DEAD,
     DEAD_V6,
     FROZEN,
+    HTTP_PORT,
     NODE,
     NODE_V6,
     OTHER_NODE,
@@ -17,11 +19,24 @@ from network import (
     run,
 )
 from node import AUTHORITY
+from outdated import (
+    answers_after_a_pause,
+    handover,
+    is_kept,
+    leads_again,
+    outdated,
+    returning_leader,
+    sends_a_byte,
+    stays_silent,
+    waking_leader,
+)
 from scenarios import (
     abandoned_acquire,
     connect,
     late_release,
     moving_node,
+    mute_port,
+    no_hint,
     outage,
     retried_acquire,
 )
@@ -66,6 +81,13 @@ TABLE = {
     # Checking a connection that may be dead.
     "keep-alive-with-aliases": row(keep_alive, lists_aliases=True),
     "keep-alive-not-with-announced-names": row(keep_alive, lists_aliases=False),
+    "outdated-and-silent": row(outdated, then=stays_silent),
+    # Explaining why no server was reached.
+    "hint-at-tls-port": row(mute_port, port=CLIENT_PORT, trust="root", diagnosis="the server requires TLS"),
+    "hint-at-http-port": row(mute_port, port=HTTP_PORT, trust=None, diagnosis="this is an HTTP port"),
+    "hint-not-if-refused": row(no_hint, ip=REFUSING),
+    "hint-not-if-unanswered": row(no_hint, ip=DEAD[0]),
+    "hint-not-with-ca": row(no_hint, ip=FROZEN, trust="root.pem"),
     # Verifying.
     "ipv4-literal": row(connect, host=NODE, certified=f"IP:{NODE}"),
     "ipv6-literal": row(connect, host=NODE_V6, node=NODE_V6, certified=f"IP:{NODE_V6}"),
@@ -93,6 +115,14 @@ OUTAGES = {
     for index, seconds in enumerate(4 + 13 * step / 19 for step in range(20))
 }
 
+# Connections that must not be replaced, which takes a while to show. They run only if they are named.
+KEPT = {
+    "outdated-but-sending": row(outdated, then=sends_a_byte),
+    "outdated-but-named-again": row(outdated, then=leads_again),
+    "outdated-in-paused-client": row(outdated, then=answers_after_a_pause),
+    "outdated-not-with-announced-names": row(outdated, then=is_kept, lists_aliases=False),
+}
+
 # Each has the machine to itself, because a busy one would change leaders.
 CLUSTERS = {
     f"{name}-{'following' if follows else 'not-following'}": row(case, follows=follows)
@@ -101,6 +131,10 @@ CLUSTERS = {
         "silent-leader-unreachable-names": row(silent_leader, unreachable="all"),
         "silent-leader-stale-successor": row(silent_leader, unreachable="followers"),
         "silent-leader-and-name-server": row(silent_leader, loses_name_server=True),
+        "former-leader-reboots": row(returning_leader, seconds=28),
+        "former-leader-moves": row(returning_leader, seconds=55, moves=True),
+        "former-leader-wakes": waking_leader,
+        "former-leader-hands-over": handover,
         "waiters-with-aliases": row(queued_waiters, listed=ALIASES),
         "waiters-behind-balancer": row(queued_waiters, listed=[BALANCED]),
         "watch-with-announced-names": row(quiet_watch, listed=NAMES),
@@ -112,6 +146,6 @@ CLUSTERS = {
     "reset-successor-of-silent-leader": row(reset_successor, is_planned=False),
 }
 
-ROWS = TABLE | OUTAGES | CLUSTERS
+ROWS = TABLE | OUTAGES | KEPT | CLUSTERS
 DEFAULT_ROWS = [*TABLE, "silent-leader-stale-successor-following", "silent-leader-unreachable-names-not-following"]
 DEFAULT_ROWS += ["reset-successor-after-transfer", "watch-with-aliases-not-following"]
