@@ -51,7 +51,7 @@ enum MembersCommand {
     /// Promote a learner to voter once it has caught up; it replaces a voter with the same address
     #[command(visible_alias = "promote")]
     Add(MemberChangeArgs),
-    /// Remove a node from the cluster; stop its process first
+    /// Remove a node; stop it first, unless the quorum needs it, as with two voters
     Remove(MemberChangeArgs),
 }
 
@@ -274,11 +274,19 @@ fn plan(change: MemberChange, member: &MemberStatus, members: &[MemberStatus]) -
             majority(voters + 1)
         ),
         (MemberChange::Remove, _) => {
-            let runs = member.last_contact_ms.is_some_and(|ms| ms < RUNS_WITHIN_MS);
-            let warning = if runs {
-                "\nIt answered a moment ago: if its process still runs, stop it first"
-            } else {
-                ""
+            let runs =
+                |one: &MemberStatus| one.last_contact_ms.is_some_and(|ms| ms < RUNS_WITHIN_MS);
+            // The leader runs too, but has no contact with itself.
+            let others = members.iter().filter(is_other_voter);
+            let running = 1 + others.filter(|other| runs(other)).count();
+            // The change must be committed by a majority of the old voters as well.
+            let is_needed = member.kind == MemberKind::Voter && running < majority(voters + 1);
+            let warning = match (runs(member), is_needed) {
+                (true, true) => "\nKeep it running until it is removed: the quorum needs it",
+                (true, false) => {
+                    "\nIt answered a moment ago: if its process still runs, stop it first"
+                }
+                (false, _) => "",
             };
             format!(
                 "{address} ({id}, {}) is taken out of the cluster for good: {voters} voters \
@@ -433,7 +441,6 @@ mod tests {
             "c:1 (0c, voter) is taken out of the cluster for good: 2 voters remain, of which 2 \
              must be there"
         );
-        assert!(plan(MemberChange::Remove, &members[1], &members).ends_with("stop it first"));
         assert_eq!(
             plan(MemberChange::Promote, &members[3], &members),
             "c:1 (1c) replaces voter 0c, whose data is never admitted again"
@@ -446,6 +453,32 @@ mod tests {
             plan(MemberChange::Promote, &new, &members),
             "d:1 (0d) gets a vote: 4 voters then, of which 3 must be there"
         );
+    }
+
+    #[test]
+    fn the_plan_advises_stopping_a_node_only_if_the_quorum_survives_that() {
+        use MemberKind::{Learner, Voter};
+        let (up, down) = (Some(50), Some(90_000));
+        let (stop, keep) = ("stop it first", "the quorum needs it");
+        // The node to remove, and the members besides it and the leader.
+        for (removed, others, advice) in [
+            ((Voter, up), &[][..], keep),
+            ((Voter, up), &[(Learner, up)], keep),
+            ((Voter, up), &[(Voter, up)], stop),
+            ((Voter, up), &[(Voter, down)], keep),
+            ((Voter, up), &[(Voter, up), (Voter, up)], stop),
+            ((Voter, up), &[(Voter, up), (Voter, down)], keep),
+            ((Voter, down), &[(Voter, up)], "must be there"),
+            ((Learner, up), &[], stop),
+            ((Learner, up), &[(Voter, up), (Voter, down)], stop),
+        ] {
+            let all = [removed, (Voter, None)].into_iter().chain(others.to_vec());
+            let members: Vec<_> = (all.enumerate())
+                .map(|(id, (kind, contact))| member(&id.to_string(), "a:1", kind, contact))
+                .collect();
+            let plan = plan(MemberChange::Remove, &members[0], &members);
+            assert!(plan.ends_with(advice), "{removed:?}, {others:?}: {plan}");
+        }
     }
 
     #[test]

@@ -54,6 +54,38 @@ fn three_nodes_become_five_and_three_again_under_load_and_lose_nothing() {
 }
 
 #[test]
+fn one_of_two_voters_can_be_removed_only_while_it_runs() {
+    let mut cluster = start(&[]);
+    let (key, _) = grant(&mut cluster, "held");
+    // A cluster cannot be formed with two nodes, so it shrinks to two.
+    let third = cluster.nodes[2].address.clone();
+    cluster.nodes.truncate(2);
+    run_until_done(&cluster, &["members", "remove", &third, "--yes"]);
+
+    let leader = cluster.settle();
+    let address = cluster.nodes[1 - leader].address.clone();
+    cluster.nodes[1 - leader].stop();
+    await_not_ready(&cluster.nodes[leader], "");
+    let refused = run(&cluster, &["members", "remove", &address, "--yes"]);
+    assert_eq!(refused.code, 69, "{refused:?}");
+
+    cluster.start_all();
+    await_members(&cluster, 2, 0);
+    let removed = 1 - cluster.settle();
+    let address = cluster.nodes[removed].address.clone();
+    eventually("the advice to keep it running", SETTLE, || {
+        let plan = run(&cluster, &["members", "remove", &address]).output;
+        assert!(!plan.contains("stop it first"), "{plan}");
+        plan.contains("Keep it running").then_some(())
+    });
+    run_until_done(&cluster, &["members", "remove", &address, "--yes"]);
+    cluster.nodes[removed].kill();
+    await_members(&cluster, 1, 0);
+    assert_held(&mut cluster, &key);
+    grant(&mut cluster, "alone");
+}
+
+#[test]
 fn a_node_without_its_volume_waits_and_is_a_voter_as_before_when_the_volume_is_back() {
     let mut cluster = start(&[DEFAULT_TIMERS, &["--cluster-replace-after", "300"]].concat());
     let (key, _) = grant(&mut cluster, "held");
