@@ -5,16 +5,28 @@ import importlib.util
 import json
 import shutil
 import unittest
-from subprocess import PIPE
+from subprocess import PIPE, STDOUT
 from types import SimpleNamespace
 
 from harness import PATIENCE, ROOT, ServerTest, await_that, block, free_port, listens, require, run, running, said
+
+MYSQL_WAITING = "SELECT count(*) FROM performance_schema.data_lock_waits;"
 
 
 def function(heading, name):
     names = {}
     exec(block("guide/FENCING.md", heading), names)
     return names[name]
+
+
+def fence(token):
+    return f"CALL check_fence('order-1', {token});"
+
+
+def ask(session, sql):
+    """Sends SQL to a running client, and returns the next line of its output."""
+    print(sql, file=session.stdin, flush=True)
+    return session.stdout.readline().strip()
 
 
 class Fencing(ServerTest):
@@ -27,7 +39,6 @@ class Fencing(ServerTest):
         """`client` reads SQL, with no flag that makes it stop at an error."""
         setup, transaction = block("guide/FENCING.md", heading).split("\n\n")
         check, rest = transaction.split("-- Read and write here.")
-        await_that("the database answers", lambda: run(*client, input="SELECT 1;").returncode == 0)
         said(*client, input=f"{setup}\nCREATE TABLE writes (token bigint);")
 
         def begin(token, key="order-1"):
@@ -58,14 +69,49 @@ class Fencing(ServerTest):
     def test_postgresql_refuses_a_late_holder(self):
         self.check_sql("PostgreSQL", self.start_postgresql(), "SELECT count(*) FROM pg_locks WHERE NOT granted;")
 
-    def test_mysql_refuses_a_late_holder(self):
+    def start_mysql(self):
+        """Starts a database, and returns a client."""
         require("MySQL", shutil.which("mysqld") and "MariaDB" not in said("mysqld", "--version"))
         common = ["--no-defaults", "--user=root", f"--socket={self.folder}/socket"]
         server = ["mysqld", *common, f"--datadir={self.folder}/data", "--innodb-flush-method=nosync"]
         said(*server, "--initialize-insecure")
         self.enterContext(running(*server, "--skip-networking", "--loose-mysqlx=OFF"))
         client = ["mysql", *common, "--unbuffered", "--skip-column-names", "sys"]
-        self.check_sql("MySQL", client, "SELECT count(*) FROM performance_schema.data_lock_waits;")
+        await_that("the database answers", lambda: run(*client, input="SELECT 1;").returncode == 0)
+        return client
+
+    def test_mysql_refuses_a_late_holder(self):
+        self.check_sql("MySQL", self.start_mysql(), MYSQL_WAITING)
+
+    def start_mysql_with_fence(self):
+        """Returns a client of a database that has the page's procedure and a table `writes`."""
+        client, setup = self.start_mysql(), block("guide/FENCING.md", "MySQL").split("\n\n")[0]
+        said(*client, input=f"{setup}\nCREATE TABLE writes (token bigint);")
+        return client
+
+    def test_mysql_keeps_the_row_locked_until_a_rejected_holder_rolls_back(self):
+        client = self.start_mysql_with_fence()
+        said(*client, input=fence(self.current))
+        # Like a program with a connection pool, this client stays connected after the error.
+        late = self.enterContext(running(*client, "--force", stdin=PIPE, stdout=PIPE, stderr=STDOUT))
+        self.assertIn("stale fencing token", ask(late, f"START TRANSACTION; {fence(self.late)}"))
+
+        current = self.enterContext(running(*client, stdin=PIPE))
+        print(fence(self.current), file=current.stdin, flush=True)
+        await_that("the current holder waits", lambda: said(*client, input=MYSQL_WAITING) != "0")
+        self.assertEqual(ask(late, "ROLLBACK; SELECT 'still connected';"), "still connected")
+        current.communicate(timeout=PATIENCE)
+        self.assertEqual(current.returncode, 0)
+
+    def test_mysql_hides_the_previous_holders_write_after_a_read_before_the_check(self):
+        client, count = self.start_mysql_with_fence(), "SELECT count(*) FROM writes;"
+        careless, careful = (self.enterContext(running(*client, stdin=PIPE, stdout=PIPE)) for _ in range(2))
+        self.assertEqual(ask(careless, f"START TRANSACTION; {count}"), "0")
+        self.assertEqual(ask(careful, "START TRANSACTION; SELECT 'begun';"), "begun")
+        # The fence has not seen the new token yet, so it accepts this write.
+        said(*client, input=f"START TRANSACTION; {fence(self.late)} INSERT INTO writes VALUES (1); COMMIT;")
+        for session, seen in ((careless, "0"), (careful, "1")):
+            self.assertEqual(ask(session, f"{fence(self.current)} {count} COMMIT;"), seen)
 
     def start_s3(self):
         """Returns the client of a store that has the bucket `orders`."""
