@@ -1,5 +1,9 @@
 //! The keys of grants, in the order in which the grants end.
 //!
+//! A min-heap would be slower: each new short lease would rise past the deadlines of all idle
+//! locks. It would also keep stale entries after a release or a renewal, while an ordered map can
+//! remove any entry. So the first deadline is always a real one, and no mode needs a sweep.
+//!
 //! Sticky grants are many and stay for days, while ordinary ones come and go. They have a tree
 //! each, so the former do not lengthen the search for the latter.
 
