@@ -7,10 +7,26 @@ use crate::faults::restart::STOP_MAX;
 use crate::harness::raw::Received;
 use crate::harness::{Cluster, Ending, Frame, PATIENCE, Raw, acquire, release};
 
+/// The maximum time without a grant.
+const INTERRUPTION_MAX: Duration = Duration::from_secs(3);
+
 #[test]
 #[ignore = "heavy: asserts a time"]
 fn a_rolling_restart_loses_no_lock_and_hardly_interrupts() {
-    let mut cluster = Cluster::start_alone(3);
+    restart_each_node(Cluster::start_alone(3));
+}
+
+#[test]
+#[ignore = "heavy: asserts a time"]
+fn a_rolling_restart_waits_for_no_election_timer() {
+    // A default timer would expire within the allowed interruption, but this one cannot.
+    let timeout_ms = (2 * INTERRUPTION_MAX).as_millis().to_string();
+    let flags = ["--cluster-election-timeout-ms", &timeout_ms];
+    restart_each_node(Cluster::start_alone_with(3, &flags));
+}
+
+/// Restarts one node after another. No lock may be lost, and grants must continue.
+fn restart_each_node(mut cluster: Cluster) {
     let keys: Vec<_> = (0..10).map(|n| format!("held{n}")).collect();
     let mut session = cluster.leader_session();
     let tokens: Vec<_> = keys
@@ -43,11 +59,8 @@ fn a_rolling_restart_loses_no_lock_and_hardly_interrupts() {
         drop(ending);
         client.join().expect("the client goes on through all of it")
     });
-    // Leadership is handed over, so no timer of an election has to pass.
-    assert!(
-        longest < Duration::from_secs(3),
-        "interrupted for {longest:?}"
-    );
+    println!("the longest time without a grant: {longest:?}");
+    assert!(longest < INTERRUPTION_MAX, "interrupted for {longest:?}");
 
     for (key, token) in keys.iter().zip(tokens) {
         assert_eq!(
@@ -61,35 +74,43 @@ fn a_rolling_restart_loses_no_lock_and_hardly_interrupts() {
     }
 }
 
-/// Takes and releases a key again and again, wherever the leader is; tokens must grow. Gives back
-/// the longest time between two grants.
+/// Acquires and releases keys wherever the leader is, and checks that tokens grow. Returns the
+/// longest time without a grant. It ends only with a grant that it requested after `done` was set,
+/// or after [`PATIENCE`] without one, so an outage at the end counts too.
 fn longest_interruption(addresses: &[String], done: &AtomicBool) -> Duration {
     let (mut last, mut longest, mut greatest) = (Instant::now(), Duration::ZERO, 0);
-    while !done.load(Ordering::Relaxed) {
-        for address in addresses {
-            let Ok(mut session) = Raw::try_connect(address, b"") else {
-                continue;
+    for (number, address) in addresses.iter().cycle().enumerate() {
+        if last.elapsed() > PATIENCE {
+            break;
+        }
+        let Ok(mut session) = Raw::try_connect(address, b"") else {
+            continue;
+        };
+        // A key of its own for each session: one whose answer was lost may stay held.
+        let key = format!("session{number}");
+        loop {
+            let is_final = done.load(Ordering::Relaxed);
+            if session.try_send(acquire(&key, 0, 1, 1)).is_err() {
+                break;
+            }
+            let Received::Frame(Frame::Granted { token, .. }) = session.receive_reply(PATIENCE)
+            else {
+                break;
             };
-            // A key of its own for each session: one whose answer was lost may stay held.
-            let key = format!("session{greatest}");
-            while !done.load(Ordering::Relaxed) && session.try_send(acquire(&key, 0, 1, 1)).is_ok()
+            assert!(token > greatest, "token {token} after {greatest}");
+            greatest = token;
+            longest = longest.max(last.elapsed());
+            last = Instant::now();
+            if is_final {
+                return longest;
+            }
+            let released = Received::Frame(Frame::released(token, &key));
+            if session.try_send(release(&key, token)).is_err()
+                || session.receive_reply(PATIENCE) != released
             {
-                let Received::Frame(Frame::Granted { token, .. }) = session.receive_reply(PATIENCE)
-                else {
-                    break;
-                };
-                assert!(token > greatest, "token {token} after {greatest}");
-                greatest = token;
-                longest = longest.max(last.elapsed());
-                last = Instant::now();
-                let released = Received::Frame(Frame::released(token, &key));
-                if session.try_send(release(&key, token)).is_err()
-                    || session.receive_reply(PATIENCE) != released
-                {
-                    break;
-                }
+                break;
             }
         }
     }
-    longest
+    longest.max(last.elapsed())
 }
