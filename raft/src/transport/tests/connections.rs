@@ -1,11 +1,13 @@
 //! When connections are reused, replaced and given up.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::errors::RPCError;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
+use super::clock::without_stalls;
 use super::nodes::*;
 use super::scripted::*;
 use crate::transport::connection::Connection;
@@ -79,13 +81,13 @@ async fn a_silent_peer_is_given_up_in_time_and_its_connection_after_a_few_heartb
             assert!(took < Duration::from_millis(1000), "{took:?}");
         }
     };
-    let given_up = tokio::time::timeout(SOON, async {
+    without_stalls(async {
         tokio::select! {
             () = silent => {}
             () = leading => {}
         }
-    });
-    given_up.await.unwrap();
+    })
+    .await;
 }
 
 fn assert_unanswered(heartbeat: Result<(), RpcError>) {

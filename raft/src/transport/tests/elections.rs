@@ -8,6 +8,7 @@ use openraft::network::{NetVote, RPCOption};
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use tokio::sync::oneshot;
 
+use super::clock::without_stalls;
 use super::nodes::*;
 use super::scripted::*;
 use crate::transport::messages::MessageKind;
@@ -89,7 +90,7 @@ async fn an_answer_too_late_after_a_dial_does_not_cost_the_connection() {
         let silent = election.pre_vote(candidacy(6), brief()).await;
         assert!(silent.is_err(), "{silent:?}");
     };
-    join(answering, elections).await;
+    without_stalls(join(answering, elections)).await;
 }
 
 #[tokio::test]

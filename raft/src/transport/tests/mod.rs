@@ -4,6 +4,7 @@
 //! the test says.
 
 mod append_streams;
+mod clock;
 mod cluster;
 mod connections;
 mod elections;

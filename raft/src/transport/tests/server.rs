@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use super::clock::without_timers;
 use super::nodes::*;
 use crate::transport::connection::Connection;
 use crate::transport::handshake::ConnectionKind;
@@ -73,8 +74,8 @@ async fn assert_closed(connection: &mut Connection) {
 
 /// Sends bytes and waits until the server closes the connection. Returns how long that took.
 async fn closed_after(address: &str, bytes: &[u8]) -> Duration {
-    let mut stream = TcpStream::connect(address).await.unwrap();
     let began = Instant::now();
+    let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     let mut rest = Vec::new();
     match tokio::time::timeout(SOON, stream.read_to_end(&mut rest))
@@ -100,11 +101,12 @@ async fn garbage_and_false_lengths_close_the_connection_at_once() {
         &[0, 0, 0, 3, 1, 2, 3],
         &long_noise,
     ] {
-        let took = closed_after(&server.address, bytes).await;
-        assert!(took < Duration::from_secs(2), "{bytes:?} took {took:?}");
+        println!("sending {bytes:?}");
+        without_timers(closed_after(&server.address, bytes)).await;
     }
     // Other peers are served as before.
-    assert!(TestDialer::new(&server).control(b"hi").await.is_ok());
+    let answer = without_timers(TestDialer::new(&server).control(b"hi")).await;
+    assert!(answer.is_ok(), "{answer:?}");
 }
 
 #[tokio::test]
@@ -329,19 +331,19 @@ async fn silent_connections(address: &str, count: usize) -> Vec<TcpStream> {
 async fn shutdown_closes_every_socket_at_once() {
     let server = server(&identity(2));
     let dialer = TestDialer::new(&server);
-    let mut peer = dialer.connection().await;
-    let mut silent = TcpStream::connect(&server.address).await.unwrap();
-    // The server has accepted `silent` when it has answered a later connection.
-    dialer.control(&[]).await.unwrap();
+    without_timers(async {
+        let mut peer = dialer.connection().await;
+        let mut silent = TcpStream::connect(&server.address).await.unwrap();
+        // The server has accepted `silent` when it has answered a later connection.
+        dialer.control(&[]).await.unwrap();
 
-    let began = Instant::now();
-    server.peer_server.shutdown().await;
-    assert_closed(&mut peer).await;
-    assert!(matches!(silent.read(&mut [0; 1]).await, Ok(0) | Err(_)));
-    let took = began.elapsed();
-    assert!(took < Duration::from_secs(1), "{took:?}");
-    let probed = dialer.dialer.probe(&server.address).await;
-    assert_eq!(probed, ProbeResult::Refused);
+        server.peer_server.shutdown().await;
+        assert_closed(&mut peer).await;
+        assert!(matches!(silent.read(&mut [0; 1]).await, Ok(0) | Err(_)));
+        let probed = dialer.dialer.probe(&server.address).await;
+        assert_eq!(probed, ProbeResult::Refused);
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -27,6 +27,22 @@ fn snapshot(last_index: u64, data: Bytes) -> SnapshotOf<TypeConfig, Bytes> {
 
 #[tokio::test]
 async fn heartbeats_go_on_while_a_snapshot_is_sent() {
+    slowest_heartbeat_beside_a_snapshot().await;
+}
+
+// The delay would come from computing, which only the real clock shows.
+#[tokio::test]
+#[ignore = "heavy: asserts a time"]
+async fn a_snapshot_delays_no_heartbeat_for_long() {
+    let slowest = slowest_heartbeat_beside_a_snapshot().await;
+    assert!(
+        slowest < Duration::from_millis(500),
+        "a heartbeat took {slowest:?}"
+    );
+}
+
+/// Sends a large snapshot, and checks that it arrives and that heartbeats are answered meanwhile.
+async fn slowest_heartbeat_beside_a_snapshot() -> Duration {
     let follower = node(FOLLOWER, false).await;
     let leader = ScriptedLeader::new();
     let mut sender = leader.snapshot_client(follower.address()).await;
@@ -47,20 +63,16 @@ async fn heartbeats_go_on_while_a_snapshot_is_sent() {
     let mut slowest = Duration::ZERO;
     while !sending.is_finished() {
         let began = Instant::now();
-        let answered = heartbeat(&mut client, Duration::from_millis(1000)).await;
-        answered.unwrap();
+        heartbeat(&mut client, SOON).await.unwrap();
         slowest = slowest.max(began.elapsed());
         heartbeats += 1;
     }
     let response = sending.await.unwrap().unwrap();
     assert_eq!(response.vote, leader_vote(LEADER));
     assert!(heartbeats > 10, "only {heartbeats} heartbeats");
-    assert!(
-        slowest < Duration::from_millis(500),
-        "a heartbeat took {slowest:?}"
-    );
     assert_eq!(follower.state_machine.lock().snapshot, data);
     follower.stop().await;
+    slowest
 }
 
 #[tokio::test]
