@@ -43,7 +43,8 @@
 //!
 //! # MySQL
 //!
-//! The table must use InnoDB. The error does not abort the transaction, so the caller rolls back:
+//! The table must use InnoDB. Read nothing before the `CALL`, because the first read fixes the
+//! snapshot. The error does not abort the transaction, so roll back at once to unlock the row:
 //!
 //! ```sql
 //! CREATE TABLE fence (name varbinary(128) PRIMARY KEY, token bigint unsigned NOT NULL);
