@@ -261,7 +261,7 @@ mod tests {
     use super::*;
     use crate::cli::command_line::definition;
 
-    /// What becomes of a line, with a part of the message.
+    /// The expected result for a line, with a part of the message.
     #[derive(Debug)]
     enum Verdict {
         Silent,
