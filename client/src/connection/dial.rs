@@ -27,7 +27,7 @@ use crate::connection::credentials::Credential;
 use crate::connection::happy_eyeballs::{RESOLVE_TIMEOUT, connect_to_first, resolve};
 #[cfg(any(test, feature = "simulation"))]
 use crate::connection::memory::{MemoryNetwork, MemoryStream};
-use crate::error::{DisconnectReason, Error, NO_CHALLENGE};
+use crate::error::{DisconnectReason, Error};
 use crate::logging;
 
 /// The time limit for connecting to a resolved name, TLS and handshake included.
@@ -145,7 +145,7 @@ impl Dialer {
     pub(crate) fn explain(&self, error: &Error) -> Option<String> {
         let address = self.mute_address().clone();
         let address = address.filter(|_| matches!(error, Error::NotConnected))?;
-        logging::warn!("{error}: {address} {NO_CHALLENGE}");
+        logging::warn!("{error}: {address} {}", crate::error::NO_CHALLENGE);
         Some(address)
     }
 
