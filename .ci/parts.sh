@@ -271,9 +271,9 @@ part_network() {
     PYTHONS=${pythons:-python3} SERVER_BINARY=$server optional "its tools" tests/network/run "$@"
 }
 
-# All of that table's rows with a cluster. The part `network` has four of them.
+# That table's rows with a cluster or an outdated connection. The part `network` has five of them.
 part_aliases() {
-    part_network silent-leader waiters reset-successor watch
+    part_network silent-leader waiters reset-successor watch former-leader outdated
 }
 
 # The pinned seeds, and those that follow from the gate's.
