@@ -111,10 +111,7 @@ fn read<'a>(definition: &'a Command, words: &'a [OsString]) -> Option<(&'a Comma
 fn value_of_switch(key: Operand<'_>, program: Operand<'_>, host: &impl Host) -> Option<String> {
     let precedes_flag = |operand: Operand<'_>| operand.rest.first().is_some_and(|it| is_flag(it));
     // A lock may be called `true`. That is ruled out only if the real key has become the command.
-    let is_key_displaced = || {
-        !program.is_escaped
-            && (program.rest.iter().any(|word| word == "--") || !host.has_program(program.word))
-    };
+    let is_key_displaced = || !program.is_escaped && !host.has_program(program.word);
     let of_key = boolean(key, "key").filter(|_| precedes_flag(key) && is_key_displaced());
     of_key.or_else(|| boolean(program, "command").filter(|_| precedes_flag(program)))
 }
@@ -223,7 +220,9 @@ fn unexpanded_names(line: &Reading<'_>, key: &OsStr) -> Vec<String> {
 
 fn unexpanded(what: &str, name: &str) -> Option<String> {
     let is_quote = |it| matches!(it, '"' | '\'' | '\u{2018}'..='\u{201f}');
-    let is_quoted = (name.strip_prefix(is_quote)).is_some_and(|rest| rest.ends_with(is_quote));
+    // `"public"."users"` begins and ends with a quote, but is not enclosed.
+    let is_quoted = (name.strip_prefix(is_quote)).is_some_and(|rest| rest.ends_with(is_quote))
+        && !name.trim_matches(is_quote).contains('"');
     let mut parts = name.split(|it: char| !it.is_alphanumeric() && it != '$');
     let is_variable = |part: &str| {
         (part.strip_prefix('$')).is_some_and(|rest| rest.starts_with(char::is_alphabetic))
@@ -306,7 +305,8 @@ mod tests {
         ("lock k --renew false --wait 5 ./a.sh", Refused("Leave out both --renew and false")),
         ("lock k -q true -c ./a.sh", Refused("\"true\" was read as the command, because -q")),
         ("lock --renew true --wait 5 k -c ./a.sh", Refused("\"true\" was read as the key")),
-        ("lock --renew true --wait 5 sync -- ./a.sh", Refused("\"true\" was read as the key")),
+        ("lock --renew true --wait 5 k -- ./a.sh", Refused("\"true\" was read as the key")),
+        ("lock --renew true --wait 5 ./a.sh -- x", Warns("\"true\" was read as the key")),
         ("lock --renew true sync -- ./a.sh", Warns("\"true\" was read as the key")),
         ("lock --renew true -- ./a.sh", Warns("\"true\" was read as the key")),
         ("lock --renew true -c ./a.sh", Warns("\"true\" was read as the key")),
@@ -358,6 +358,7 @@ mod tests {
         ("lock 'k' ./a.sh", Warns("is in quotes")),
         ("lock \u{201c}k\u{201d} ./a.sh", Warns("is in quotes")),
         ("lock \u{2018}k\u{2019} ./a.sh", Warns("is in quotes")),
+        ("lock \"public\".\"users\" ./a.sh", Silent),
         ("lock $KEY --quiet ./a.sh", Silent),
         ("lock $KEY ./a.sh --quiet", Warns("the key")),
         ("lock {user}:42 --also Outer$Inner --also Outer$$Proxy ./a.sh", Silent),

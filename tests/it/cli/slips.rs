@@ -18,12 +18,13 @@ struct Host {
 
 impl Host {
     fn new() -> Self {
-        let dir = TempDir::new().unwrap();
-        fs::create_dir(dir.path().join("day=1")).unwrap();
+        let dir = TempDir::new().expect("a temporary directory");
+        fs::create_dir(dir.path().join("day=1")).expect("it is writable");
         for name in ["a.sh", "-x", "day=1/a.sh", "no-mode.sh"] {
-            fs::write(dir.path().join(name), "#!/bin/sh\necho ran\n").unwrap();
+            let path = dir.path().join(name);
+            fs::write(&path, "#!/bin/sh\necho ran\n").expect("it is writable");
             let mode = if name == "no-mode.sh" { 0o644 } else { 0o755 };
-            fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(mode)).unwrap();
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("it is ours");
         }
         let server = Server::single(&[]);
         Self { server, dir }
