@@ -18,8 +18,8 @@ const RETRY_ADVICE: &str = "with `.retry()`, an acquire survives a failover";
 
 /// The likely causes when an address connects without TLS, and then stays silent.
 pub(crate) const NO_CHALLENGE: &str = "accepted the connection but sent no challenge: it may \
-                                       expect TLS (set TICKETING_CA), or this may be the wrong \
-                                       port";
+                                       expect TLS (set TICKETING_CA), this may be the wrong port, \
+                                       or the server is full or frozen";
 
 /// The reason why a call did not do what was asked.
 #[derive(Debug, thiserror::Error)]

@@ -18,7 +18,7 @@ const (
 	releaseTimeout = 5 * time.Second
 
 	noChallenge = "accepted the connection but sent no challenge: it may expect TLS (set TICKETING_CA), " +
-		"or this may be the wrong port"
+		"this may be the wrong port, or the server is full or frozen"
 )
 
 var errReplaced = errors.New("no answer in time")

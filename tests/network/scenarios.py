@@ -29,7 +29,7 @@ SETTLING_S = 2
 SHORT_WAIT_S, LONG_WAIT_S = 2, 7
 
 UNREACHED = "no server could be reached"
-HINT = "may expect TLS.*TICKETING_CA.*wrong port"
+HINT = "may expect TLS.*TICKETING_CA.*wrong port.*full"
 
 
 class Trial:

@@ -208,6 +208,7 @@ impl ClientBuilder {
                 generation: AtomicU64::new(0),
                 last_error: Default::default(),
                 mute_address: Default::default(),
+                has_logged_hint: Default::default(),
             },
             followed_max,
             legacy: self.legacy,

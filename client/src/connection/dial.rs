@@ -76,6 +76,8 @@ pub(crate) struct Dialer {
     /// for TLS or HTTP waits for its client to speak. It is set during the dial, because a call may
     /// end before that does.
     pub(crate) mute_address: Mutex<Option<String>>,
+    /// True once the hint about a mute address is logged. A program may fail many calls a second.
+    pub(crate) has_logged_hint: AtomicBool,
 }
 
 /// A connection on which the client has answered the server's challenge.
@@ -141,11 +143,13 @@ impl Dialer {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the mute address that may explain the error of a call, and logs the hint.
+    /// Returns the mute address that may explain the error of a call, and logs the hint once.
     pub(crate) fn explain(&self, error: &Error) -> Option<String> {
         let address = self.mute_address().clone();
         let address = address.filter(|_| matches!(error, Error::NotConnected))?;
-        logging::warn!("{error}: {address} {}", crate::error::NO_CHALLENGE);
+        if !self.has_logged_hint.swap(true, Ordering::Relaxed) {
+            logging::warn!("{error}: {address} {}", crate::error::NO_CHALLENGE);
+        }
         Some(address)
     }
 

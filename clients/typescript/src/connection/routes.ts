@@ -39,7 +39,8 @@ const LEADER_TIMEOUT_MS = 3000;
 export const UNLISTED = "is not among the addresses: add it, or set followLeader or TICKETING_FOLLOW";
 
 const NO_CHALLENGE =
-  "accepted the connection but sent no challenge: it may expect TLS (set TICKETING_CA), or this may be the wrong port";
+  "accepted the connection but sent no challenge: it may expect TLS (set TICKETING_CA), " +
+  "this may be the wrong port, or the server is full or frozen";
 
 /** The last announcement that a node made on its connection. */
 type Announcement =

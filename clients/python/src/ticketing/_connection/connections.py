@@ -43,7 +43,8 @@ WORKING_AFTER = 5.0
 _NO_LEADER = "no server that leads took the request"
 _UNLISTED = "is not among the addresses: add it, or set follow_leader or TICKETING_FOLLOW"
 _NO_CHALLENGE = (
-    "accepted the connection but sent no challenge: it may expect TLS (set TICKETING_CA), or this may be the wrong port"
+    "accepted the connection but sent no challenge: it may expect TLS (set TICKETING_CA), "
+    "this may be the wrong port, or the server is full or frozen"
 )
 
 _log = logging.getLogger("ticketing")

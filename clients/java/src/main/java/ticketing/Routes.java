@@ -50,7 +50,7 @@ final class Routes<S> {
     private static final Pattern IP_AND_PORT = Pattern.compile("([0-9.]+|.*:.*):\\d+");
 
     private static final String NO_CHALLENGE = "accepted the connection but sent no challenge: "
-            + "it may expect TLS (set TICKETING_CA), or this may be the wrong port";
+            + "it may expect TLS (set TICKETING_CA), this may be the wrong port, or the server is full or frozen";
 
     private static final String DNS_CACHE_ADVICE =
             "if the nodes have new addresses, the JVM may have cached the old ones: start it with"
