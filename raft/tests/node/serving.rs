@@ -131,6 +131,8 @@ async fn a_leader_without_a_quorum_stops_serving_and_serves_again_in_the_same_te
 async fn epochs_of_a_node_only_grow_and_are_fed_in_order() {
     let mut cluster = Cluster::started(3, Settings::steady()).await;
     for _ in 0..3 {
+        // The node that has just restarted may become the successor, so it must have caught up.
+        cluster.until_equal().await;
         let (leader, _) = cluster.until_serving().await;
         assert!(
             cluster.node(leader).node.hand_over().await,
