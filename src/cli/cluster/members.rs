@@ -288,11 +288,14 @@ fn plan(change: MemberChange, member: &MemberStatus, members: &[MemberStatus]) -
                 }
                 (false, _) => "",
             };
+            let remaining = match voters {
+                1 => "1 voter remains, which".to_owned(),
+                _ => format!("{voters} voters remain, of which {}", majority(voters)),
+            };
             format!(
-                "{address} ({id}, {}) is taken out of the cluster for good: {voters} voters \
-                 remain, of which {} must be there{warning}",
-                kind(member),
-                majority(voters)
+                "{address} ({id}, {}) is taken out of the cluster for good: {remaining} must be \
+                 there{warning}",
+                kind(member)
             )
         }
     }
@@ -440,6 +443,11 @@ mod tests {
             plan(MemberChange::Remove, &members[2], &members),
             "c:1 (0c, voter) is taken out of the cluster for good: 2 voters remain, of which 2 \
              must be there"
+        );
+        assert_eq!(
+            plan(MemberChange::Remove, &members[1], &members[..2]),
+            "b:1 (0b, voter) is taken out of the cluster for good: 1 voter remains, which must be \
+             there\nKeep it running until it is removed: the quorum needs it"
         );
         assert_eq!(
             plan(MemberChange::Promote, &members[3], &members),
