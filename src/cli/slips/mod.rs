@@ -206,7 +206,8 @@ fn doubtful_key(line: &Reading<'_>, key: Operand<'_>, host: &impl Host) -> Optio
             key.word
         ));
     }
-    // `acquire` has no command that could hide a second operand from the parser.
+    // Not for `acquire`: the parser refuses `--shared true KEY`, so a `true` that gets here is the
+    // only operand. With `lock` and `once`, the intended key may have been read as the command.
     boolean(key, "key").filter(|_| line.program.is_some() || line.has("command"))
 }
 
