@@ -12,6 +12,7 @@ use super::exit::EXIT_USAGE;
 #[cfg(target_os = "linux")]
 use super::locks::lock::{launch, supervisor};
 use super::locks::{acquire, history, inspect, jobs, list, lock, once, release, renew, watch};
+use super::slips::lookup;
 use super::tools::{bench, conformance, reference};
 use super::{doubtful_values, help, signals, slips};
 use crate::VERSION;
@@ -94,6 +95,9 @@ enum Internal {
     /// Becomes the command of a `lock`
     #[command(name = launch::NAME)]
     Launch(launch::LaunchArgs),
+    /// Looks a file up for the checks of a `lock` or `once`
+    #[command(name = lookup::NAME)]
+    Lookup(lookup::LookupArgs),
 }
 
 /// Parses the command line and runs one subcommand; returns the exit code. After Ctrl-C on a
@@ -114,11 +118,12 @@ pub fn run() -> u8 {
 fn parse_and_dispatch() -> Result<(), CliError> {
     #[cfg(target_os = "linux")]
     if let Some(name) = std::env::args_os().nth(1)
-        && (name == supervisor::NAME || name == launch::NAME)
+        && (name == supervisor::NAME || name == launch::NAME || name == lookup::NAME)
     {
         return match Internal::try_parse() {
             Ok(Internal::Supervisor(args)) => supervisor::run(&args),
             Ok(Internal::Launch(args)) => launch::run(&args),
+            Ok(Internal::Lookup(args)) => lookup::run(&args),
             Err(error) => refuse(&error),
         };
     }
@@ -130,7 +135,7 @@ fn parse_and_dispatch() -> Result<(), CliError> {
     match parsed.and_then(|matches| Ok((CommandLine::from_arg_matches(&matches)?, matches))) {
         Ok((line, matches)) => {
             doubtful_values::warn(&program, &matches);
-            let findings = slips::examine(&program, &words, &slips::ThisHost);
+            let findings = slips::examine(&program, &words, &lookup::ThisHost);
             for warning in findings.warnings {
                 complain!("warning: {warning}");
             }
@@ -339,7 +344,7 @@ mod tests {
                 if let Err(error) = CommandLine::try_parse_from(&words) {
                     panic!("{line}: {error}");
                 }
-                let findings = slips::examine(&program, &words, &slips::ThisHost);
+                let findings = slips::examine(&program, &words, &slips::host::FileSystem);
                 assert_eq!(findings, slips::Findings::default(), "{line}");
             }
             commands.extend(command.get_subcommands());

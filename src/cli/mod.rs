@@ -29,6 +29,7 @@ pub mod exit;
 mod format;
 mod help;
 pub mod locks;
+mod own_binary;
 mod runtime;
 mod server_settings;
 mod signals;

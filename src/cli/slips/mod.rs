@@ -10,9 +10,11 @@
 //!
 //! A line that works must keep working. So only what no correct line can mean is refused, and a
 //! rule that cannot be sure gives a warning, which `--quiet` hides. A missing program is no slip:
-//! it may appear during the wait. The text of `-c` is never examined.
+//! it may appear during the wait. The text of `-c` is never examined. A rule whose question the
+//! file system does not answer finds nothing.
 
-mod host;
+pub(super) mod host;
+pub(super) mod lookup;
 mod reading;
 
 use std::ffi::{OsStr, OsString};
@@ -20,9 +22,8 @@ use std::ffi::{OsStr, OsString};
 use clap::{Arg, Command};
 use strsim::damerau_levenshtein;
 
-use self::host::Host;
-pub(super) use self::host::ThisHost;
-use self::reading::{Operand, Reading};
+use self::host::{Answer, Host};
+use self::reading::{Operand, Reading, is_own_flag};
 
 /// The flags whose value is a name on which all callers must agree.
 const NAME_FLAGS: [&str; 3] = ["also", "id", "holder"];
@@ -49,20 +50,19 @@ pub(super) fn examine(definition: &Command, words: &[OsString], host: &impl Host
     else {
         return Findings::default();
     };
-    let mut findings = Findings {
-        warnings: unexpanded_names(&line, key.word),
-        refusal: line.program.and_then(|program| {
-            value_of_switch(key, program, host)
-                .or_else(|| impossible_program(subcommand, key.word, program, host))
-        }),
-    };
-    if findings.refusal.is_none() {
-        findings.warnings.extend(doubtful_key(&line, key, host));
+    let refusal = line.program.and_then(|program| {
+        value_of_switch(subcommand, key, program, host)
+            .or_else(|| impossible_program(subcommand, key.word, program, host))
+    });
+    let mut warnings = Vec::new();
+    if !line.has("quiet") {
+        warnings = unexpanded_names(&line, key.word);
+        if refusal.is_none() {
+            warnings.extend(doubtful_key(&line, key, host));
+            warnings.extend(line.program.and_then(doubtful_program));
+        }
     }
-    if line.has("quiet") {
-        findings.warnings.clear();
-    }
-    findings
+    Findings { warnings, refusal }
 }
 
 /// Returns the refusal of a `-h` that was meant for the command, as in `-c pg_dump -h db`. The help
@@ -88,7 +88,7 @@ pub(super) fn misplaced_help(definition: &Command, words: &[OsString]) -> Option
 
 /// Returns the warning for a host that skips a run, and could not have taken it over.
 pub(super) fn skipped_program(program: &OsStr, host: &impl Host) -> Option<String> {
-    (!host.has_program(program)).then(|| {
+    (host.has_program(program) == Answer::No).then(|| {
         format!(
             "this host could not have run it: {program:?} was read as the command, and is not an \
              executable program here. Install it, correct its path, or pass a shell line with -c"
@@ -107,13 +107,30 @@ fn read<'a>(definition: &'a Command, words: &'a [OsString]) -> Option<(&'a Comma
     Some((subcommand, Reading::new(subcommand, arguments)))
 }
 
-/// Refuses `true` or `false` between a switch and another flag, where it was meant as a value.
-fn value_of_switch(key: Operand<'_>, program: Operand<'_>, host: &impl Host) -> Option<String> {
-    let precedes_flag = |operand: Operand<'_>| operand.rest.first().is_some_and(|it| is_flag(it));
+/// Refuses `true` or `false` between a switch and `--` or one of our flags, where it was meant as
+/// a value.
+fn value_of_switch(
+    subcommand: &Command,
+    key: Operand<'_>,
+    program: Operand<'_>,
+    host: &impl Host,
+) -> Option<String> {
+    let is_ours = |word: &OsString| word == "--" || is_own_flag(subcommand, word);
+    let precedes_ours = |operand: Operand<'_>| operand.rest.first().is_some_and(is_ours);
     // A lock may be called `true`. That is ruled out only if the real key has become the command.
-    let is_key_displaced = || !program.is_escaped && !host.has_program(program.word);
-    let of_key = boolean(key, "key").filter(|_| precedes_flag(key) && is_key_displaced());
-    of_key.or_else(|| boolean(program, "command").filter(|_| precedes_flag(program)))
+    let is_key_displaced = || !program.is_escaped && host.has_program(program.word) == Answer::No;
+    let of_key = boolean(key, "key").filter(|_| precedes_ours(key) && is_key_displaced());
+    of_key.or_else(|| boolean(program, "command").filter(|_| precedes_ours(program)))
+}
+
+/// Warns of `true` or `false` between a switch and a flag that is not ours. It may stand in for a
+/// tool, as after `make LDCONFIG=true`, and be followed by that tool's flags.
+fn doubtful_program(program: Operand<'_>) -> Option<String> {
+    let message = boolean(program, "command")
+        .filter(|_| program.rest.first().is_some_and(|it| is_flag(it)))?;
+    Some(format!(
+        "{message}. If it is the command, put `--` before it to end this warning"
+    ))
 }
 
 /// Returns the message about `operand`, if it is `true` or `false` and follows a switch.
@@ -147,7 +164,7 @@ fn impossible_program(
     } else {
         return None;
     };
-    (!host.has_program(program.word)).then(|| {
+    (host.has_program(program.word) == Answer::No).then(|| {
         format!(
             "{:?} was read as the command to run under the key {key:?}, but there is no such \
              program. {advice}",
@@ -183,7 +200,7 @@ fn advice_for_flag(subcommand: &Command, word: &str, is_escaped: bool) -> String
     }
 }
 
-/// Returns true for `NAME=value`, unless it is a path in a directory such as `day=1`.
+/// Returns true for `NAME=value`, unless it may be a path in a directory such as `day=1`.
 fn is_assignment(word: &str, host: &impl Host) -> bool {
     let is_name = |name: &str| {
         name.starts_with(|it: char| !it.is_ascii_digit())
@@ -192,14 +209,14 @@ fn is_assignment(word: &str, host: &impl Host) -> bool {
                 .all(|it| it.is_ascii_alphanumeric() || it == '_')
     };
     word.split_once('=').is_some_and(|(name, _)| is_name(name))
-        && !word
+        && word
             .split_once('/')
-            .is_some_and(|(first, _)| host.has_directory(first))
+            .is_none_or(|(first, _)| host.has_directory(first.as_ref()) == Answer::No)
 }
 
 /// Warns of a key that was probably meant as something else.
 fn doubtful_key(line: &Reading<'_>, key: Operand<'_>, host: &impl Host) -> Option<String> {
-    if key.is_escaped && line.program.is_some() && host.has_program(key.word) {
+    if key.is_escaped && line.program.is_some() && host.has_program(key.word) == Answer::Yes {
         return Some(format!(
             "{:?} is a program, but was read as the key, because none stands before `--`. Is a \
              variable unset? Write `KEY -- COMMAND`",
@@ -312,6 +329,16 @@ mod tests {
         ("lock --renew true -- ./a.sh", Warns("\"true\" was read as the key")),
         ("lock --renew true -c ./a.sh", Warns("\"true\" was read as the key")),
         ("lock --renew true --wait 5 ./a.sh", Warns("\"true\" was read as the key")),
+        ("lock k --renew true -n lib", Warns("put `--` before it")),
+        ("lock k --renew false --verbose -- x", Warns("\"false\" was read as the command")),
+        ("lock k --renew true -cf a.tar", Warns("put `--` before it")),
+        ("lock k --renew true \u{2013}wait 5 ./a.sh", Warns("Write only --renew")),
+        ("lock k --renew true --id 1", Warns("put `--` before it")),
+        ("once --per 1d k --retry-failed true --remember=2d ./a.sh", Refused("Write only")),
+        ("lock k --renew true -qc ./a.sh", Refused("Write only --renew")),
+        ("lock --renew true -n lib", Refused("under the key \"true\"")),
+        ("lock k --renew -- true -n lib", Silent),
+        ("lock k -q true -n lib", Silent),
         ("lock k --renew true", Silent),
         ("lock k --renew true ./a.sh", Silent),
         ("lock k --renew -- true -- x", Silent),
@@ -347,6 +374,12 @@ mod tests {
         ("once --id 1 k -- ./missing.sh", SkipWarns("\"./missing.sh\" was read as the command")),
         ("once --id 1 k -- ./a.sh", Silent),
         ("once --id 1 k -c ./missing.sh", Silent),
+        // A file system that does not answer.
+        ("once --id 1 k -- dead/a.sh", Silent),
+        ("lock -- dead ./a.sh", Silent),
+        ("lock k -- -dead", Silent),
+        ("lock k -- dead=1/a.sh", Silent),
+        ("lock --renew true --wait 5 dead -c ./a.sh", Warns("\"true\" was read as the key")),
         // Names.
         ("once --id $(RELEASE) k ./a.sh", Warns("--id \"$(RELEASE)\" has a variable")),
         ("once k --id=v${N} -c ./a.sh", Warns("--id \"v${N}\"")),
@@ -372,10 +405,11 @@ mod tests {
         ("inspect $KEY", Silent),
     ];
 
+    /// It gives no answer about a name that contains `dead`.
     struct ExampleHost;
 
     impl Host for ExampleHost {
-        fn has_program(&self, word: &OsStr) -> bool {
+        fn has_program(&self, word: &OsStr) -> Answer {
             let programs = [
                 "bash",
                 "sync",
@@ -385,11 +419,19 @@ mod tests {
                 "-x",
                 "day=1/a.sh",
             ];
-            programs.iter().any(|program| word == *program)
+            answer(word, &programs)
         }
 
-        fn has_directory(&self, path: &str) -> bool {
-            path == "day=1"
+        fn has_directory(&self, path: &OsStr) -> Answer {
+            answer(path, &["day=1"])
+        }
+    }
+
+    fn answer(name: &OsStr, existing: &[&str]) -> Answer {
+        match name.to_str().unwrap() {
+            name if name.contains("dead") => Answer::Unknown,
+            name if existing.contains(&name) => Answer::Yes,
+            _ => Answer::No,
         }
     }
 

@@ -91,6 +91,11 @@ impl<'a> Reading<'a> {
     }
 }
 
+/// Returns true if the parser would take `word`, after the key, for flags of `subcommand`.
+pub(super) fn is_own_flag(subcommand: &Command, word: &OsStr) -> bool {
+    flags_in(subcommand, &word.to_string_lossy(), true).is_some()
+}
+
 /// Returns the flags that make up `word`, each with the value that is attached to it.
 fn flags_in<'a>(
     subcommand: &'a Command,

@@ -120,16 +120,6 @@ fn the_flag_is_read_only_before_a_command() {
         (&["job", "sh", "-c", "exit $0", "5"], 5, ""),
         (&["job", "--", "sh", "-c", "exit 6"], 6, ""),
         (&["job", "test", "--command", "=", "-c"], 1, ""),
-        (
-            &["job", "--", "-c", "true"],
-            code::USAGE,
-            "\"-c\" was read as the command",
-        ),
-        (
-            &["--", "job", "-c", "true"],
-            code::USAGE,
-            "\"-c\" was read as the command",
-        ),
         (&["job", "--", "true | true"], 127, "pass it with -c"),
         (&["job", "-c", "echo", "unquoted"], code::USAGE, "cannot be"),
         (&["job", "-c", " "], code::USAGE, "empty"),

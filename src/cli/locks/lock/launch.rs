@@ -22,9 +22,10 @@ use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 use super::channel::Channel;
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, parse_seconds};
-use super::shell;
+use super::{not_found, shell};
 use crate::cli::error::CliError;
 use crate::cli::exit::{EXIT_CANNOT_EXECUTE, EXIT_FAILURE, EXIT_LEASE_OVER, EXIT_NOT_FOUND};
+use crate::cli::own_binary::own_binary;
 
 /// The subcommand's name.
 pub(in crate::cli) const NAME: &str = "lock-launch";
@@ -137,23 +138,11 @@ pub(crate) fn run(args: &LaunchArgs) -> Result<(), CliError> {
     Err(refused(program, &error))
 }
 
-/// Returns this program as a process to start, even if its file was replaced meanwhile.
-pub(super) fn own_binary(name: &str) -> Command {
-    let mut process = Command::new("/proc/self/exe");
-    process.arg0(name);
-    process
-}
-
 fn refused(program: &OsString, error: &io::Error) -> CliError {
-    let code = match error.kind() {
-        io::ErrorKind::NotFound => EXIT_NOT_FOUND,
-        _ => EXIT_CANNOT_EXECUTE,
+    let (code, hint) = match error.kind() {
+        io::ErrorKind::NotFound => (EXIT_NOT_FOUND, not_found::hint(program)),
+        _ => (EXIT_CANNOT_EXECUTE, None),
     };
-    let is_line = code == EXIT_NOT_FOUND && program.as_encoded_bytes().contains(&b' ');
-    let hint = if is_line {
-        ". To run a shell line, pass it with -c"
-    } else {
-        ""
-    };
+    let hint = hint.map(|hint| format!(". {hint}")).unwrap_or_default();
     CliError::new(code, format!("{}: {error}{hint}", program.display()))
 }

@@ -26,6 +26,7 @@ pub(in crate::cli) mod launch;
 mod leftovers;
 mod lifecycle;
 mod nesting;
+mod not_found;
 mod process_table;
 mod process_tree;
 mod sessions;

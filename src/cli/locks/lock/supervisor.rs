@@ -29,13 +29,14 @@ use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_sig
 use super::channel::{Channel, Ending, Report, Update};
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd, parse_seconds};
-use super::launch::{CommandArgs, LaunchArgs, own_binary};
+use super::launch::{CommandArgs, LaunchArgs};
 use super::leftovers::Leftovers;
 use super::lifecycle::{CommandEffect, CommandEvent, Lifecycle};
 use super::process_table::SUPERVISOR_NAME;
 use super::process_tree::{ProcessTree, Scope};
 use super::stop_signal;
 use crate::cli::error::{CliError, exit_with};
+use crate::cli::own_binary::own_binary;
 use crate::cli::signals::{QUEUED_MAX, REQUESTS, Received, listen};
 
 /// The subcommand's name.

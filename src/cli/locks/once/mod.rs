@@ -246,13 +246,7 @@ async fn run_or_skip(
         }
         begun.decision
     });
-    if matches!(decision, Ok(RunDecision::Skip { .. }))
-        && !request.is_quiet()
-        && let Some(program) = args.command.program()
-        && let Some(warning) = slips::skipped_program(program, &slips::ThisHost)
-    {
-        complain!("warning: {record:?} is skipped, but {warning}");
-    }
+    let is_skipped = matches!(decision, Ok(RunDecision::Skip { .. }));
     let has_succeeded = |record: &Label| RunOutcome::of_label(record.as_str()) == RunOutcome::Ok;
     let result = match decision {
         Ok(RunDecision::Work) => {
@@ -282,6 +276,14 @@ async fn run_or_skip(
     };
     // If the release fails, the lease ends the grant.
     let _ = ticket.release().await;
+    // After the release, so that a slow file system keeps no other host waiting.
+    if is_skipped
+        && !request.is_quiet()
+        && let Some(program) = args.command.program()
+        && let Some(warning) = slips::skipped_program(program, &slips::lookup::ThisHost)
+    {
+        complain!("warning: {record:?} is skipped, but {warning}");
+    }
     result
 }
 
