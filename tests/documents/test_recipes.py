@@ -23,6 +23,11 @@ JOB = '[ -z "$TICKETING_TOKEN" ] || echo "$TICKETING_TOKEN" >>runs'
 UNTIL_DONE = "until [ -e done ]; do sleep 0.1; done"
 
 
+def apply_once(step: str) -> str:
+    """Returns a migration tool, whose database is the file `applied`. Two that overlap both apply the step."""
+    return f"grep -qs {step} applied || {{ sleep 0.2; echo {step} >>applied; }}"
+
+
 def command_of(heading):
     """Returns the command of a recipe as a line for a shell."""
     text = block("guide/RECIPES.md", heading)
@@ -590,12 +595,27 @@ class Recipes(ServerTest):
         line = self.follow("Init containers")
         self.script("migrate", "exit 3")
         self.assertEqual([self.code(line) for _ in range(2)], [3, 3])
-        self.script("migrate", JOB)
+        self.script("migrate", f"{JOB}; {apply_once('schema')}")
         token = self.acquire("shop/schema", lease=250)
         replicas = [self.start(f"exec {line}") for _ in range(2)]
         await_that("both wait", lambda: self.cluster.metric(self.cluster.leader(), "waiters") == 2)
         self.assertEqual((self.runs(), self.code(f"ticketing release shop/schema {token}")), ([], 0))
-        self.assertEqual(([replica.wait(PATIENCE) for replica in replicas], len(self.runs())), ([0, 0], 1))
+        self.assertEqual(([replica.wait(PATIENCE) for replica in replicas], len(self.runs())), ([0, 0], 2))
+        self.assertEqual((self.folder / "applied").read_text(), "schema\n")
+
+    def test_a_restored_database_is_migrated_again(self) -> None:
+        line = self.follow("Init containers")
+        self.script("migrate", apply_once("schema"))
+        for _ in range(2):
+            (self.folder / "applied").write_text("backup\n")
+            self.assertEqual((self.code(line), (self.folder / "applied").read_text()), (0, "backup\nschema\n"))
+
+    def test_a_second_step_runs_under_the_key_of_the_migration(self) -> None:
+        line = self.follow("Init containers")
+        self.script("migrate", apply_once("schema"))
+        self.script("seed", apply_once("rows"))
+        self.assertEqual([self.code(line), self.code(line.replace("-- migrate", "-- seed"))], [0, 0])
+        self.assertEqual((self.folder / "applied").read_text(), "schema\nrows\n")
 
     def test_a_long_migration_is_cancelled_with_its_lock_and_fenced(self) -> None:
         psql = self.start_postgresql()

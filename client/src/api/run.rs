@@ -84,9 +84,9 @@ impl Client {
     /// ```no_run
     /// # use ticketing_client::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let migrate = async |ticket: &Ticket| Ok::<_, Error>(ticket.token());
+    /// let announce = async |ticket: &Ticket| Ok::<_, Error>(ticket.token());
     /// let once = Once::id("v2").retry_failed();
-    /// if let OnceOutcome::Skipped(by) = client.once("migrate", once, migrate).await? {
+    /// if let OnceOutcome::Skipped(by) = client.once("announce", once, announce).await? {
     ///     println!("done before: {by}");
     /// }
     /// # Ok(()) }
