@@ -7,6 +7,9 @@
 //! A thread would not do. Once a FUSE daemon has read a request, even KILL does not end the wait
 //! for its reply, and a process cannot exit before all of its threads have. The child has none of
 //! our standard streams and takes none of our signals, so it can be left behind.
+//!
+//! Limit: such a child stays until the daemon replies or ends. Whatever waits for all processes,
+//! such as the end of a container, waits for it too.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read as _, Write as _};
@@ -14,6 +17,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 use std::time::Duration;
+
+use rustix::process::setsid;
 
 use super::host::{Answer, FileSystem, Host};
 use crate::cli::error::CliError;
@@ -76,6 +81,8 @@ fn ask(flags: &[&str], name: &OsStr) -> io::Result<Answer> {
 
 /// Answers one question, in the child process.
 pub(crate) fn run(args: &LookupArgs) -> Result<(), CliError> {
+    // An enclosing `lock` waits for every process in its command's session, with its key held.
+    setsid().map_err(io::Error::from)?;
     let answer = match args.directory {
         true => FileSystem.has_directory(&args.name),
         false => FileSystem.has_program(&args.name),

@@ -428,7 +428,7 @@ mod tests {
     }
 
     fn answer(name: &OsStr, existing: &[&str]) -> Answer {
-        match name.to_str().unwrap() {
+        match &*name.to_string_lossy() {
             name if name.contains("dead") => Answer::Unknown,
             name if existing.contains(&name) => Answer::Yes,
             _ => Answer::No,

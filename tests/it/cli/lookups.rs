@@ -55,6 +55,10 @@ fn a_stuck_lookup_holds_up_no_exit_no_key_and_no_signal() {
         assert_eq!(call.code(), 0);
         drop(mount);
 
+        let (mut call, mount) = stuck(&host, &format!("exec \"$0\" lock --renew outer -- {skip}"));
+        assert_eq!(call.code(), 0, "an enclosing lock ends too");
+        drop(mount);
+
         // A stopped caller cannot release the key, so it must have done that before it asked.
         let (mut call, mount) = stuck(&host, &format!("exec {skip}"));
         if call.process.ended().is_none() {
