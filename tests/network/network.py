@@ -103,6 +103,10 @@ class Network:
         self.dnsmasq.send_signal(signal.SIGHUP)
         await_that(f"{name} resolves to {addresses}, in that order", lambda: resolve(name) == addresses)
 
+    def drop_request_timeouts(self):
+        """Drops the HTTP port's responses that begin with `HTTP/1.1 408`."""
+        nft(f"add rule inet faults input tcp sport {HTTP_PORT} @ih,72,24 0x{b'408'.hex()} drop")
+
     def prefer_name_server(self, ip):
         Path("resolv.conf").write_text(f"nameserver {ip}\nnameserver {NAME_SERVER}\n")
 

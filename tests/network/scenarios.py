@@ -118,6 +118,9 @@ def mute_port(trial, port, trust, diagnosis):
     trial.network.publish("lock.test", [REFUSING, NODE])
     certify("DNS:lock.test")
     node = Node("lock.test", NODE, trust, flags=[f"--http-bind={NODE}:{HTTP_PORT}"])
+    # The HTTP port sends 408 after 5 s, just when a dial gives up. A library that reads it rightly reports a protocol
+    # error instead of the hint, so the two timers would decide the verdict.
+    trial.network.drop_request_timeouts()
     # The other address, and the name's first one, fail in a way that must not hide the hint.
     node.client_settings |= {"TICKETING_ADDRS": f"{REFUSING}:{port},lock.test:{port}", "TICKETING_CA": ""}
     trial.start([*drivers.ADAPTERS, "lock"], node)
