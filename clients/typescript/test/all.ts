@@ -13,6 +13,7 @@ import "./ipv6.test.js";
 import "./level2.test.js";
 import "./max-hold.test.js";
 import "./memory.test.js";
+import "./null.test.js";
 import "./once.test.js";
 import "./outages.test.js";
 import "./protocol.test.js";

@@ -96,6 +96,11 @@ export function warnOfUnknown(options: object, known: readonly string[], logger:
   }
 }
 
+/** Warns once of a `null` in the option `name`. Call it only where that differs from leaving the option out. */
+export function warnOfNull(name: string, value: unknown, effect: string, logger: Logger | undefined): void {
+  if (value === null) warnOnce(logger, `${name} is null, which ${effect}: leave it out to get the default`);
+}
+
 /** Throws a `RangeError` for an option that is not known. */
 export function checkNames(options: object, known: readonly string[]): void {
   const unknown = Object.keys(options).find((name) => !known.includes(name));
@@ -140,6 +145,8 @@ export function plan(options: AcquireOptions, now: number, logger: Logger | unde
     limit: checkLimit(options),
     renews: renew,
   };
+  warnOfNull("waitMs", waitMs, "counts as 0 (JSON turns Infinity into null)", logger);
+  if (askAgain) warnOfNull("retry", retry, "counts as false and overrides askAgain", logger);
   // A bigint passes the checks above, and would throw only when the grant arrives, where no caller can catch it.
   const graceMs = Number(budgetMs);
   return { request, budgetMs: graceMs, graceMs, maxHoldMs: Number(maxHoldMs ?? Infinity), signal };

@@ -2,7 +2,15 @@
 
 import { hostname } from "node:os";
 
-import { type AcquireOptions, type Plan, checkNames, plan, warnOfTypes, wholeSeconds } from "../api/options.js";
+import {
+  type AcquireOptions,
+  type Plan,
+  checkNames,
+  plan,
+  warnOfNull,
+  warnOfTypes,
+  wholeSeconds,
+} from "../api/options.js";
 import { type Attributes, type Command, Step } from "../backend.js";
 import { LABEL_BYTES_MAX, STICKY_SECONDS_MAX, keyFault, numberOf } from "../connection/frames.js";
 import { TicketingError } from "../errors.js";
@@ -104,6 +112,8 @@ export function planRun(key: string, options: OnceOptions, now: number, logger: 
   const label = holds.label || cut(`${hostname()}:${process.pid}`, "");
   const waitMs = holds.waitMs ?? (schedule ? NAMING_WAIT_MS : Infinity);
   const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now, logger);
+  warnOfNull("graceMs", graceMs, "counts as 0", logger);
+  if (schedule) warnOfNull("waitMs", holds.waitMs, `counts as ${NAMING_WAIT_MS} with a schedule`, logger);
   const budgetMs = Number(holds.workBudgetMs ?? Math.min((request.leaseSeconds * 1000) / 3, planned.maxHoldMs / 2));
   // The default wait is one period, which may be longer than any valid `waitMs`.
   const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + Number(perMs) : request.deadline);
