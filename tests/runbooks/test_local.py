@@ -10,9 +10,9 @@ import unittest
 from pathlib import Path
 
 import pages
-from containers import Machine
+from containers import HOSTS, Machine
 from init_cluster import OFFSETS
-from runbooks import Runbooks
+from runbooks import CLIENT, Runbooks, repeat
 from servers import BINARY, LAST_LINES, PATIENCE, TARGET, free_port
 
 PRELUDE = 'sudo() { "$@"; }; journalctl() { cat log; }\n'
@@ -78,6 +78,17 @@ class Loopback(contextlib.ExitStack):
 
 class Local(Runbooks, unittest.TestCase):
     new_network = Loopback
+
+    def test_a_node_without_tls_for_clients_is_found(self) -> None:
+        settings = "/etc/ticketing/node/ticketing.env"
+        with self.cluster() as nodes:
+            self.operator.run("cp ticketing-cluster/clients/ca.pem .")
+            checks = [CLIENT + pages.CHECK_CLIENT_TLS.replace(HOSTS[0], node.host).strip() for node in nodes]
+            nodes[-1].run(f"sed -i 's/^TLS_/#&/' {settings}\n{pages.RESTART}")
+            repeat(self.operator, f"{checks[-1]} 2>&1 | grep 'does not use TLS'")
+            nodes[-1].run(f"sed -i 's/^#TLS_/TLS_/' {settings}\n{pages.RESTART}")
+            for check in checks:
+                repeat(self.operator, check)
 
     def test_a_node_accepts_the_certificates_from_openssl(self) -> None:
         with Loopback() as network:
