@@ -5,25 +5,36 @@
 //! the supervisor of a command listens only to the process that holds the lock.
 //!
 //! A signal that was ignored when the process started stays ignored (`nohup`, and shells do it to
-//! background jobs): [`listen`] does not deliver it.
+//! background jobs): it is not delivered.
+//!
+//! Handles: *a signal that has arrived, but is overlooked on a busy host.* `once` would record an
+//! interrupted run as a success. So [`Signals`] reads what the handler has stored, with no thread
+//! in between that might not have run yet. Linux runs the handler on the first thread, which also
+//! decides, so [`Signals::pending`] knows of every earlier signal.
+//!
+//! Limit: if the first thread is stopped, or has another signal pending, Linux may pick a thread
+//! that looks up names. A signal is then seen late if that thread is preempted in the handler. So
+//! CHLD, which would follow every stop, is not caught without need.
 //!
 //! Handles: *a script that continues after Ctrl-C.* bash stops a script only if the program that it
 //! waits for has died of the INT. So after its cleanup, this process does that in place of exiting
 //! 130, which a shell reports as the same code. An INT from a program still gives an exit: Python
 //! would otherwise see -2, and systemd would count it as a success.
 
+use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::{Pid, Signal, getpid};
 use signal_hook::consts::signal as number;
 use signal_hook::iterator::SignalsInfo;
+use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::origin::WithOrigin;
 use signal_hook::low_level::emulate_default_handler;
-use signal_hook::low_level::siginfo::Cause;
+use signal_hook::low_level::siginfo::{Cause, Origin};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
+use tokio::task::coop::consume_budget;
 
 use super::error::CliError;
 use super::exit::signal_code;
@@ -38,7 +49,7 @@ pub(super) const REQUESTS: [Signal; 6] = [
     Signal::USR2,
 ];
 
-/// How many signals are queued; more are dropped, as the kernel does with equal ones.
+/// How many signals are queued. Repetitions beyond that may be dropped, as the kernel does too.
 pub(super) const QUEUED_MAX: usize = 64;
 
 /// One signal.
@@ -51,40 +62,45 @@ pub(super) struct Received {
     pub(super) by_kernel: bool,
 }
 
+impl Received {
+    fn from_origin(origin: Origin) -> Option<Self> {
+        Some(Self {
+            signal: Signal::from_named_raw(origin.signal)?,
+            sender: origin.process.and_then(|sender| Pid::from_raw(sender.pid)),
+            by_kernel: origin.cause == Cause::Kernel,
+        })
+    }
+}
+
 /// Passes each of `signals` to `sink` from now on, on a thread of its own.
 pub(super) fn listen(
     signals: &[Signal],
     sink: impl Fn(Received) + Send + 'static,
 ) -> io::Result<()> {
-    // Without `/proc`, every signal counts as not ignored.
-    let status = match cfg!(target_os = "linux") {
-        true => std::fs::read_to_string("/proc/self/status")?,
-        false => String::new(),
-    };
-    let heard = signals
-        .iter()
-        .map(|signal| signal.as_raw())
-        // A process whose children are ignored can't wait for them.
-        .filter(|&signal| signal == number::SIGCHLD || !is_ignored(&status, signal));
-    let mut origins = SignalsInfo::<WithOrigin>::new(heard)?;
+    let mut origins = SignalsInfo::<WithOrigin>::new(not_ignored(signals)?)?;
     let thread = std::thread::Builder::new().name("signals".to_owned());
     thread.spawn(move || {
-        for origin in origins.forever() {
-            if let Some(signal) = Signal::from_named_raw(origin.signal) {
-                sink(Received {
-                    signal,
-                    sender: origin.process.and_then(|sender| Pid::from_raw(sender.pid)),
-                    by_kernel: origin.cause == Cause::Kernel,
-                });
-            }
-        }
+        let received = origins.forever().filter_map(Received::from_origin);
+        received.for_each(sink);
     })?;
     Ok(())
+}
+
+/// Returns the numbers of those `signals` that this process should catch.
+fn not_ignored(signals: &[Signal]) -> io::Result<impl Iterator<Item = i32>> {
+    let status = own_status()?;
+    let numbers = signals.iter().map(|signal| signal.as_raw());
+    // A process whose children are ignored can't wait for them.
+    Ok(numbers.filter(move |&signal| signal == number::SIGCHLD || !is_ignored(&status, signal)))
 }
 
 /// Lets this process wait for its children even if its parent ignores its own: that is inherited,
 /// and the kernel then drops a child together with its exit code.
 pub(super) fn stop_ignoring_children() -> io::Result<()> {
+    // On Linux, tokio waits with a pidfd if it can, and otherwise catches CHLD itself.
+    if cfg!(target_os = "linux") && !is_ignored(&own_status()?, number::SIGCHLD) {
+        return Ok(());
+    }
     // A signal that is caught once stays caught.
     signal(SignalKind::child()).map(drop)
 }
@@ -95,6 +111,14 @@ pub(super) fn die_of_interrupt() {
     if !getpid().is_init() {
         // It fails only for an unknown signal.
         let _ = emulate_default_handler(number::SIGINT);
+    }
+}
+
+/// Returns the input of [`is_ignored`]. Without `/proc`, every signal counts as not ignored.
+fn own_status() -> io::Result<String> {
+    match cfg!(target_os = "linux") {
+        true => std::fs::read_to_string("/proc/self/status"),
+        false => Ok(String::new()),
     }
 }
 
@@ -109,48 +133,59 @@ fn is_ignored(status: &str, signal: i32) -> bool {
 
 /// The signals that this process is sent, for tasks.
 pub(super) struct Signals {
-    queue: mpsc::Receiver<Received>,
-    /// True if the terminal has sent the latest INT, also if that is still queued.
-    is_interrupt_typed: Arc<AtomicBool>,
+    /// The handler stores each signal here, and then writes a byte to the socket.
+    delivery: SignalDelivery<UnixStream, WithOrigin>,
+    /// `delivery` yields the lowest number first, so without this a stream of USR1 could hide TERM.
+    queue: VecDeque<Received>,
+    /// True if the terminal has sent the latest INT that has left the queue.
+    is_interrupt_typed: bool,
 }
 
 impl Signals {
-    /// Catches [`REQUESTS`] from now on.
+    /// Catches [`REQUESTS`] from now on. It must be called in the runtime.
     pub(super) fn listen() -> io::Result<Self> {
-        let (received, queue) = mpsc::channel(QUEUED_MAX);
-        let is_interrupt_typed = Arc::<AtomicBool>::default();
-        let is_typed = Arc::clone(&is_interrupt_typed);
-        listen(&REQUESTS, move |signal| {
-            if signal.signal == Signal::INT {
-                is_typed.store(signal.by_kernel, Ordering::SeqCst);
-            }
-            // A full queue holds equal signals already.
-            let _ = received.try_send(signal);
-        })?;
+        let (read, write) = UnixStream::pair()?;
+        let signals = not_ignored(&REQUESTS)?;
+        let origin = WithOrigin::default();
         Ok(Self {
-            queue,
-            is_interrupt_typed,
+            delivery: SignalDelivery::with_pipe(read, write.into_std()?, origin, signals)?,
+            queue: VecDeque::new(),
+            is_interrupt_typed: false,
         })
     }
 
-    /// Waits for the next one.
+    /// Waits for the next one. Cancelling the wait loses none.
     pub(super) async fn next(&mut self) -> Received {
-        match self.queue.recv().await {
-            Some(signal) => signal,
-            // The listening thread does not end.
-            None => std::future::pending().await,
+        // A stream of signals must not keep the renewals from running.
+        consume_budget().await;
+        loop {
+            if let Some(signal) = self.pending() {
+                return signal;
+            }
+            // `pending` empties the socket without telling tokio, so `readable` alone would spin.
+            let woken = self.delivery.get_read_mut().read_u8().await;
+            woken.expect("`delivery` owns both ends of the socket");
         }
     }
 
     /// Returns one that came already.
     pub(super) fn pending(&mut self) -> Option<Received> {
-        self.queue.try_recv().ok()
+        if self.queue.is_empty() {
+            let stored = self.delivery.pending().take(QUEUED_MAX);
+            self.queue.extend(stored.filter_map(Received::from_origin));
+        }
+        let received = self.queue.pop_front()?;
+        if received.signal == Signal::INT {
+            self.is_interrupt_typed = received.by_kernel;
+        }
+        Some(received)
     }
 
     /// Marks a subcommand's final error if it has the code of INT, and the terminal has sent that.
-    pub(super) fn note_ctrl_c(&self, error: CliError) -> CliError {
-        let is_typed = self.is_interrupt_typed.load(Ordering::SeqCst);
-        match is_typed && error.code() == signal_code(number::SIGINT) {
+    pub(super) fn note_ctrl_c(&mut self, error: CliError) -> CliError {
+        // The latest INT may not have been read yet.
+        while self.pending().is_some() {}
+        match self.is_interrupt_typed && error.code() == signal_code(number::SIGINT) {
             true => error.by_ctrl_c(),
             false => error,
         }

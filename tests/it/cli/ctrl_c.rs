@@ -7,13 +7,13 @@ use crate::harness::http::get;
 use crate::harness::process::{on_terminal, status_field};
 use crate::harness::{Raw, SETTLE, Server, acquire, eventually};
 
-const CTRL_C: &str = "\u{3}";
+pub(super) const CTRL_C: &str = "\u{3}";
 
 /// A command that INT ends.
-const SLEEP: &str = "sh -c 'echo ready; exec sleep 600'";
+pub(super) const SLEEP: &str = "sh -c 'echo ready; exec sleep 600'";
 
 /// Starts a script of `line` and a next step on a terminal. `$0` is the binary under test.
-fn script(server: &Server, line: &str) -> Running {
+pub(super) fn script(server: &Server, line: &str) -> Running {
     let mut command = on_terminal("exec bash -c \"$SCRIPT\" \"$0\"");
     command.env("SCRIPT", format!("{line}; code=$?; echo; echo next $code"));
     command.env("TICKETING_ADDRS", &server.address);
@@ -21,7 +21,7 @@ fn script(server: &Server, line: &str) -> Running {
 }
 
 /// Types Ctrl-C, and returns the script's output once it has ended without its next step.
-fn assert_stops(mut script: Running) -> String {
+pub(super) fn assert_stops(mut script: Running) -> String {
     script.process.type_in(CTRL_C);
     let (code, log) = (script.code(), script.process.log());
     assert!(code == 130 && !log.contains("\nnext"), "{code}: {log}");

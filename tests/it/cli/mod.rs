@@ -37,6 +37,7 @@ mod tables;
 mod terminal;
 mod top;
 mod typed_values;
+mod unread_signals;
 mod unserved;
 mod version;
 mod waits;

@@ -345,7 +345,7 @@ impl<'a> LockedJob<'a> {
 
     /// Marks the final error if Ctrl-C has caused it. A command that handles INT keeps its exit
     /// code, even if that is 130.
-    pub(super) fn note_ctrl_c(&self, error: CliError) -> CliError {
+    pub(super) fn note_ctrl_c(&mut self, error: CliError) -> CliError {
         match self.has_exited {
             true => error,
             false => self.signals.note_ctrl_c(error),

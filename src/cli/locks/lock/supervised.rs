@@ -75,6 +75,16 @@ impl<'a> SupervisedCommand<'a> {
         let (tickets, policy, mut lease_end) = (self.tickets, self.policy, self.lease_end);
         let announce = |lease_end: SharedInstant| self.channel.send(Update::LeaseEnd(lease_end));
         stop_ignoring_children()?;
+        // A command that starts after Ctrl-C would never get it. So this still ends the wait.
+        if let Some(signal) = signals.pending() {
+            return Ok(SupervisedEnd {
+                code: signal_code(signal.signal.as_raw()),
+                ending: Ending::NotStarted,
+                is_stopping: true,
+                has_killed_leftovers: false,
+                lease_end,
+            });
+        }
         let mut supervisor = tokio::process::Command::from(self.process).spawn()?;
         let (mut renewed, mut lost) = (Box::pin(tickets.renewed()), Box::pin(tickets.lost()));
         let mut last_resort = Box::pin(sleep(Duration::MAX));

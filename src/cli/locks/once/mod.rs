@@ -248,7 +248,7 @@ async fn run_or_skip(
     });
     let is_skipped = matches!(decision, Ok(RunDecision::Skip { .. }));
     let has_succeeded = |record: &Label| RunOutcome::of_label(record.as_str()) == RunOutcome::Ok;
-    let result = match decision {
+    let mut result = match decision {
         Ok(RunDecision::Work) => {
             request.warn_if_volatile(&job.client, "the record of this run");
             return work(args, job, ticket, record).await;
@@ -274,6 +274,11 @@ async fn run_or_skip(
         }
         Err(error) => Err(error.context(&format!("{record:?}"))),
     };
+    // A signal that came together with the reply decides the exit code, as one before it does.
+    if let Some(signal) = job.signals.pending() {
+        let _ = result.map_err(CliError::report);
+        result = Err(CliError::silent(signal_code(signal.signal.as_raw())));
+    }
     // If the release fails, the lease ends the grant.
     let _ = ticket.release().await;
     // After the release, so that a slow file system keeps no other host waiting.
