@@ -15,9 +15,6 @@ pub(super) const SHORT_LEASE_MAX: Duration = Duration::from_secs(LEASE_SECONDS_M
 
 const EXPECTED: &str = "expected whole seconds, as a number or a duration such as 30s, 2m or 1h";
 
-const WHAT_LASTS_LONGER: &str = "a longer lock needs a name (`acquire --holder NAME`), or a \
-                                 process that renews it (`lock --renew`)";
-
 /// Parses a duration of any length.
 pub(super) fn parse_whole(text: &str) -> Result<Duration, String> {
     let duration = duration::parse(text, Unit::Seconds).ok();
@@ -38,7 +35,9 @@ pub(super) fn parse_lease(text: &str) -> Result<Duration, String> {
     match parse_wait(text).map_err(|_| EXPECTED)? {
         lease if !lease.is_zero() && lease <= SHORT_LEASE_MAX => Ok(lease),
         _ => Err(format!(
-            "it must be 1 to {LEASE_SECONDS_MAX} seconds: {WHAT_LASTS_LONGER}"
+            "it must be 1 to {LEASE_SECONDS_MAX} seconds, even with renewal: `lock --renew` and \
+             `once` renew that lease for as long as the command runs. A longer lease needs a name \
+             (`acquire --holder NAME`)"
         )),
     }
 }
@@ -66,7 +65,8 @@ pub(super) fn check_short_lease(lease: Duration) -> Result<(), CliError> {
         return Ok(());
     }
     Err(CliError::usage(format!(
-        "--lease must be 1 to {LEASE_SECONDS_MAX} seconds without --holder: {WHAT_LASTS_LONGER}"
+        "--lease must be 1 to {LEASE_SECONDS_MAX} seconds without --holder: a longer lock needs a \
+         name (`acquire --holder NAME`), or a process that renews it (`lock --renew`)"
     )))
 }
 

@@ -156,6 +156,14 @@ fn a_wrong_duration_is_answered_with_what_is_wanted() {
 }
 
 #[test]
+fn the_advice_for_a_long_lease_also_holds_with_renewal() {
+    for flags in [&["--lease", "5m"][..], &["--renew", "--lease", "5m"]] {
+        let advice = ["even with renewal", "`lock --renew` and `once` renew that"];
+        fails("127.0.0.1:1", flags, code::USAGE, &advice);
+    }
+}
+
+#[test]
 fn a_wait_says_that_it_waits_and_for_whom() {
     let server = Server::single(&[]);
     Raw::connect(&server.address)
