@@ -502,6 +502,8 @@ part_recipes() {
     install faketime faketime || true
     install sqlite3 sqlite3 || true
     install /usr/share/zoneinfo/UTC tzdata
+    python_tools django django==5.2.20 'psycopg[binary]==3.3.11'
+    # Last, because the tests run in its Python.
     python_tools boto3 boto3==1.43.11
     run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents
 }

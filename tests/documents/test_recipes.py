@@ -21,6 +21,8 @@ from harness import BINARY, PATIENCE, ROOT, ServerTest, await_that, block, daily
 # Notes the token of each run under a lock.
 JOB = '[ -z "$TICKETING_TOKEN" ] || echo "$TICKETING_TOKEN" >>runs'
 UNTIL_DONE = "until [ -e done ]; do sleep 0.1; done"
+# `migrate --check` for the tool of `apply_once`.
+CHECK = '[ "$2" != --check ] || exec grep -qs schema applied'
 
 
 def apply_once(step: str) -> str:
@@ -593,9 +595,9 @@ class Recipes(ServerTest):
 
     def test_replicas_start_only_after_a_migration_has_succeeded(self) -> None:
         line = self.follow("Init containers")
-        self.script("migrate", "exit 3")
+        self.script("manage.py", "exit 3")
         self.assertEqual([self.code(line) for _ in range(2)], [3, 3])
-        self.script("migrate", f"{JOB}; {apply_once('schema')}")
+        self.script("manage.py", f"{CHECK}; {JOB}; {apply_once('schema')}")
         token = self.acquire("shop/schema", lease=250)
         replicas = [self.start(f"exec {line}") for _ in range(2)]
         await_that("both wait", lambda: self.cluster.metric(self.cluster.leader(), "waiters") == 2)
@@ -605,16 +607,19 @@ class Recipes(ServerTest):
 
     def test_a_restored_database_is_migrated_again(self) -> None:
         line = self.follow("Init containers")
-        self.script("migrate", apply_once("schema"))
+        self.script("manage.py", f"{CHECK}; {apply_once('schema')}")
         for _ in range(2):
             (self.folder / "applied").write_text("backup\n")
             self.assertEqual((self.code(line), (self.folder / "applied").read_text()), (0, "backup\nschema\n"))
 
     def test_a_second_step_runs_under_the_key_of_the_migration(self) -> None:
         line = self.follow("Init containers")
-        self.script("migrate", apply_once("schema"))
+        self.script("manage.py", f"{CHECK}; {apply_once('schema')}")
         self.script("seed", apply_once("rows"))
-        self.assertEqual([self.code(line), self.code(line.replace("-- migrate", "-- seed"))], [0, 0])
+        seed = line.replace("-- ./manage.py migrate", "-- seed")
+        self.assertEqual([self.code(line), self.code(seed)], [0, 0])
+        self.assertEqual((self.folder / "applied").read_text(), "schema\n", "the check knows nothing of that step")
+        self.assertEqual(self.code(seed.replace("./manage.py migrate --check || ", "")), 0)
         self.assertEqual((self.folder / "applied").read_text(), "schema\nrows\n")
 
     def test_a_long_migration_is_cancelled_with_its_lock_and_fenced(self) -> None:

@@ -246,6 +246,11 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
+        "./manage.py migrate --check",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
         "ticketing lock --renew --max-hold",
         Trial::Elsewhere("tests/documents"),
     ),

@@ -1,0 +1,165 @@
+"""Runs the recipe for migrations with real Django and PostgreSQL. Each cure has a control that shows the harm.
+
+A statement is long because it waits for locks that the test holds, so no result depends on its speed.
+"""
+
+import re
+import shlex
+import shutil
+import subprocess
+
+from harness import PATIENCE, ROOT, ServerTest, await_that, block, require, run, running, said
+
+PAGE = (ROOT / "docs/guide/RECIPES.md").read_text()
+LINE = block("guide/RECIPES.md", "Migrations").strip()
+(POD_LINE,) = re.findall(r'command: \[sh, -c, "(.*)"\]', block("guide/RECIPES.md", "Init containers"))
+(CHECK_CONNECTION,) = re.findall("`(ALTER ROLE .*?)`", PAGE)
+(LONG_LEASE,) = re.findall(r"cannot roll back, use `(--lease \d+)`", PAGE)
+
+SETTINGS = """
+import os
+INSTALLED_APPS = ["shop"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "USER": "shop", "NAME": os.environ["SHOP"]}}
+"""
+MIGRATION = """
+from django.db import migrations
+class Migration(migrations.Migration):
+    atomic = {atomic}
+    operations = [migrations.RunSQL([statement]) for statement in {statements}]
+"""
+
+INSERT = "INSERT INTO prices SELECT 1 FROM pg_advisory_xact_lock_shared(1) WHERE NOT EXISTS (SELECT FROM prices)"
+INDEX = "CREATE INDEX CONCURRENTLY IF NOT EXISTS by_cents ON prices (cents)"
+ROWS = "SELECT count(*) FROM prices"
+IS_VALID = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'by_cents'::regclass"
+
+
+class Migrations(ServerTest):
+    def setUp(self):
+        super().setUp()
+        django = shutil.which("django-admin")
+        require("Django", django)
+        self.psql = self.start_postgresql()
+        self.sql("CREATE ROLE shop LOGIN", "postgres")
+        self.create_database("shop")
+        (self.folder / "shop/migrations").mkdir(parents=True)
+        (self.folder / "shop/migrations/__init__.py").touch()
+        (self.folder / "settings.py").write_text(SETTINGS)
+        (self.folder / "manage.py").write_text(f'#!/bin/sh\nexec {shlex.quote(django)} "$@"\n')
+        (self.folder / "manage.py").chmod(0o755)
+        self.environment |= self.cluster.client_settings
+        self.environment |= {"PYTHONPATH": str(self.folder), "DJANGO_SETTINGS_MODULE": "settings", "SHOP": "shop"}
+
+    def sql(self, statement, database="shop"):
+        return said(*self.psql, "-d", database, "-c", statement)
+
+    def create_database(self, name):
+        self.sql(f"CREATE DATABASE {name} OWNER shop", "postgres")
+        self.sql("SET ROLE shop; CREATE TABLE prices (cents int)", name)
+
+    def write_migration(self, *statements, atomic):
+        (self.folder / "shop/migrations/0001_prices.py").write_text(MIGRATION.format(atomic=atomic, statements=statements))
+
+    def hold_up(self, database="shop"):
+        """Starts a transaction for which both long statements wait. It ends with `communicate`."""
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        session = self.enterContext(running(*self.psql, "-d", database, **pipes))
+        locks = "BEGIN; LOCK prices IN ROW EXCLUSIVE MODE; SELECT 'held' FROM pg_advisory_xact_lock(1);"
+        print(locks, file=session.stdin, flush=True)
+        self.assertEqual(session.stdout.readline(), "held\n")
+        return session
+
+    def waiting(self, condition="true"):
+        """Returns the ids of the database's processes whose statements are held up."""
+        return self.sql(f"SELECT pid FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND {condition}").split()
+
+    def await_end(self, process):
+        await_that("the statement ends", lambda: not self.sql(f"SELECT 1 FROM pg_stat_activity WHERE pid = {process}"))
+
+    def start(self, line, database="shop"):
+        return self.enterContext(running("sh", "-c", line, cwd=self.folder, env=self.environment | {"SHOP": database}))
+
+    def shell(self, line, database="shop"):
+        return run("sh", "-c", line, cwd=self.folder, env=self.environment | {"SHOP": database})
+
+    def stop_the_holder(self, *, checks_connection):
+        """One pod gets TERM in its statement, and the next one takes over and exits 0."""
+        if checks_connection:
+            self.sql(CHECK_CONNECTION)
+        blocker, holder = self.hold_up(), self.start(POD_LINE)
+        (orphan,) = await_that("the holder's statement runs", self.waiting)
+        # Two builds of an index deadlock. After a long build, only the older statement still checks for that.
+        self.sql("ALTER ROLE shop SET deadlock_timeout = '1h'")
+        successor = self.start(POD_LINE)
+        holder.terminate()
+        self.assertEqual(holder.wait(PATIENCE), 143)
+        await_that("the successor's statement runs", lambda: self.waiting(f"pid != {orphan}"))
+        if checks_connection:
+            self.await_end(orphan)
+        else:
+            self.assertIn(orphan, self.waiting())
+        blocker.communicate("COMMIT;", PATIENCE)
+        self.assertEqual(successor.wait(PATIENCE), 0)
+        self.await_end(orphan)
+
+    def test_the_pod_has_the_line_of_the_recipe(self):
+        self.assertEqual(POD_LINE.replace("exec ", ""), LINE)
+
+    def test_without_a_cure_a_stopped_holder_writes_its_rows_too(self):
+        self.write_migration(INSERT, atomic=False)
+        self.stop_the_holder(checks_connection=False)
+        self.assertEqual(self.sql(ROWS), "2")
+
+    def test_a_stopped_holder_commits_no_transaction(self):
+        self.write_migration(INSERT, atomic=True)
+        self.stop_the_holder(checks_connection=False)
+        self.assertEqual(self.sql(ROWS), "1")
+
+    def test_the_connection_check_ends_the_statement_of_a_stopped_holder(self):
+        self.write_migration(INSERT, atomic=False)
+        self.stop_the_holder(checks_connection=True)
+        self.assertEqual(self.sql(ROWS), "1")
+
+    def test_without_a_cure_a_stopped_holder_leaves_an_invalid_index(self):
+        self.write_migration(INDEX, atomic=False)
+        self.stop_the_holder(checks_connection=False)
+        self.assertEqual(self.sql(IS_VALID), "f")
+
+    def test_the_connection_check_alone_leaves_an_invalid_index(self):
+        self.write_migration(INDEX, atomic=False)
+        self.stop_the_holder(checks_connection=True)
+        self.assertEqual(self.sql(IS_VALID), "f")
+
+    def test_an_index_that_is_dropped_first_ends_valid(self):
+        self.write_migration("DROP INDEX CONCURRENTLY IF EXISTS by_cents", INDEX, atomic=False)
+        self.stop_the_holder(checks_connection=True)
+        self.assertEqual(self.sql(IS_VALID), "t")
+
+    def test_only_the_long_lease_keeps_an_outage_from_leaving_half_a_migration(self):
+        self.write_migration("CREATE TABLE orders ()", INSERT, atomic=False)
+        self.create_database("cured")
+        blockers = [self.hold_up("shop"), self.hold_up("cured")]
+        control = self.start(POD_LINE)
+        cured = self.start(re.sub(r"--lease \d+ shop", f"{LONG_LEASE} cured", POD_LINE), "cured")
+        await_that("both statements run", lambda: len(self.waiting()) == 2)
+        self.cluster.kill(*self.cluster.indexes)
+        self.assertEqual((control.wait(PATIENCE), cured.poll()), (76, None))
+        self.cluster.start(*self.cluster.indexes)
+        self.cluster.leader()
+        for blocker in blockers:
+            blocker.communicate("COMMIT;", PATIENCE)
+        self.assertEqual((cured.wait(PATIENCE), self.sql(ROWS, "cured")), (0, "1"))
+        # Under another key, because the control's lease stood still with the cluster.
+        again = self.shell(LINE.replace("shop/", "again/"))
+        self.assertEqual(again.returncode, 1, again)
+        self.assertIn('"orders" already exists', again.stderr)
+
+    def test_only_the_check_lets_a_replica_restart_while_the_cluster_is_down(self):
+        self.write_migration(INSERT, atomic=True)
+        self.create_database("outdated")
+        self.assertEqual((self.shell(LINE).returncode, self.sql(ROWS)), (0, "1"))
+        self.cluster.kill(*self.cluster.indexes)
+        line = re.sub(r"--wait \w+", "--wait 1", LINE)
+        self.assertEqual(self.shell(line).returncode, 0)
+        self.assertEqual(self.shell(line.partition("||")[2]).returncode, 69)
+        self.assertEqual((self.shell(line, "outdated").returncode, self.sql(ROWS, "outdated")), (69, "0"))
