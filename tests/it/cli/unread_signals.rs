@@ -6,8 +6,8 @@ use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process, pidfd_open}
 
 use super::ctrl_c::{CTRL_C, SLEEP, assert_stops, script};
 use super::{Running, client, ran};
-use crate::harness::Server;
 use crate::harness::process::status_field;
+use crate::harness::{PATIENCE, Server, eventually};
 
 /// A command that exits 0 when it is interrupted. It prints its id and its supervisor's.
 const GRACEFUL: &str = "trap \"exit 0\" INT TERM; echo supervisor $PPID; echo command $$; \
@@ -73,6 +73,20 @@ fn ctrl_c_stops_the_script_around_a_lock() {
     let script = script(&server, &line);
     let _stalled = stall_other_threads(holder(&script));
     assert_stops(script);
+}
+
+#[test]
+fn it_sleeps_again_after_a_signal_that_is_no_stop() {
+    let server = Server::single(&[]);
+    let line = format!("trap 'echo reloaded' USR1; {GRACEFUL}");
+    let rest = ["--id", "1", "job", "-c", &line];
+    let once = Running::start(client("once", &server.address, &rest));
+    once.said("command ");
+    once.process.signal(Signal::USR1);
+    once.said("reloaded");
+    eventually("it sleeps", PATIENCE, || {
+        (status_field(once.process.pid(), "State:") == "S").then_some(())
+    });
 }
 
 /// With CHLD behind it, a thread that looks up names could take the TERM, and be preempted.
