@@ -8,7 +8,17 @@ import shlex
 import shutil
 import subprocess
 
-from harness import PATIENCE, ROOT, ServerTest, await_that, block, require, run, running, said
+from harness import (
+    PATIENCE,
+    ROOT,
+    ServerTest,
+    await_that,
+    block,
+    require,
+    run,
+    running,
+    said,
+)
 
 PAGE = (ROOT / "docs/guide/RECIPES.md").read_text()
 LINE = block("guide/RECIPES.md", "Migrations").strip()
