@@ -103,10 +103,11 @@ class Migrations(ServerTest):
         successor = self.start(POD_LINE)
         holder.terminate()
         self.assertEqual(holder.wait(PATIENCE), 143)
-        await_that("the successor's statement runs", lambda: self.waiting(f"pid != {orphan}"))
         if checks_connection:
+            # The successor may come before or after that, and may find nothing to wait for.
             self.await_end(orphan)
         else:
+            await_that("the successor's statement runs", lambda: self.waiting(f"pid != {orphan}"))
             self.assertIn(orphan, self.waiting())
         blocker.communicate("COMMIT;", PATIENCE)
         self.assertEqual(successor.wait(PATIENCE), 0)
