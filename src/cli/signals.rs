@@ -70,6 +70,11 @@ impl Received {
             by_kernel: origin.cause == Cause::Kernel,
         })
     }
+
+    /// Returns the exit code of a call that this signal cancels.
+    pub(super) fn exit_code(self) -> u8 {
+        signal_code(self.signal.as_raw())
+    }
 }
 
 /// Passes each of `signals` to `sink` from now on, on a thread of its own.

@@ -21,7 +21,7 @@ use super::{holder, outage};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::{diagnose, misconfiguration};
 use crate::cli::error::CliError;
-use crate::cli::exit::{EXIT_NOT_ACQUIRED, error_code, signal_code};
+use crate::cli::exit::{EXIT_NOT_ACQUIRED, error_code};
 use crate::cli::output::is_watched;
 use crate::cli::signals::Signals;
 
@@ -251,7 +251,7 @@ impl LockRequest<'_> {
     ) -> Result<T, CliError> {
         let outcome = tokio::select! {
             biased;
-            signal = signals.next() => Err(signal_code(signal.signal.as_raw())),
+            signal = signals.next() => Err(signal.exit_code()),
             outcome = async {
                 match self.ask(send).await {
                     Ok(tickets) => Ok(tickets),
@@ -262,7 +262,7 @@ impl LockRequest<'_> {
         };
         // One that came together with the grant: the work has not begun yet.
         let outcome = match signals.pending() {
-            Some(signal) => Err(signal_code(signal.signal.as_raw())),
+            Some(signal) => Err(signal.exit_code()),
             None => outcome,
         };
         if outcome.is_err() {

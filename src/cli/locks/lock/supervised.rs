@@ -78,7 +78,7 @@ impl<'a> SupervisedCommand<'a> {
         // A command that starts after Ctrl-C would never get it. So this still ends the wait.
         if let Some(signal) = signals.pending() {
             return Ok(SupervisedEnd {
-                code: signal_code(signal.signal.as_raw()),
+                code: signal.exit_code(),
                 ending: Ending::NotStarted,
                 is_stopping: true,
                 has_killed_leftovers: false,

@@ -277,7 +277,7 @@ async fn run_or_skip(
     // A signal that came together with the reply decides the exit code, as one before it does.
     if let Some(signal) = job.signals.pending() {
         let _ = result.map_err(CliError::report);
-        result = Err(CliError::silent(signal_code(signal.signal.as_raw())));
+        result = Err(CliError::silent(signal.exit_code()));
     }
     // If the release fails, the lease ends the grant.
     let _ = ticket.release().await;
@@ -367,7 +367,7 @@ async fn unless_signalled<T>(
     tokio::select! {
         biased;
         output = future => Ok(output),
-        signal = job.signals.next() => Err(CliError::silent(signal_code(signal.signal.as_raw()))),
+        signal = job.signals.next() => Err(CliError::silent(signal.exit_code())),
     }
 }
 
