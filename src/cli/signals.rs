@@ -161,7 +161,8 @@ impl Signals {
 
     /// Waits for the next one. Cancelling the wait loses none.
     pub(super) async fn next(&mut self) -> Received {
-        // A stream of signals must not keep the renewals from running.
+        // Lets the renewals run while signals keep coming. A sender that never pauses can still
+        // starve them, and the command is then stopped at the end of its lease.
         consume_budget().await;
         loop {
             if let Some(signal) = self.pending() {
