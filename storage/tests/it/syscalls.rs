@@ -266,7 +266,7 @@ fn child_that_goes_on_after_a_failure() {
             failed
                 .borrow()
                 .as_ref()
-                .is_some_and(|why| why.contains("wal")),
+                .is_some_and(|why| why.contains(FIRST_SEGMENT)),
             "{failed:?}"
         );
         assert!(

@@ -92,7 +92,7 @@ fn beyond_loopback_the_commands_show_their_token() {
         |environment: &[(&str, &str)]| run(&["status", "--admin", &server.admin], environment);
     let (code, text) = ask(&[]);
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("401"), "{text}");
+    assert!(text.contains("401: this request requires"), "{text}");
     let (code, text) = ask(&[("TICKETING_ADMIN_TOKEN", "sixteen bytes ok")]);
     assert_eq!(code, Some(0), "{text}");
     assert!(text.starts_with("single mode"), "{text}");

@@ -389,6 +389,8 @@ fn an_unsupported_signature_is_explained_on_both_ports() {
         as_peer(&files).unwrap_err(),
         lock(&Server::single(&files.for_clients()), &files),
     ] {
+        // The random name of the certificate's folder may contain "0x".
+        let said = said.replace(&files.cert, "cert.pem");
         assert!(said.contains("P-521") && !said.contains("0x"), "{said}");
     }
 }
