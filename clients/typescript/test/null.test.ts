@@ -221,3 +221,21 @@ test("null for logger leaves a client without one, after one warning of the proc
     }
     assert.deepEqual(warnings.map((warning) => warning.split(",")[0]), ["ticketing: logger is null"]);
   }));
+
+test("undefined for tls.ca discards caFile as null does, with the same warning", () =>
+  withService(async (addresses) => {
+    async function observe(options: object): Promise<[string, string[]]> {
+      const warnings: string[] = [];
+      const logger = { debug() {}, warn: (message: string) => warnings.push(message) };
+      return [await observeClient({ addresses, logger, ...options }), warnings];
+    }
+    const [withNull, [warning = ""]] = await observe({ caFile: CA_FILE, tls: { ca: null } });
+    const expected = [withNull, [warning.replace("tls.ca is null", "tls.ca is undefined")]];
+    assert.deepEqual(await observe({ caFile: CA_FILE, tls: { ca: undefined } }), expected);
+    assert.deepEqual(await observe({ tls: { ca: undefined } }), [withNull, []]);
+    const [withFile] = await observe({ caFile: CA_FILE });
+    assert.equal(withFile === withNull, false);
+    for (const tls of [undefined, {}, { cert: undefined }]) {
+      assert.deepEqual(await observe({ caFile: CA_FILE, tls }), [withFile, []]);
+    }
+  }));

@@ -96,9 +96,14 @@ export function warnOfUnknown(options: object, known: readonly string[], logger:
   }
 }
 
+/** Warns once that `value` in the option `name` differs from leaving the option out. */
+export function warnOfEmpty(name: string, value: null | undefined, effect: string, logger: Logger | undefined): void {
+  warnOnce(logger, `${name} is ${value}, which ${effect}: leave it out to get the default`);
+}
+
 /** Warns once of a `null` in the option `name`. Call it only where that differs from leaving the option out. */
 export function warnOfNull(name: string, value: unknown, effect: string, logger: Logger | undefined): void {
-  if (value === null) warnOnce(logger, `${name} is null, which ${effect}: leave it out to get the default`);
+  if (value === null) warnOfEmpty(name, value, effect, logger);
 }
 
 /** Throws a `RangeError` for an option that is not known. */
