@@ -1,20 +1,16 @@
-//! The signals that ask a process to do something, with their senders.
+//! The signals that ask a process to do something, and whether the terminal has sent them.
 //!
-//! The sender matters twice. A signal of the terminal (Ctrl-C) reaches the whole job by itself and
-//! must not be passed on to it a second time: many programs take a second one for impatience. And
-//! the supervisor of a command listens only to the process that holds the lock.
+//! A signal of the terminal (Ctrl-C) reaches the whole job by itself and must not be passed on to
+//! it a second time: many programs take a second one for impatience.
 //!
 //! A signal that was ignored when the process started stays ignored (`nohup`, and shells do it to
 //! background jobs): it is not delivered.
 //!
 //! Handles: *a signal that has arrived, but is overlooked on a busy host.* `once` would record an
 //! interrupted run as a success. So [`Signals`] reads what the handler has stored, with no thread
-//! in between that might not have run yet. Linux runs the handler on the first thread, which also
-//! decides, so [`Signals::pending`] knows of every earlier signal.
-//!
-//! Limit: if the first thread is stopped, or has another signal pending, Linux may pick a thread
-//! that looks up names. A signal is then seen late if that thread is preempted in the handler. So
-//! CHLD, which would follow every stop, is not caught without need.
+//! in between that might not have run yet. The runtime's other threads block the signals, because
+//! they could be preempted in the handler. So it runs on the thread that decides, and
+//! [`Signals::pending`] knows of every earlier signal.
 //!
 //! Handles: *a script that continues after Ctrl-C.* bash stops a script only if the program that it
 //! waits for has died of the INT. So after its cleanup, this process does that in place of exiting
@@ -24,9 +20,9 @@
 use std::collections::VecDeque;
 use std::io;
 
-use rustix::process::{Pid, Signal, getpid};
+use nix::sys::signal::{SigSet, Signal as NixSignal};
+use rustix::process::{Signal, getpid};
 use signal_hook::consts::signal as number;
-use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::origin::WithOrigin;
 use signal_hook::low_level::emulate_default_handler;
@@ -50,14 +46,12 @@ pub(super) const REQUESTS: [Signal; 6] = [
 ];
 
 /// How many signals are queued. Repetitions beyond that may be dropped, as the kernel does too.
-pub(super) const QUEUED_MAX: usize = 64;
+const QUEUED_MAX: usize = 64;
 
 /// One signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Received {
     pub(super) signal: Signal,
-    /// The process that sent it; `None` if the kernel did.
-    pub(super) sender: Option<Pid>,
     /// True if the kernel itself sent it: for these signals that is the terminal.
     pub(super) by_kernel: bool,
 }
@@ -66,7 +60,6 @@ impl Received {
     fn from_origin(origin: Origin) -> Option<Self> {
         Some(Self {
             signal: Signal::from_named_raw(origin.signal)?,
-            sender: origin.process.and_then(|sender| Pid::from_raw(sender.pid)),
             by_kernel: origin.cause == Cause::Kernel,
         })
     }
@@ -77,23 +70,33 @@ impl Received {
     }
 }
 
-/// Passes each of `signals` to `sink` from now on, on a thread of its own.
-pub(super) fn listen(
-    signals: &[Signal],
-    sink: impl Fn(Received) + Send + 'static,
-) -> io::Result<()> {
-    let mut origins = SignalsInfo::<WithOrigin>::new(not_ignored(signals)?)?;
+/// Catches `signals` from now on, and calls `wake` after each, on a thread of its own.
+pub(super) fn wake_on(signals: &[Signal], wake: impl Fn() + Send + 'static) -> io::Result<()> {
+    let mut caught = signal_hook::iterator::Signals::new(not_ignored(signals)?)?;
     let thread = std::thread::Builder::new().name("signals".to_owned());
-    thread.spawn(move || {
-        let received = origins.forever().filter_map(Received::from_origin);
-        received.for_each(sink);
-    })?;
+    thread.spawn(move || caught.forever().for_each(|_| wake()))?;
     Ok(())
+}
+
+/// Leaves [`REQUESTS`] and CHLD to the other threads. This one must then start no process, which
+/// would inherit the mask.
+pub(super) fn block_in_this_thread() {
+    // Not all signals: a blocked SEGV would hide the message about a stack overflow.
+    let caught = REQUESTS.into_iter().chain([Signal::CHILD]);
+    let mask: SigSet = caught
+        .filter_map(|signal| NixSignal::try_from(signal.as_raw()).ok())
+        .collect();
+    // It fails only for an unknown operation.
+    let _ = mask.thread_block();
 }
 
 /// Returns the numbers of those `signals` that this process should catch.
 fn not_ignored(signals: &[Signal]) -> io::Result<impl Iterator<Item = i32>> {
-    let status = own_status()?;
+    // Without `/proc`, every signal counts as not ignored.
+    let status = match cfg!(target_os = "linux") {
+        true => std::fs::read_to_string("/proc/self/status")?,
+        false => String::new(),
+    };
     let numbers = signals.iter().map(|signal| signal.as_raw());
     // A process whose children are ignored can't wait for them.
     Ok(numbers.filter(move |&signal| signal == number::SIGCHLD || !is_ignored(&status, signal)))
@@ -102,11 +105,7 @@ fn not_ignored(signals: &[Signal]) -> io::Result<impl Iterator<Item = i32>> {
 /// Lets this process wait for its children even if its parent ignores its own: that is inherited,
 /// and the kernel then drops a child together with its exit code.
 pub(super) fn stop_ignoring_children() -> io::Result<()> {
-    // On Linux, tokio waits with a pidfd if it can, and otherwise catches CHLD itself.
-    if cfg!(target_os = "linux") && !is_ignored(&own_status()?, number::SIGCHLD) {
-        return Ok(());
-    }
-    // A signal that is caught once stays caught.
+    // Always, because gVisor does not show what is ignored. A signal that is caught stays caught.
     signal(SignalKind::child()).map(drop)
 }
 
@@ -116,14 +115,6 @@ pub(super) fn die_of_interrupt() {
     if !getpid().is_init() {
         // It fails only for an unknown signal.
         let _ = emulate_default_handler(number::SIGINT);
-    }
-}
-
-/// Returns the input of [`is_ignored`]. Without `/proc`, every signal counts as not ignored.
-fn own_status() -> io::Result<String> {
-    match cfg!(target_os = "linux") {
-        true => std::fs::read_to_string("/proc/self/status"),
-        false => Ok(String::new()),
     }
 }
 

@@ -102,7 +102,6 @@ fn the_supervisor_heeds_no_signals_but_those_of_the_holder() {
     let rest = ["--lease", "250", "job", "--", "sh", "-c", &script];
     let mut running = Running::start(lock(&server.address, &rest));
     running.said("command ready");
-    // Not USR2: while it is pending, the kernel would drop the one from the holder.
     for (signal, _) in &ALL[..5] {
         send(running.supervisor(), *signal);
     }

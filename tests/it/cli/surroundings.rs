@@ -31,6 +31,24 @@ fn how_a_command_ends_is_seen_although_children_were_ignored() {
     assert_eq!(code_of(childless(&server, "no-such-command")), 127);
 }
 
+/// gVisor's `/proc/self/status` has no `SigIgn`. Here that whole file reads as empty.
+#[test]
+#[ignore = "needs strace"]
+fn a_run_is_recorded_although_children_were_ignored_and_the_kernel_does_not_show_that() {
+    let server = Server::single(&[]);
+    let strace = "strace -D -P /proc/$$/status -e trace=read -e inject=read:retval=0";
+    let once = format!(
+        "{IGNORING_CHILDREN} \"$0\" once --addrs {} --id 1 job -c 'echo ran; exit 4'",
+        server.address
+    );
+    let line = once.replacen("exec ", &format!("exec {strace} "), 1);
+    let (code, output, error) = result_of(detached_shell(&line));
+    assert!(error.contains("(INJECTED)"), "{error}");
+    assert_eq!((code, output.as_str()), (4, "ran\n"), "{error}");
+    let (code, output, _) = result_of(detached_shell(&line));
+    assert_eq!((code, output.as_str()), (0, ""));
+}
+
 #[test]
 fn nothing_outlives_a_killed_supervisor_although_children_were_ignored() {
     let server = Server::single(&[]);

@@ -2,23 +2,32 @@
 
 use std::process::Command;
 
-use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process, pidfd_open};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::ctrl_c::{CTRL_C, SLEEP, assert_stops, script};
-use super::{Running, client, ran};
-use crate::harness::process::status_field;
+use super::{Running, client, ran, send};
+use crate::harness::process::{detached_shell, status_field};
 use crate::harness::{PATIENCE, Server, eventually};
 
 /// A command that exits 0 when it is interrupted. It prints its id and its supervisor's.
 const GRACEFUL: &str = "trap \"exit 0\" INT TERM; echo supervisor $PPID; echo command $$; \
                         while :; do sleep 0.05; done";
 
+/// An empty set of signals in the status of a process.
+const NO_SIGNALS: &str = "0000000000000000";
+
+/// Returns the ids of all threads of a process but the first.
+fn other_threads(pid: u32) -> Vec<String> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process is there");
+    let ids = threads.map(|thread| thread.expect("it can be read").file_name());
+    let ids = ids.map(|id| id.display().to_string());
+    ids.filter(|id| *id != pid.to_string()).collect()
+}
+
 /// Stops all threads of a process but the first, as a busy host may, until the result is dropped.
 /// Only a process that has other threads makes this need Python and ptrace.
 fn stall_other_threads(pid: u32) -> Option<Running> {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process is there");
-    let threads = threads.map(|thread| thread.expect("it can be read").file_name());
-    let others: Vec<_> = threads.filter(|id| *id != *pid.to_string()).collect();
+    let others = other_threads(pid);
     (!others.is_empty()).then(|| {
         let mut command = Command::new("python3");
         command.args(["-c", include_str!("stall_threads.py")]);
@@ -89,17 +98,75 @@ fn it_sleeps_again_after_a_signal_that_is_no_stop() {
     });
 }
 
-/// With CHLD behind it, a thread that looks up names could take the TERM, and be preempted.
+/// A thread that takes a signal could be preempted before it has stored it.
 #[test]
-fn the_end_of_the_command_raises_no_second_signal() {
+fn the_threads_that_look_up_names_block_the_signals_and_the_command_does_not() {
     let server = Server::single(&[]);
-    let rest = ["--id", "1", "job", "-c", GRACEFUL];
-    let once = Running::start(client("once", &server.address, &rest));
+    // A node that is down is looked up again and again, which keeps such a thread alive.
+    let addresses = format!("{},localhost:1", server.address);
+    let rest = ["--id", "1", "job", "-c", "echo command $$; exec sleep 600"];
+    let once = Running::start(client("once", &addresses, &rest));
+    let (holder, command) = (once.process.pid(), once.pid("command "));
+    // HUP, INT, QUIT, USR1, USR2, TERM and CHLD.
+    let expected = "SigBlk:\t0000000000014a07\n";
+    eventually("the other threads block those alone", PATIENCE, || {
+        let others = other_threads(holder);
+        let blocks = |id| {
+            let status = std::fs::read_to_string(format!("/proc/{holder}/task/{id}/status"));
+            status.is_ok_and(|status| status.contains(expected))
+        };
+        (!others.is_empty() && others.iter().all(blocks)).then_some(())
+    });
+    eventually("the command blocks none", PATIENCE, || {
+        (status_field(command, "SigBlk:") == NO_SIGNALS).then_some(())
+    });
+}
+
+/// Sends TERM to the process that holds the lock, and waits until it has forwarded that.
+fn await_forwarded_term(holder: &Running) {
+    holder.process.signal(Signal::TERM);
+    let field = |name| status_field(holder.process.pid(), name);
+    eventually("it has taken the signal and sleeps again", PATIENCE, || {
+        (field("ShdPnd:") == NO_SIGNALS && field("State:") == "S").then_some(())
+    });
+}
+
+#[test]
+fn a_term_to_the_supervisor_does_not_hide_the_forwarded_one() {
+    let server = Server::single(&[]);
+    let rest = ["--id", "1", "--lease", "250", "job", "-c", GRACEFUL];
+    let mut once = Running::start(client("once", &server.address, &rest));
     once.said("command ");
-    let caught = u64::from_str_radix(&status_field(once.process.pid(), "SigCgt:"), 16);
-    let is_caught = caught.expect("it is hexadecimal") >> (Signal::CHILD.as_raw() - 1) & 1 == 1;
-    // An old kernel has no other way to wait.
-    assert!(!is_caught || pidfd_open(getpid(), PidfdFlags::NONBLOCK).is_err());
+    let supervisor = once.supervisor();
+    send(supervisor, Signal::STOP);
+    eventually("all its threads are stopped", PATIENCE, || {
+        let mut threads = other_threads(supervisor);
+        threads.push(supervisor.to_string());
+        (threads.iter().all(|id| status_field(id, "State:") == "T")).then_some(())
+    });
+    send(supervisor, Signal::TERM);
+    await_forwarded_term(&once);
+    send(supervisor, Signal::CONT);
+    assert_eq!(once.code(), 0);
+    assert_is_repeated(&server);
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_command_does_not_start_after_a_term_while_its_supervisor_starts() {
+    let server = Server::single(&[]);
+    let strace = "strace -D -f -P /proc/self/exe -e trace=execve -e inject=execve:signal=STOP";
+    let mut once = Running::start(detached_shell(&format!(
+        "exec {strace} \"$0\" once --addrs {} --id 1 --lease 250 job -c 'echo started'",
+        server.address
+    )));
+    eventually("the supervisor is stopped", PATIENCE, || {
+        (once.process.log().contains("stopped by SIGSTOP")).then_some(())
+    });
+    await_forwarded_term(&once);
+    send(once.supervisor(), Signal::CONT);
+    assert_eq!((once.code(), once.count("started")), (143, 0));
+    assert_is_repeated(&server);
 }
 
 /// Runs `once` in a script, with an INT from the kernel as it writes its first message. That is

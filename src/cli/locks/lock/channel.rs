@@ -6,6 +6,10 @@
 //! an instant on the machine's clocks and is sent after the server confirmed the renewal, so one
 //! that is late or lost can only end the command early. Neither side blocks.
 //!
+//! Handles: *a TERM to both processes,* as from `pkill`. The kernel merges equal signals that are
+//! pending, so the supervisor could not tell a forwarded one from a stranger's, which it ignores.
+//! So signals are forwarded as messages.
+//!
 //! The channel is a pair of datagram sockets without a name, so no other process can write to it.
 //! The child gets its end as standard input, and the real standard input in the first message. The
 //! command therefore inherits no additional descriptor.
@@ -38,6 +42,8 @@ pub(super) enum Update {
     LeaseEnd(SharedInstant),
     /// The terminal has sent this signal to its foreground group.
     Typed(Signal),
+    /// The command is to get this signal.
+    Forwarded(Signal),
 }
 
 impl Display for Update {
@@ -45,6 +51,7 @@ impl Display for Update {
         match self {
             Self::LeaseEnd(instant) => write!(f, "{instant}"),
             Self::Typed(signal) => write!(f, "typed {}", signal.as_raw()),
+            Self::Forwarded(signal) => write!(f, "forwarded {}", signal.as_raw()),
         }
     }
 }
@@ -53,9 +60,10 @@ impl FromStr for Update {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text.strip_prefix("typed ") {
-            Some(signal) => stop_signal::parse(signal).map(Self::Typed),
-            None => text.parse().map(Self::LeaseEnd),
+        match text.split_once(' ') {
+            Some(("typed", signal)) => stop_signal::parse(signal).map(Self::Typed),
+            Some(("forwarded", signal)) => stop_signal::parse(signal).map(Self::Forwarded),
+            _ => text.parse().map(Self::LeaseEnd),
         }
     }
 }
@@ -166,16 +174,20 @@ impl Channel {
     }
 
     /// Returns the newest message, if any has arrived since the last call.
-    pub(super) fn newest<T: FromStr>(&self) -> Option<T> {
+    pub(super) fn newest<T: FromStr + PartialEq>(&self) -> Option<T> {
         self.receive().pop()
     }
 
-    /// Returns the messages that have arrived since the last call, oldest first.
-    pub(super) fn receive<T: FromStr>(&self) -> Vec<T> {
+    /// Returns the messages that have arrived since the last call, oldest first. Equal ones are
+    /// merged, as the kernel merges signals, or a flood of those would crowd out the renewals.
+    pub(super) fn receive<T: FromStr + PartialEq>(&self) -> Vec<T> {
         let (mut buffer, mut messages) = ([0; MESSAGE_BYTES_MAX], Vec::new());
         while let Ok(length @ 1..) = self.socket.recv(&mut buffer) {
             let text = std::str::from_utf8(&buffer[..length]).ok();
-            messages.extend(text.and_then(|text| text.parse::<T>().ok()));
+            if let Some(message) = text.and_then(|text| text.parse().ok()) {
+                messages.retain(|earlier| *earlier != message);
+                messages.push(message);
+            }
         }
         messages
     }
@@ -201,6 +213,23 @@ mod tests {
         let text = report.to_string();
         assert!(text.len() < MESSAGE_BYTES_MAX && !text.contains(['\x1b', '\n']));
         assert_eq!(text.parse(), Ok(report));
+    }
+
+    #[test]
+    fn equal_signals_are_merged_and_no_other_update_is_lost() {
+        let (socket, theirs) = UnixDatagram::pair().unwrap();
+        theirs.set_nonblocking(true).unwrap();
+        let [ours, theirs] = [socket, theirs].map(|socket| Channel {
+            socket,
+            _childs_end: None,
+        });
+        let [reload, stop] = [Signal::HUP, Signal::TERM].map(Update::Forwarded);
+        let typed = Update::Typed(Signal::INT);
+        let renewal = Update::LeaseEnd(SharedInstant::now());
+        for update in [reload, renewal, reload, stop, typed, reload] {
+            ours.send(update);
+        }
+        assert_eq!(theirs.receive::<Update>(), [renewal, stop, typed, reload]);
     }
 
     #[test]

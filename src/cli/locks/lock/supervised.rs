@@ -117,13 +117,13 @@ impl<'a> SupervisedCommand<'a> {
                 }
                 signal = signals.next() => {
                     is_stopping |= asks_to_stop(&signal);
-                    if self.in_job && reached_job(&signal) {
-                        self.channel.send(Update::Typed(signal.signal));
-                        // This one only wakes the supervisor.
-                        send(&supervisor, Signal::CHILD);
-                    } else {
-                        send(&supervisor, signal.signal);
-                    }
+                    self.channel.send(match self.in_job && reached_job(&signal) {
+                        true => Update::Typed(signal.signal),
+                        false => Update::Forwarded(signal.signal),
+                    });
+                    // This only wakes the supervisor. But one that is still starting dies of it,
+                    // so that the command does not start either.
+                    send(&supervisor, signal.signal);
                 }
                 loss = &mut lost, if !is_lost => {
                     is_lost = true;

@@ -11,7 +11,8 @@
 //! - The kernel signals it when its own parent is gone (`PR_SET_PDEATHSIG`); it then kills
 //!   everything.
 //! - It is in a process group of its own, so that neither the terminal's Ctrl-Z nor a signal to the
-//!   group of `ticketing lock` reaches it, and accepts signals of its parent only.
+//!   group of `ticketing lock` reaches it. A signal only wakes it: those for the command come
+//!   through the channel.
 //! - It never writes to the terminal, which could stop it; its parent does.
 //! - If it is itself killed, the kernel kills the command's first process
 //!   ([`launch`](super::launch)), and its parent adopts and kills the others.
@@ -37,7 +38,7 @@ use super::process_tree::{ProcessTree, Scope};
 use super::stop_signal;
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::own_binary::own_binary;
-use crate::cli::signals::{QUEUED_MAX, REQUESTS, Received, listen};
+use crate::cli::signals::{REQUESTS, wake_on};
 
 /// The subcommand's name.
 pub(in crate::cli) const NAME: &str = "lock-supervisor";
@@ -142,7 +143,7 @@ struct Supervisor {
     lifecycle: Lifecycle,
     stop_signal: Signal,
     started: SharedInstant,
-    signals: Receiver<Received>,
+    woken: Receiver<()>,
     to_parent: Channel,
     to_launch: Channel,
     killed: Leftovers,
@@ -157,14 +158,14 @@ impl Supervisor {
         // Only an enclosing `lock` needs the name, so a failure is no reason not to start.
         let _ = rustix::thread::set_name(SUPERVISOR_NAME);
         stop_signal::stop_ignoring(args.signal)?;
-        let (received, signals) = sync_channel(QUEUED_MAX);
+        let (wake, woken) = sync_channel(1);
         // A Ctrl-Z that comes before this process has a group of its own would stop it, and with it
         // the lease's end. One that is caught does not; the command starts with the default again.
         let others = [Signal::CHILD, Signal::TSTP];
         let signals_heard: Vec<_> = REQUESTS.into_iter().chain(others).collect();
-        listen(&signals_heard, move |signal| {
-            // A full queue holds equal signals already.
-            let _ = received.try_send(signal);
+        wake_on(&signals_heard, move || {
+            // A full queue wakes it too.
+            let _ = wake.try_send(());
         })?;
         let started = SharedInstant::now();
         let lifecycle = Lifecycle::new(&args.policy(), args.lease_end.remaining());
@@ -183,7 +184,7 @@ impl Supervisor {
             lifecycle,
             stop_signal: args.signal,
             started,
-            signals,
+            woken,
             to_parent,
             to_launch,
             killed: Leftovers::default(),
@@ -209,21 +210,8 @@ impl Supervisor {
             if let Some(code) = self.observe() {
                 return code;
             }
-            let event = match self.signals.recv_timeout(TICK) {
-                // The command gets only the signals that the lock's holder sends.
-                Ok(received) if received.signal != Signal::CHILD => (received.sender
-                    == self.parent)
-                    .then_some(CommandEvent::Signal(received.signal)),
-                Ok(_) | Err(RecvTimeoutError::Timeout) => None,
-                Err(RecvTimeoutError::Disconnected) => {
-                    thread::sleep(TICK);
-                    None
-                }
-            };
-            if let Some(event) = event
-                && let Some(code) = self.handle(event)
-            {
-                return code;
+            if self.woken.recv_timeout(TICK) == Err(RecvTimeoutError::Disconnected) {
+                thread::sleep(TICK);
             }
         }
     }
@@ -245,6 +233,9 @@ impl Supervisor {
                 Update::Typed(signal) => {
                     self.processes.note_signal(signal);
                     self.processes.signal_if_missed(signal);
+                }
+                Update::Forwarded(signal) => {
+                    self.handle(CommandEvent::Signal(signal));
                 }
             }
         }
