@@ -3,6 +3,7 @@
 import contextlib
 import importlib.util
 import json
+import re
 import shutil
 import unittest
 from subprocess import PIPE, STDOUT
@@ -112,6 +113,21 @@ class Fencing(ServerTest):
         said(*client, input=f"START TRANSACTION; {fence(self.late)} INSERT INTO writes VALUES (1); COMMIT;")
         for session, seen in ((careless, "0"), (careful, "1")):
             self.assertEqual(ask(session, f"{fence(self.current)} {count} COMMIT;"), seen)
+
+    def test_mysql_lets_the_next_holder_pass_a_paused_one_only_with_the_timeout(self):
+        client = self.start_mysql_with_fence()
+        (timeout,) = re.findall("`(SET SESSION .*?)`", (ROOT / "docs/guide/FENCING.md").read_text())
+        paused, successors = {}, {}
+        for key, setting in {"control": "", "cured": f"{timeout};"}.items():
+            late, current = (f"START TRANSACTION; {fence(it).replace('order-1', key)}" for it in (self.late, self.current))
+            # To the database, a client that sends nothing is the same as a frozen one.
+            paused[key] = self.enterContext(running(*client, stdin=PIPE, stdout=PIPE, stderr=PIPE))
+            self.assertEqual(ask(paused[key], f"{setting} {late} SELECT 'begun';"), "begun")
+            successors[key] = self.enterContext(running(*client, "-e", f"{current} COMMIT;", stderr=PIPE))
+        self.assertIn("Lock wait timeout", successors["control"].communicate(timeout=PATIENCE)[1])
+        self.assertEqual(successors["cured"].wait(PATIENCE), 0)
+        paused["cured"].communicate("INSERT INTO writes VALUES (1); COMMIT;", PATIENCE)
+        self.assertEqual((paused["cured"].returncode, said(*client, input="SELECT count(*) FROM writes;")), (1, "0"))
 
     def start_s3(self):
         """Returns the client of a store that has the bucket `orders`."""

@@ -21,8 +21,6 @@ from harness import BINARY, PATIENCE, ROOT, ServerTest, await_that, block, daily
 # Notes the token of each run under a lock.
 JOB = '[ -z "$TICKETING_TOKEN" ] || echo "$TICKETING_TOKEN" >>runs'
 UNTIL_DONE = "until [ -e done ]; do sleep 0.1; done"
-# `migrate --check` for the tool of `apply_once`.
-CHECK = '[ "$2" != --check ] || exec grep -qs schema applied'
 
 
 def apply_once(step: str) -> str:
@@ -185,9 +183,10 @@ class Recipes(ServerTest):
         (check,) = re.findall("`(ticketing jobs --check.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
         line = self.follow("cron")
         self.use_admin_ports()
-        for code in (0, 1):
+        # The recipes for timers and pods refer to this check.
+        for code, prefix in [(0, "cron/"), (1, "timer/")]:
             self.script("make-report", f"exit {code}")
-            self.assertEqual((self.code(line.replace("cron/", f"cron/{code}")), self.code(check)), (code, code))
+            self.assertEqual((self.code(line.replace("cron/", prefix)), self.code(check)), (code, code))
 
     def test_a_job_that_hangs_is_stopped_and_reported(self) -> None:
         self.script("make-report", "sleep 600")
@@ -409,8 +408,33 @@ class Recipes(ServerTest):
         old, rename = self.job_and_its_rename()
         self.script("make-report", "exit 3")
         self.assertEqual((self.code(old), self.code(rename), self.jobs()), (3, 1, [("cron/report", "failed")]))
-        _, unchecked = rename.split("\n", 1)
+        unchecked = rename.replace("ticketing jobs --check cron/report &&", "")
         self.assertEqual((self.code(unchecked), self.jobs()), (0, [("cron/sales", "ok")]))
+
+    def rename_during_a_run_that_fails(self, old: str, rename: str) -> int:
+        self.script("make-report", f"{JOB}; {UNTIL_DONE}; exit 3")
+        runner = self.start(f"exec {old}")
+        await_that("the job runs", self.runs)
+        renaming = self.start(rename)
+        self.assertIn("waiting for", renaming.stderr.readline())
+        (self.folder / "done").touch()
+        self.assertEqual(runner.wait(PATIENCE), 3)
+        return renaming.wait(PATIENCE)
+
+    def test_without_the_second_check_a_rename_hides_the_failure_of_a_run_in_progress(self) -> None:
+        old, rename = self.job_and_its_rename()
+        before, _, after = rename.rpartition("ticketing jobs --check cron/report &&")
+        self.assertEqual((self.rename_during_a_run_that_fails(old, before + after), self.jobs()), (0, [("cron/sales", "ok")]))
+
+    def test_a_rename_that_the_second_check_has_stopped_can_be_finished(self) -> None:
+        old, rename = self.job_and_its_rename()
+        self.assertEqual((self.rename_during_a_run_that_fails(old, rename), self.jobs()), (1, [("cron/report", "failed")]))
+        self.check_gives_up(old, "renamed to")
+        (release,) = re.findall("`(ticketing release --holder renamed.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
+        self.script("make-report", JOB)
+        forget = f"{old.partition(' -c ')[0]} --forget"
+        self.assertEqual([self.code(line) for line in (release, forget, old, rename)], [0] * 4)
+        self.assertEqual((len(self.runs()), self.jobs()), (2, [("cron/sales", "ok")]))
 
     def test_a_webhook_gets_failures_and_outages(self) -> None:
         require("curl or jq", shutil.which("curl") and shutil.which("jq"))
@@ -419,9 +443,9 @@ class Recipes(ServerTest):
         self.use_admin_ports()
         self.environment["WEBHOOK_URL"] = f"http://127.0.0.1:{webhook.server_port}/"
 
-        def posted() -> str:
+        def posted(script: str = check) -> str:
             webhook.bodies.clear()
-            self.assertEqual(self.code(check), 0)
+            self.assertEqual(self.code(script), 0)
             return "".join(body["text"] or "an empty text" for body in webhook.bodies)
 
         self.script("make-report", "exit 0")
@@ -429,8 +453,9 @@ class Recipes(ServerTest):
         # A busy machine can give the cluster problems of its own for a while.
         await_that("nothing is posted", lambda: not posted())
         self.script("make-report", "exit 3")
-        self.assertEqual(self.code(line.replace("cron/", "cron/3")), 3)
-        await_that("the failure is posted", lambda: re.search("(?s)cron/3report.*exit 3", posted()))
+        self.assertEqual(self.code(line.replace("cron/report", "backup")), 3)
+        await_that("the failure is posted", lambda: re.search("(?s)backup.*exit 3", posted()))
+        await_that("a prefix hides it", lambda: not posted(check.replace("jobs --check", "jobs --check cron/")))
         self.cluster.kill(2)
         self.assertIn(f"no status from 127.0.0.1:{self.cluster.admin_ports[2]}", posted())
         self.cluster.kill(0, 1)
@@ -597,7 +622,7 @@ class Recipes(ServerTest):
         line = self.follow("Init containers")
         self.script("manage.py", "exit 3")
         self.assertEqual([self.code(line) for _ in range(2)], [3, 3])
-        self.script("manage.py", f"{CHECK}; {JOB}; {apply_once('schema')}")
+        self.script("manage.py", f"{JOB}; {apply_once('schema')}")
         token = self.acquire("shop/schema", lease=250)
         replicas = [self.start(f"exec {line}") for _ in range(2)]
         await_that("both wait", lambda: self.cluster.metric(self.cluster.leader(), "waiters") == 2)
@@ -607,19 +632,17 @@ class Recipes(ServerTest):
 
     def test_a_restored_database_is_migrated_again(self) -> None:
         line = self.follow("Init containers")
-        self.script("manage.py", f"{CHECK}; {apply_once('schema')}")
+        self.script("manage.py", apply_once("schema"))
         for _ in range(2):
             (self.folder / "applied").write_text("backup\n")
             self.assertEqual((self.code(line), (self.folder / "applied").read_text()), (0, "backup\nschema\n"))
 
     def test_a_second_step_runs_under_the_key_of_the_migration(self) -> None:
         line = self.follow("Init containers")
-        self.script("manage.py", f"{CHECK}; {apply_once('schema')}")
+        self.script("manage.py", apply_once("schema"))
         self.script("seed", apply_once("rows"))
         seed = line.replace("-- ./manage.py migrate", "-- seed")
         self.assertEqual([self.code(line), self.code(seed)], [0, 0])
-        self.assertEqual((self.folder / "applied").read_text(), "schema\n", "the check knows nothing of that step")
-        self.assertEqual(self.code(seed.replace("./manage.py migrate --check || ", "")), 0)
         self.assertEqual((self.folder / "applied").read_text(), "schema\nrows\n")
 
     def test_a_long_migration_is_cancelled_with_its_lock_and_fenced(self) -> None:

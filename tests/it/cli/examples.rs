@@ -246,7 +246,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
-        "./manage.py migrate --check",
+        "ticketing lock --renew --wait 10m",
         Trial::Elsewhere("tests/documents"),
     ),
     (
