@@ -37,7 +37,7 @@ pub(crate) fn next_version() -> PathBuf {
 
 /// The path of the server of the last release.
 pub(crate) fn released_version() -> PathBuf {
-    release("4625e781")
+    release("b463f570")
 }
 
 /// The path of the server of 0.3.0, the last release with format version 4.

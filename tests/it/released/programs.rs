@@ -33,3 +33,4 @@ program!(commit_94906df2, "fixtures/94906df2/program.rs");
 program!(commit_10ae02e1, "fixtures/10ae02e1/program.rs");
 program!(commit_5adcbbae, "fixtures/5adcbbae/program.rs");
 program!(commit_4625e781, "fixtures/4625e781/program.rs");
+program!(commit_b463f570, "fixtures/b463f570/program.rs");
