@@ -238,6 +238,13 @@ class Migrations(ServerTest):
         self.add_handler()
         self.check_only_plain_lock_runs_the_handlers(had_permissions=True)
 
+    def test_only_plain_lock_runs_a_second_step(self):
+        self.write_migration(INSERT, atomic=True)
+        self.assertEqual(self.shell(LINE).returncode, 0)
+        for line, output in [(CHECKED_LINE, ""), (LINE, "seeded\n")]:
+            ended = self.shell(line.replace("-- ./manage.py migrate", "-- echo seeded"))
+            self.assertEqual((ended.returncode, ended.stdout), (0, output))
+
     def delete_a_pod(self, *command):
         """Runs `command` as process 1, and sends it TERM while Django looks up which migrations are due.
 
