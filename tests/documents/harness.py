@@ -26,6 +26,12 @@ def block(page, heading, index: int = 0):
     return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[index]
 
 
+def readme_crontab() -> tuple[str, str]:
+    """Returns the variables and the line of the README's crontab."""
+    ((settings, line),) = re.findall(r"(?m)((?:^\w+=.*\n)+)(\d.* ticketing once .*\n)", (ROOT / "README.md").read_text())
+    return settings, line
+
+
 def daily_schedule(recipe: str) -> tuple[int, int, ZoneInfo]:
     """Returns the hour, the minute and the zone that a recipe gives to each call of `once`."""
     ((minute, hour, zone),) = set(re.findall(r"schedule\W+(\d+) (\d+) \* \* \*\W+tz\W+([\w/]+)", recipe))

@@ -12,7 +12,15 @@ from zoneinfo import ZoneInfo
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
 from containers import Machine, Network
-from harness import PATIENCE, ROOT, avoid_tick, await_that, block, daily_schedule
+from harness import (
+    PATIENCE,
+    ROOT,
+    avoid_tick,
+    await_that,
+    block,
+    daily_schedule,
+    readme_crontab,
+)
 
 DAY, MINUTE = timedelta(days=1), timedelta(minutes=1)
 
@@ -61,12 +69,6 @@ START_POSTGRESQL = """cd /etc/postgresql/*/main
     pg_ctlcluster $(pg_lsclusters --no-header | cut -d ' ' -f 1,2) start
     sudo -u postgres psql -c 'CREATE USER report' -c 'CREATE DATABASE shop OWNER report'
     sudo -u report psql shop -c 'CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id'"""
-
-
-def readme_crontab() -> tuple[str, str]:
-    """Returns the variables and the line of the README's crontab."""
-    ((settings, line),) = re.findall(r"(?m)((?:^\w+=.*\n)+)(\d.* ticketing once .*\n)", (ROOT / "README.md").read_text())
-    return settings, line
 
 
 def for_cron_d(line: str) -> str:

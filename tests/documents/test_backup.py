@@ -14,12 +14,14 @@ from harness import (
     ServerTest,
     avoid_tick,
     await_that,
+    readme_crontab,
     run,
     running,
     said,
 )
 
-(LINE,) = re.findall(r"(?m)^30 1 \* \* \* (ticketing once .*)", (ROOT / "README.md").read_text())
+# Without cron's five fields.
+LINE = readme_crontab()[1].split(maxsplit=5)[5]
 
 # One note in the middle is so long that it is stored apart, behind an index of its own.
 ORDERS = """

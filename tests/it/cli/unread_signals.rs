@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::ctrl_c::{CTRL_C, SLEEP, assert_stops, script};
 use super::{Running, client, ran, send};
-use crate::harness::process::{detached_shell, status_field};
+use crate::harness::process::{await_stopped, detached_shell, status_field};
 use crate::harness::{PATIENCE, Server, eventually};
 
 /// A command that exits 0 when it is interrupted. It prints its id and its supervisor's.
@@ -139,11 +139,7 @@ fn a_term_to_the_supervisor_does_not_hide_the_forwarded_one() {
     once.said("command ");
     let supervisor = once.supervisor();
     send(supervisor, Signal::STOP);
-    eventually("all its threads are stopped", PATIENCE, || {
-        let mut threads = other_threads(supervisor);
-        threads.push(supervisor.to_string());
-        (threads.iter().all(|id| status_field(id, "State:") == "T")).then_some(())
-    });
+    await_stopped(supervisor);
     send(supervisor, Signal::TERM);
     await_forwarded_term(&once);
     send(supervisor, Signal::CONT);

@@ -218,18 +218,8 @@ impl Process {
     pub(crate) fn signal(&self, signal: Signal) {
         kill_process(self.id(), signal).expect("the process is there");
         if signal == Signal::STOP {
-            eventually("all threads stop", PATIENCE, || {
-                self.is_stopped().then_some(())
-            });
+            await_stopped(self.pid());
         }
-    }
-
-    fn is_stopped(&self) -> bool {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.pid()));
-        let threads = threads.into_iter().flatten().flatten();
-        // A thread may end meanwhile.
-        let mut states = threads.filter_map(|thread| state(&thread.path()));
-        states.all(|state| matches!(state, 'T' | 't' | 'Z'))
     }
 
     /// SIGKILL, and waits until it is gone.
@@ -296,6 +286,18 @@ pub(crate) fn show(name: &str, state: &str, log: &str) {
 /// True while a process with this id exists and is no zombie.
 pub(crate) fn is_alive(pid: u32) -> bool {
     state(Path::new(&format!("/proc/{pid}"))).is_some_and(|state| state != 'Z')
+}
+
+/// Waits until all threads of a process have stopped.
+pub(crate) fn await_stopped(pid: u32) {
+    eventually("all threads stop", PATIENCE, || {
+        let threads = fs::read_dir(format!("/proc/{pid}/task"));
+        let threads = threads.into_iter().flatten().flatten();
+        // A thread may end meanwhile.
+        let mut states = threads.filter_map(|thread| state(&thread.path()));
+        let is_stopped = states.all(|state| matches!(state, 'T' | 't' | 'Z'));
+        is_stopped.then_some(())
+    });
 }
 
 /// Returns the state of the process or thread with this folder in `/proc`, if it still exists.
