@@ -81,6 +81,11 @@ impl Engine {
     ///
     /// The client's fault.
     pub(super) fn event(&mut self, event: Event, now: Duration) -> Result<(), Failure> {
+        let taken = self.take(event, now);
+        taken.map_err(|failure| self.service.repeats.explain(failure))
+    }
+
+    fn take(&mut self, event: Event, now: Duration) -> Result<(), Failure> {
         let (service, out) = (&mut self.service, &mut self.out);
         out.now = now;
         match event {
@@ -134,6 +139,11 @@ impl Engine {
     ///
     /// The client's fault.
     pub(super) fn advance(&mut self, now: Duration) -> Result<Progress, Failure> {
+        let progress = self.do_steps(now);
+        progress.map_err(|failure| self.service.repeats.explain(failure))
+    }
+
+    fn do_steps(&mut self, now: Duration) -> Result<Progress, Failure> {
         self.out.now = now;
         while let Some(step) = self.steps.get(self.position) {
             if self.is_unsupported {

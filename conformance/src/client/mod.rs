@@ -29,6 +29,7 @@ mod nodes;
 mod once_options;
 mod outcomes;
 mod process;
+mod repeats;
 mod report;
 mod run;
 mod service;

@@ -1,6 +1,6 @@
 //! The scripted nodes: their roles, their connections, and the requests that they refuse.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wire::level3::{self, Reason, Reply, Request};
@@ -52,6 +52,8 @@ struct Session {
     frozen: bool,
     /// The time at which the newest release came that is answered.
     answered: Option<Duration>,
+    /// The leaders that the node has announced on it.
+    announced: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -167,6 +169,7 @@ impl Nodes {
             pinged: false,
             frozen: false,
             answered: None,
+            announced: BTreeSet::new(),
         };
         self.sessions.insert(session, new);
         self.greet(session, out);
@@ -330,7 +333,7 @@ impl Nodes {
     }
 
     /// Says on a connection who leads, if its node knows.
-    fn announce(&self, id: SessionId, out: &mut Output) {
+    fn announce(&mut self, id: SessionId, out: &mut Output) {
         let node = self.node_of(id);
         let leader = match self.role_behind(id) {
             Role::Leads => &self.nodes[node - 1].address,
@@ -338,7 +341,17 @@ impl Nodes {
             Role::FollowsUnlisted => UNLISTED_LEADER,
             _ => return,
         };
+        if let Some(session) = self.sessions.get_mut(&id) {
+            session.announced.insert(leader.to_owned());
+        }
         send(id, node, Reply::Leader(leader.to_owned()), out);
+    }
+
+    /// Returns true if another connection was told of two leaders. The client may not have read the
+    /// first of them yet.
+    pub(super) fn may_mislead(&self, session: SessionId) -> bool {
+        let mut all = self.sessions.iter();
+        all.any(|(id, other)| *id != session && other.announced.len() > 1)
     }
 
     /// Sends the reply to a request that came at `came_at`.

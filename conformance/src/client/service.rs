@@ -11,6 +11,7 @@ use super::calls::{self, Calls, RequestState};
 use super::case::{Answer, Op, Role, Server};
 use super::event::{Action, Failure, Output, SessionId};
 use super::nodes::Nodes;
+use super::repeats::Repeats;
 use super::sticky_call::key_of;
 use super::sticky_words::{Frame, HOLDER, Task, Verdict};
 use super::watches::Watches;
@@ -25,6 +26,7 @@ pub(super) struct Service {
     pub(super) nodes: Nodes,
     pub(super) calls: Calls,
     pub(super) watches: Watches,
+    pub(super) repeats: Repeats,
     /// The requests whose answers are kept back.
     pub(super) holding: BTreeSet<Op>,
     held: Vec<Response>,
@@ -58,6 +60,7 @@ impl Service {
             nodes,
             calls: Calls::default(),
             watches: Watches::default(),
+            repeats: Repeats::default(),
             holding: BTreeSet::new(),
             held: Vec::new(),
             denied: BTreeMap::new(),
@@ -86,6 +89,9 @@ impl Service {
         out.saw(format_args!("node {node} < {session}: {prefix}{request:?}"));
         if !self.nodes.is_open(session) {
             return Ok(());
+        }
+        if self.nodes.may_mislead(session) {
+            self.repeats.record(node, &request, &self.calls);
         }
         let count = self.requests.entry(request.level().into()).or_default();
         *count += 1;

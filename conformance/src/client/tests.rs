@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use wire::level3::{self, Claim, Label, Limit};
 use wire::{
     Acquire, AuthToken, Decode, Lease, Owner, Release, Request, Token, Wait, decode_challenge,
     digest, encode_request,
@@ -33,6 +34,15 @@ impl Client {
             engine: Engine::new(case, &addresses),
             now: Duration::ZERO,
         }
+    }
+
+    /// Begins a case with a connection to each of the first `count` nodes, under the node's number.
+    fn connected(name: &str, count: u8) -> Self {
+        let mut client = Self::new(name);
+        for node in 1..=count {
+            client.connect(node.into(), node.into());
+        }
+        client
     }
 
     /// Tells the engine of an event; returns what came of it.
@@ -101,6 +111,26 @@ impl Client {
         let mut bytes = Vec::new();
         encode_request(request, &mut bytes);
         self.event(Event::Received { session, bytes })
+    }
+
+    /// Sends a hello, and then an attempt for the lock `key`, whose claim is made of that letter.
+    fn attempt(&mut self, session: SessionId, key: u8, attempt: u32) -> Result<Progress, Failure> {
+        let mut send = |request| {
+            let mut bytes = Vec::new();
+            level3::encode_request(&request, &mut bytes);
+            self.event(Event::Received { session, bytes })
+        };
+        send(level3::Request::Hello)?;
+        send(level3::Request::Claim(level3::Acquire {
+            wait: Wait(60),
+            lease: Lease::from_seconds(30).expect("it is a lease"),
+            owner: Owner(attempt.into()),
+            limit: Limit::EXCLUSIVE,
+            claim: Claim::new([key; 16]).expect("it is a claim"),
+            attempt,
+            key: char::from(key).to_string().parse().expect("it is a key"),
+            label: Label::default(),
+        }))
     }
 
     fn say(&mut self, report: &Value) -> Result<Progress, Failure> {
@@ -277,6 +307,49 @@ fn a_client_that_came_too_late_is_told_apart_from_one_that_is_wrong() {
         let failure = client.say(&refused).expect_err("it did not ask");
         assert_eq!(failure.may_be_late, is_late, "{failure:?}");
     }
+}
+
+#[test]
+fn an_unknown_release_is_tried_again_only_if_an_outdated_announcement_explains_it() {
+    for (nodes, releases, is_late) in [(3, 2, true), (3, 1, false), (2, 2, false)] {
+        let mut client = Client::connected("leader-dies-after-the-grant", nodes);
+        client.ask(1, "a", 60).expect("it was told to");
+        client.say(&granted(30_000)).expect("it was granted");
+        client.event(Event::Disconnected(1)).expect("it died");
+        for _ in 0..releases {
+            client.release(2, 7).expect("it may be repeated");
+        }
+        let unknown = json!({ "call": "a", "outcome": "indeterminate" });
+        let failure = client.say(&unknown).expect_err("it was released");
+        assert!(failure.why.contains("[Released]"), "{failure:?}");
+        assert_eq!(failure.may_be_late, is_late, "{nodes}, {releases}");
+    }
+}
+
+#[test]
+fn an_outdated_announcement_explains_an_attempt_that_crosses_a_refusal() {
+    for (nodes, is_late) in [(3, true), (2, false)] {
+        let mut client = Client::connected("2/forbidden-after-a-failover", nodes);
+        client.attempt(1, b'a', 1).expect("it was told to");
+        client.event(Event::Disconnected(1)).expect("it died");
+        client.attempt(2, b'a', 2).expect("it retries");
+        let failure = client.attempt(2, b'a', 3).expect_err("it was refused");
+        assert!(failure.why.contains("is forbidden"), "{failure:?}");
+        assert_eq!(failure.may_be_late, is_late, "{nodes}");
+    }
+}
+
+#[test]
+fn no_announcement_explains_a_second_attempt_of_a_call_without_retries() {
+    let mut client = Client::connected("2/leader-dies-after-the-request", 3);
+    client.attempt(1, b'a', 1).expect("it was told to");
+    client.event(Event::Disconnected(1)).expect("it died");
+    let unknown = json!({ "call": "a", "outcome": "indeterminate" });
+    client.say(&unknown).expect("it had no answer");
+    client.attempt(2, b'b', 1).expect("it was told to");
+    let failure = client.attempt(2, b'b', 2).expect_err("it may not retry");
+    assert!(failure.why.contains("not refused"), "{failure:?}");
+    assert!(!failure.may_be_late);
 }
 
 #[test]
