@@ -237,6 +237,13 @@ class Gate(CopiedGate):
             [line] = set(re.findall("status: 69.*", summary))
             self.assertRegex(line, "^.{,700}stderr: the cause$")
 
+    def test_the_summary_names_a_failed_case_or_go_test_that_is_far_from_the_end(self):
+        for failure in ("failed   2/try: the fault\n    the duty\n    0.001 s  the trace", "--- FAIL: TestTry (0.01s)"):
+            ended = self.run_part(f'echo "{failure}"; seq -f "passed   %g" 100; false', ci="", part="planted")
+            summary = ended.stdout.partition("--- the end of the output of planted")[2]
+            self.assertIn(failure, summary)
+            self.assertNotIn("passed   2\n", summary)
+
     def jobs(self, *arguments):
         """Returns the parts of each job of a forge."""
         return [job.split() for job in json.loads(subprocess.check_output([self.root / ".ci/jobs", *arguments]))]
