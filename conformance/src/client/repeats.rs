@@ -5,8 +5,10 @@
 //! leader's. The client must then move twice, and it repeats what the new leader has just answered.
 //! The steps do not expect that, so the case is tried again.
 //!
-//! That hides no bug: such a try does not pass, a client that always repeats fails every try, and
-//! an acquire without retries is never safe to repeat.
+//! Such a try does not pass, so a client that always makes the mistake fails every try. An acquire
+//! without retries does not count, because it is never safe to repeat.
+//!
+//! Limit: an occasional bug that shows only together with a repeat can pass on the next try.
 
 use std::collections::HashSet;
 use std::mem::{Discriminant, discriminant};
