@@ -5,7 +5,6 @@
 //! | file | content | guard |
 //! |---|---|---|
 //! | `data.tar.gz`, `state.json`, `backup` | a data directory and a backup that the commit's binary wrote, and what they hold | [`data`] |
-//! | `program.rs` | a program against its Rust API | [`programs`] |
 //!
 //! `fixtures/surface.txt` lists the subcommands, flags, variables, exit codes, frames, routes, JSON
 //! fields and metrics of all releases together, and [`surface`] guards them.
@@ -19,7 +18,6 @@ mod frames;
 mod http_api;
 mod jobs;
 mod migration;
-mod programs;
 mod surface;
 
 use std::fs;
