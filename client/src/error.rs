@@ -3,9 +3,7 @@
 use std::time::Duration;
 use std::{fmt, io};
 
-use wire::level3::Cause;
-use wire::level4::{Attributes, name};
-use wire::{Key, LEASE_SECONDS_MAX};
+use wire::{Attributes, Cause, Key, LEASE_SECONDS_MAX, name};
 
 use crate::logging;
 

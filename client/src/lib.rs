@@ -155,6 +155,4 @@ pub use deprecated::broker::{Broker, BrokerAcquire, Builder};
 pub use deprecated::names::{PERMITS_MAX, Tickets};
 pub use error::{AcquireError, BusyCause, Error, Obstacle};
 pub use lease::held::Loss;
-pub use wire::level3::{Claim, Holder, Label};
-pub use wire::level4::RunOutcome;
-pub use wire::{Key, KeyError, Token};
+pub use wire::{Claim, Holder, Key, KeyError, Label, RunOutcome, Token};

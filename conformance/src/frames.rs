@@ -1,8 +1,6 @@
 //! Helpers for attributes and replies, shared by the cases for clients and for servers.
 
-use wire::Owner;
-use wire::level3::Reply;
-use wire::level4::Attributes;
+use wire::{Attributes, Owner, Reply};
 
 /// Attributes as a case writes them: names and values.
 pub(crate) type Pairs = &'static [(&'static str, &'static str)];

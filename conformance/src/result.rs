@@ -1,6 +1,6 @@
 //! The name and the result of a case.
 
-use wire::level4::Level;
+use wire::Level;
 
 /// Returns the level that the case with this name needs. Above level 1 its name starts with that.
 pub fn level_of(name: &str) -> Level {

@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use wire::level4::Level;
+use wire::Level;
 
 use crate::lock_table::{Applied, Lock, Stamp};
 

@@ -7,8 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use wire::Lease;
-use wire::level3::StickyLease;
+use wire::{Lease, StickyLease};
 
 /// The name of all clients of a server that has no named identities.
 pub const DEFAULT_NAME: &str = "default";

@@ -5,8 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use goldenscript::Runner;
-use wire::level3::{Acquire, CLAIM_BYTES, Claim, Limit};
-use wire::{Lease, Owner, Wait};
+use wire::{CLAIM_BYTES, Claim, ClaimedAcquire, Lease, Limit, Owner, Wait};
 
 use crate::lock_table::Applicant;
 
@@ -42,7 +41,7 @@ pub(crate) fn claim_number(claim: Claim) -> u64 {
 
 /// Returns an applicant of the identity `all`.
 pub(crate) fn applicant(number: u64, attempt: u32, limit: u16, label: &str) -> Arc<Applicant> {
-    let acquire = Acquire {
+    let acquire = ClaimedAcquire {
         wait: Wait(0),
         lease: Lease::from_seconds(1).expect("a lease"),
         owner: Owner(0),

@@ -10,8 +10,7 @@ mod sticky;
 
 use std::collections::BTreeMap;
 
-use wire::level3::{Claim, HolderName, RunStep};
-use wire::{Key, Lease, Token};
+use wire::{Claim, HolderName, Key, Lease, RunStep, Token};
 
 use crate::lock_table::{
     Applicant, Applied, Attempt, Batch, Change, Command, Outcome, RunDetails, STAMP_MAX, Slot,

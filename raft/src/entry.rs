@@ -80,8 +80,7 @@ impl EntryContent {
 mod tests {
     use proptest::prelude::*;
     use support::format_version::VERSION_MAX;
-    use wire::level3::Claim;
-    use wire::{Key, Lease, Token};
+    use wire::{Claim, Key, Lease, Token};
 
     use super::*;
     use engine::lock_table::{
@@ -137,7 +136,7 @@ mod tests {
 
     fn run() -> RunCommand {
         RunCommand {
-            step: wire::level3::RunStep::Finish,
+            step: wire::RunStep::Finish,
             job: "j".parse().unwrap(),
             token: Token::new(9),
             claim: Claim::new([7; 16]).unwrap(),
@@ -268,7 +267,7 @@ mod tests {
             at: Some(WallTime(5)),
             due: DueChange::Set(Due { at, grace_seconds }),
             max_attempts: 8,
-            outcome: Some(wire::level4::RunOutcome::Failed),
+            outcome: Some(wire::RunOutcome::Failed),
             retry: true,
         };
         let step = hex(&codec::encode(&run()).unwrap());

@@ -22,8 +22,7 @@ use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
-use wire::level3::STICKY_SECONDS_MAX;
-use wire::level4::TIME_MAX;
+use wire::{STICKY_SECONDS_MAX, TIME_MAX};
 
 use crate::input::cron;
 

@@ -198,11 +198,7 @@ impl fmt::Display for Key {
 /// it, whatever their keys. 0 is never granted, but a release may name it, like any other number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(Serialize, Deserialize))]
-pub struct Token(
-    // Public for programs written against the first release. Not `#[deprecated]`, which would warn
-    // in the derived code and would not cover `Token(n)`.
-    #[doc(hidden)] pub u64,
-);
+pub struct Token(u64);
 
 impl Token {
     /// Makes the token with this number, for example of one that was stored.

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use ticketing_wire::{Acquire, Key, Owner, Release, Reply, Request, Token};
+use ticketing_wire::{Acquire, HELLO_KEY, Key, Owner, Release, Reply, Request, Token};
 
 #[derive(Default)]
 pub struct Locks {
@@ -25,9 +25,13 @@ impl Locks {
         request: Request,
         mut reply: impl FnMut(usize, Reply),
     ) {
-        let (Request::Acquire(Acquire { key, .. }) | Request::Release(Release { key, .. })) =
-            &request;
-        let key = key.clone();
+        let key = match &request {
+            Request::Acquire(Acquire { key, .. }) | Request::Release(Release { key, .. }) => {
+                key.clone()
+            }
+            // At level 1 that leaves the hello, which is a release of token 0.
+            _ => HELLO_KEY.parse().expect("it is a key"),
+        };
         let lock = self.keys.entry(key.clone()).or_default();
         match request {
             Request::Acquire(acquire) => lock.queue.push_back((session, acquire.owner)),
@@ -36,6 +40,10 @@ impl Locks {
                     Some(_) => reply(session, Reply::Released { token, key }),
                     None => reply(session, Reply::NotCurrent { token, key }),
                 }
+            }
+            _ => {
+                let token = Token::new(0);
+                return reply(session, Reply::NotCurrent { token, key });
             }
         }
         if lock.holder.is_none()

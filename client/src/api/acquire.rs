@@ -8,9 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{HOLDERS_MAX, Label, Limit};
-use wire::level4::Level;
-use wire::{Key, LEASE_SECONDS_MAX, Lease};
+use wire::{HOLDERS_MAX, Key, LEASE_SECONDS_MAX, Label, Lease, Level, Limit};
 
 use crate::call::attempts::{CheckedAcquire, FRAME_WAIT_MAX, OnRetry};
 use crate::call::claim::ClaimTerms;

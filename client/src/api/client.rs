@@ -7,8 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Claim, Holder};
-use wire::{Key, Token, is_address};
+use wire::{Claim, Holder, Key, Token, is_address};
 
 #[cfg(feature = "tls-no-provider")]
 use crate::Tls;

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::Token;
-use wire::level3::Holder;
+use wire::{Holder, Token};
 
 use crate::clock::timeout_at;
 use crate::connection::dispatcher::Dispatcher;

@@ -4,9 +4,10 @@ use std::fmt::Display;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
-use wire::Key;
-use wire::level3::{LABEL_BYTES_MAX, Label, RunKey, STICKY_SECONDS_MAX};
-use wire::level4::{ATTEMPTS_MAX, GRACE_SECONDS_MAX, RunOutcome, TIME_MAX};
+use wire::{
+    ATTEMPTS_MAX, GRACE_SECONDS_MAX, Key, LABEL_BYTES_MAX, Label, RunKey, RunOutcome,
+    STICKY_SECONDS_MAX, TIME_MAX,
+};
 
 use crate::api::acquire::{check_key, invalid};
 use crate::api::sticky::check_finite;

@@ -14,9 +14,10 @@ use std::fmt::Display;
 use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
-use wire::level3::{Label, Reply, Request, Run, RunStep};
-use wire::level4::{Attributes, Envelope, Level, RunOutcome, TIME_MAX, name};
-use wire::{Key, Owner};
+use wire::{
+    Attributes, Envelope, Key, Label, Level, Owner, Reply, Request, Run, RunOutcome, RunStep,
+    TIME_MAX, name,
+};
 
 use crate::api::acquire::{check_key, invalid};
 use crate::api::once::{label, unix_seconds};

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use wire::level3::{Label, RunKey};
+use wire::{Label, RunKey};
 
 use crate::connection::dispatcher::Dispatcher;
 use crate::{Once, logging};

@@ -6,9 +6,10 @@
 use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
-use wire::level3::{CLAIM_BYTES, Claim, Label, Request, Run, RunKey, RunStep, StickyLease};
-use wire::level4::{Attributes, Envelope, name};
-use wire::{Key, Owner, Token};
+use wire::{
+    Attributes, CLAIM_BYTES, Claim, Envelope, Key, Label, Owner, Request, Run, RunKey, RunStep,
+    StickyLease, Token, name,
+};
 
 use crate::api::acquire::{IMMEDIATE_TIMEOUT, invalid};
 use crate::api::once::{RunId, moment_of, unix_seconds, wall_time};

@@ -15,12 +15,10 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use wire::level3::{
-    Cause, HolderName, Limit, Reply, Request, STICKY_SECONDS_MAX, Stick, StickForm, StickyLease,
-    Unstick,
+use wire::{
+    Cause, Envelope, HolderName, Key, Level, Limit, Owner, Reply, Request, STICKY_SECONDS_MAX,
+    Stick, StickForm, StickyLease, Token, Unstick, name,
 };
-use wire::level4::{Envelope, Level, name};
-use wire::{Key, Owner, Token};
 
 use crate::api::acquire::{check_key, invalid};
 use crate::call::carrier::Carrier as _;

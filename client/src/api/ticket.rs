@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
-use wire::level3::{Claim, Label, Limit, RunKey, StickyLease};
-use wire::{Key, Lease, Token};
+use wire::{Claim, Key, Label, Lease, Limit, RunKey, StickyLease, Token};
 
 use crate::Error;
 use crate::call::request::{Grant, RELEASE_TIMEOUT, ReleaseOutcome};

@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-use wire::Key;
-use wire::level3::Holder;
+use wire::{Holder, Key};
 
 use crate::Error;
 use crate::connection::contact::Contact;

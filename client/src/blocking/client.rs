@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime;
-use wire::level3::{Claim, Holder};
-use wire::{Key, Token};
+use wire::{Claim, Holder, Key, Token};
 
 use super::runtime::SharedRuntime;
 use super::{Acquire, Leaders, Leadership, Ticket, Watch};

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use wire::level3::Holder;
+use wire::Holder;
 
 use super::runtime::SharedRuntime;
 use crate::{Error, ReleaseOutcome};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::Holder;
+use wire::Holder;
 
 use super::runtime::SharedRuntime;
 use crate::Error;

@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use wire::level3::Cause;
-use wire::{Key, Lease, Owner};
+use wire::{Cause, Key, Lease, Owner};
 
 use super::carrier::Carrier;
 use super::claim::{CallClaim, ClaimTerms};

@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-use wire::level3::Claim;
-use wire::{Key, Token};
+use wire::{Claim, Key, Token};
 
 /// The time for which a request continues. It is well above the longest lease, because leases do
 /// not count the time without a leader.

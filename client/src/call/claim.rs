@@ -9,9 +9,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use wire::Key;
-use wire::level3::{CLAIM_BYTES, Cause, Claim, HolderName, Label, Limit};
-use wire::level4::{Attributes, Level, name};
+use wire::{Attributes, CLAIM_BYTES, Cause, Claim, HolderName, Key, Label, Level, Limit, name};
 
 use crate::Error;
 use crate::call::backlog::{Backlog, EndingClaim};

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Acquire, Named, Request};
-use wire::level4::{Envelope, Level, encode_request};
-use wire::{Key, Lease, Owner};
+use wire::envelope::encode_request;
+use wire::{ClaimedAcquire, Envelope, Key, Lease, Level, Named, Owner, Request};
 
 use crate::Error;
 use crate::call::claim::CallClaim;
@@ -217,7 +216,7 @@ impl PendingAcquires {
             return;
         }
         let (wait, lease, key) = (call.wait(now), entry.lease, entry.claim.key.clone());
-        let acquire = Acquire {
+        let acquire = ClaimedAcquire {
             wait,
             lease,
             owner,

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
-use wire::level3::{Claim, Holders, Reply, Request, StickForm, Version};
-use wire::level4::{Attributes, Level, name};
-use wire::{Key, Lease, Owner, Token, Wait};
+use wire::{
+    Attributes, Claim, Holders, Key, Lease, Level, Owner, Reply, Request, StickForm, Token,
+    Version, Wait, name,
+};
 
 use crate::Error;
 use crate::call::backlog::{Backlog, EndingClaim};

@@ -13,8 +13,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::Key;
-use wire::level3::Version;
+use wire::{Key, Version};
 
 use super::dispatcher::Dispatcher;
 use crate::call::request::{Call, Repeatable, RepeatableCall};

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use wire::Key;
-use wire::level3::Limit;
+use wire::{Key, Limit};
 
 /// One held key: the hash of its task or thread, the key and its limit.
 pub(crate) type Holding = (u64, Key, u16);

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use wire::level3::{Holder, Holders, Version};
-use wire::{Key, level2};
+use wire::{Holder, Holders, Key, Version};
 
 use crate::Error;
 use crate::call::carrier::Carrier as _;
@@ -71,7 +70,7 @@ impl KeyPoller {
                 Ok(state) if state.version() == self.seen => {}
                 Ok(state) => {
                     self.seen = state.version();
-                    return Ok(level2::Holders::from(&*state).holders);
+                    return Ok(state.to_vec());
                 }
                 Err(Error::Busy) if self.ticket_permit.is_some() => return Err(Error::Busy),
                 Err(error) if may_pass(&error, dispatcher) => {
@@ -154,7 +153,7 @@ pub(crate) async fn holders(dispatcher: &Dispatcher, key: Key) -> Result<Vec<Hol
     let permit = Arc::new(dispatcher.limits.admit_look_up(deadline).await?);
     let answer = submit(dispatcher, key, Version::NONE, false, deadline, permit);
     let state = dispatcher.receive(answer, deadline).await?;
-    Ok(level2::Holders::from(&*state).holders)
+    Ok(state.to_vec())
 }
 
 fn submit(

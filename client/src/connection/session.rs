@@ -27,9 +27,10 @@ use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep};
-use wire::decode_unknown_reason;
-use wire::level3::{Decode, REPLY_BYTES_MAX, Reason, Reply};
-use wire::level4::{ATTRIBUTES_BYTES_MAX, Envelope, decode_reply};
+use wire::envelope::decode_reply;
+use wire::{
+    ATTRIBUTES_BYTES_MAX, Decode, Envelope, REPLY_BYTES_MAX, Reason, Reply, decode_unknown_reason,
+};
 
 use crate::call::carrier::Carrier as _;
 use crate::connection::contact;

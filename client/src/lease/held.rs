@@ -16,8 +16,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use wire::level3::Limit;
-use wire::{Lease, Token};
+use wire::{Lease, Limit, Token};
 
 use crate::call::carrier::Carrier as _;
 use crate::call::request::{Grant, whole_seconds};

@@ -14,8 +14,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
-use wire::level3::Claim;
-use wire::{Key, Lease, Token};
+use wire::{Claim, Key, Lease, Token};
 
 use crate::call::carrier::Carrier as _;
 use crate::call::request::{RELEASE_TIMEOUT, Repeatable};

@@ -9,8 +9,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Acquire, HELLO_KEY, Request};
-use wire::level4::Level;
+use wire::{ClaimedAcquire, HELLO_KEY, Level, Request};
 
 use super::negotiation::{Negotiation, NegotiationPhase, Verdict};
 use crate::clock::ClockReading;
@@ -122,7 +121,7 @@ impl Adapter {
     }
 
     /// Returns the frame of an acquire.
-    pub(crate) fn request(&self, acquire: Acquire) -> Request {
+    pub(crate) fn request(&self, acquire: ClaimedAcquire) -> Request {
         if self.sends_claims() {
             return Request::Claim(acquire);
         }

@@ -4,7 +4,7 @@
 //! answers a hello, and a follower that lags may still offer a lower level. So a call that needs
 //! more than the offer waits for the answer to a probe, which only a leader gives.
 
-use wire::level4::Level;
+use wire::Level;
 
 /// The state of the negotiation.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,7 +1,6 @@
 //! The jobs of the server in memory: their attempts, their last success, and their one schedule.
 
-use wire::level3::{Claim, Run};
-use wire::level4::{Attributes, RunOutcome, name};
+use wire::{Attributes, Claim, Run, RunOutcome, name};
 
 /// How early a call may come for its minute: a quarter of it, as on a real server.
 const EARLY_SECONDS: u64 = 15;

@@ -33,9 +33,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use wire::level3::{Cause, Decode, Holder, Reply, Request, StickForm};
-use wire::level4::{Envelope, Level, decode_request, encode_reply};
-use wire::{DIGEST_BYTES, NONCE_RANDOM_BYTES, Nonce};
+use wire::envelope::{decode_request, encode_reply};
+use wire::{
+    Cause, DIGEST_BYTES, Decode, Envelope, Holder, Level, NONCE_RANDOM_BYTES, Nonce, Reply,
+    Request, StickForm,
+};
 
 use self::table::LockTable;
 use crate::connection::memory::{MemoryFuture, MemoryNetwork, MemoryStream};

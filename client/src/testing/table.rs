@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
-use wire::level3::{
-    Acquire, Cause, Claim, Holder, HolderName, Holders, Label, Limit, RECORD_HOLDER, Reply,
-    Request, Run, RunStep, Stick, StickForm, StickyLease, Version, Watch,
+use wire::{
+    Attributes, Cause, Claim, ClaimedAcquire, Envelope, Holder, HolderName, Holders, Key, Label,
+    Lease, Level, Limit, RECORD_HOLDER, Release, Reply, Request, Run, RunStep, Stick, StickForm,
+    StickyLease, Token, Version, Wait, Watch, name,
 };
-use wire::level4::{Attributes, Envelope, Level, name};
-use wire::{Key, Lease, Release, Token, Wait};
 
 use super::jobs::{Job, name_run, schedule_refusal};
 
@@ -35,7 +34,7 @@ pub(super) struct LockTable {
 #[derive(Default)]
 struct Lock {
     grants: Vec<Grant>,
-    queue: VecDeque<Waiting<Acquire>>,
+    queue: VecDeque<Waiting<ClaimedAcquire>>,
     watches: Vec<Waiting<Watch>>,
 }
 
@@ -113,9 +112,9 @@ impl<R> Waiting<R> {
     }
 }
 
-impl Waiting<Acquire> {
+impl Waiting<ClaimedAcquire> {
     fn refuse(self, cause: Cause) {
-        let Acquire { owner, key, .. } = self.request;
+        let ClaimedAcquire { owner, key, .. } = self.request;
         let _ = self
             .session
             .send(Reply::Refused { owner, cause, key }.into());
@@ -136,13 +135,13 @@ impl LockTable {
     /// Answers a request, or leaves it to [`Self::advance`].
     pub(super) fn request(&mut self, request: Envelope<Request>, session: &Session, now: Instant) {
         let (options, mut details) = (request.attributes, Attributes::default());
-        let waiting = |acquire: Acquire, holder| Waiting {
+        let waiting = |acquire: ClaimedAcquire, holder| Waiting {
             holder,
             is_urgent: options.get(name::URGENT).is_some(),
             ..Waiting::new(acquire.wait, acquire, session, now)
         };
         let reply = match request.message {
-            Request::Hello => return drop(session.send(Envelope::offer(Level::Four))),
+            Request::Hello => return drop(session.send(Envelope::from(Reply::Level(Level::Four)))),
             Request::Ping => return,
             Request::Acquire(_) => unreachable!("the client sends claims"),
             Request::Claim(request) => {
@@ -346,7 +345,7 @@ impl Lock {
     }
 
     /// Queues a request. A later attempt takes the place of an earlier one, or of its grant.
-    fn enqueue(&mut self, waiting: Waiting<Acquire>) {
+    fn enqueue(&mut self, waiting: Waiting<ClaimedAcquire>) {
         let claim = waiting.request.claim;
         if self.end(|grant| grant.claim == Some(claim)) {
             return self.queue.push_front(waiting);

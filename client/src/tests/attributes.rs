@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use wire::level4::{Envelope, Level};
+use wire::{Envelope, Level};
 
 use super::level2::{Attempt, Cause, Reply2, Request};
 use super::*;

@@ -14,7 +14,7 @@ async fn read_once(connection: &mut DuplexStream) -> Vec<Request> {
     let read = soon("requests", connection.read_buf(&mut bytes)).await;
     read.unwrap();
     let (mut rest, mut requests) = (&bytes[..], Vec::new());
-    while let Decode::Complete(request, consumed) = decode_request(rest) {
+    while let Decode::Complete(request, consumed) = decode_request(rest, wire::Level::One) {
         requests.push(request);
         rest = &rest[consumed..];
     }

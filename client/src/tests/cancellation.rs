@@ -99,23 +99,25 @@ async fn connection(peer: &mut Peer, script: Script, model: &Shared) {
             }
         };
         let request = tokio::select! {
-            biased;
-            () = due => {
-                let index = later.iter().position(|(at, _)| Some(*at) == next).unwrap();
-                let (_, request) = later.remove(index);
-                let reply = match &request {
-                    Request::Acquire(acquire) => model.lock().unwrap().grant(acquire),
-                    Request::Release(release) => model.lock().unwrap().release(release),
-                };
-                peer.say(reply).await;
-                continue;
-            }
-            request = peer.next() => request,
+                    biased;
+                    () = due => {
+                        let index = later.iter().position(|(at, _)| Some(*at) == next).unwrap();
+                        let (_, request) = later.remove(index);
+                        let reply = match &request {
+                            Request::Acquire(acquire) => model.lock().unwrap().grant(acquire),
+                            Request::Release(release) => model.lock().unwrap().release(release),
+        other => panic!("{other:?} at level 1"),
         };
+                        peer.say(reply).await;
+                        continue;
+                    }
+                    request = peer.next() => request,
+                };
         let Some(request) = request else { return };
         let scripted = match &request {
             Request::Acquire(acquire) => acquire.key.as_str().starts_with('k'),
             Request::Release(release) => matches!(release.key.as_str(), "k" | "r"),
+            other => panic!("{other:?} at level 1"),
         };
         if let Request::Acquire(acquire) = &request {
             let mut model = model.lock().unwrap();
@@ -151,6 +153,7 @@ async fn connection(peer: &mut Peer, script: Script, model: &Shared) {
                 let reply = model.lock().unwrap().release(&release);
                 peer.say(reply).await;
             }
+            (_, other) => panic!("{other:?} at level 1"),
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-pub(super) use wire::level3::{
-    Acquire as Attempt, Cause, Holder, Holders, Level, Renew, Reply as Reply2, Request, Version,
+pub(super) use wire::{
+    Cause, ClaimedAcquire as Attempt, Holders, Level, Renew, Reply as Reply2, Request, Version,
     Watch as Poll, Withdraw,
 };
 use wire::{Key, Owner};
@@ -167,14 +167,10 @@ impl Peer {
 
     /// Answers a poll with holders of these tokens, whose labels are as long as possible.
     pub(super) async fn held_by(&mut self, poll: &Poll, version: u64, tokens: &[u64]) {
-        let holder = |token: &u64| Holder {
-            token: Token::new(*token),
-            label: format!("{token:128}").try_into().unwrap(),
-        };
-        let holders = Arc::new(Holders::from(&wire::level2::Holders {
-            version: Version(version),
-            holders: tokens.iter().map(holder).collect(),
-        }));
+        let labels = Vec::from_iter(tokens.iter().map(|token| format!("{token:128}")));
+        let tokens = tokens.iter().copied().map(Token::new);
+        let holders = tokens.zip(labels.iter().map(String::as_str));
+        let holders = Arc::new(Holders::new(Version(version), holders));
         let (owner, key) = (poll.owner, poll.key.clone());
         self.say2(Reply2::Holders {
             owner,

@@ -7,7 +7,7 @@ use super::*;
 
 /// Returns the request that comes within 20 s, even if it is a probe.
 async fn next_frame(peer: &mut Peer) -> Option<Request> {
-    let next = timeout(ms(20_000), peer.next_at(wire::level4::Level::Two)).await;
+    let next = timeout(ms(20_000), peer.next_at(wire::Level::Two)).await;
     Some(next.ok()?.expect("an open connection").message)
 }
 

@@ -1,6 +1,6 @@
 //! Sticky locks and runs against servers that are old, refuse, or fall silent.
 
-use wire::level3::{Limit, RunStep, Stick, StickForm, Unstick};
+use wire::{Limit, RunStep, Stick, StickForm, Unstick};
 
 use super::level2::*;
 use super::*;

@@ -5,7 +5,7 @@ use tokio::time::timeout;
 use super::level2::*;
 use super::*;
 
-fn tokens(holders: Result<Vec<Holder>, Error>) -> Vec<u64> {
+fn tokens(holders: Result<Vec<crate::Holder>, Error>) -> Vec<u64> {
     holders
         .unwrap()
         .iter()

@@ -7,11 +7,9 @@ use std::future::Future;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use wire::level3::{self, Level};
-use wire::level4::{self, Envelope};
 use wire::{
-    Acquire, AuthToken, DIGEST_BYTES, Decode, Nonce, Release, Reply, Request, Token,
-    decode_request, encode_reply, verify,
+    Acquire, AuthToken, DIGEST_BYTES, Decode, Envelope, Level, Nonce, Release, Reply, Request,
+    Token, decode_request, encode_reply, verify,
 };
 
 /// The time limit for all that must happen.
@@ -39,24 +37,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     /// Expects a hello and answers it.
     pub(crate) async fn offer(&mut self, level: Level) {
-        assert_eq!(self.request2().await, level3::Request::Hello);
-        self.say2(level3::Reply::Level(level)).await;
+        assert_eq!(self.request2().await, wire::Request::Hello);
+        self.say2(wire::Reply::Level(level)).await;
         self.offered = Some(level);
     }
 
     /// Returns the next request of either level. It answers a repeated hello itself.
-    pub(crate) async fn request2(&mut self) -> level3::Request {
+    pub(crate) async fn request2(&mut self) -> wire::Request {
         let request = soon("a request", self.next2()).await;
         request.expect("the client closed the connection")
     }
 
     /// Does the same without a time limit. Returns `None` at the end of the stream.
-    pub(crate) async fn next2(&mut self) -> Option<level3::Request> {
+    pub(crate) async fn next2(&mut self) -> Option<wire::Request> {
         loop {
-            let request = self.next_at(level4::Level::Three).await?.message;
+            let request = self.next_at(wire::Level::Three).await?.message;
             match (request, self.offered) {
-                (level3::Request::Hello, Some(level)) => {
-                    self.say2(level3::Reply::Level(level)).await;
+                (wire::Request::Hello, Some(level)) => {
+                    self.say2(wire::Reply::Level(level)).await;
                 }
                 (request, _) => return Some(request),
             }
@@ -64,18 +62,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     /// Returns the very next request, as a server of this level decodes it.
-    pub(crate) async fn next_at(
-        &mut self,
-        level: level4::Level,
-    ) -> Option<Envelope<level3::Request>> {
+    pub(crate) async fn next_at(&mut self, level: wire::Level) -> Option<Envelope<wire::Request>> {
         loop {
-            match level4::decode_request(&self.buffer, level) {
-                level3::Decode::Complete(request, consumed) => {
+            match wire::envelope::decode_request(&self.buffer, level) {
+                wire::Decode::Complete(request, consumed) => {
                     self.buffer.drain(..consumed);
                     return Some(request);
                 }
-                level3::Decode::Incomplete(_) => {}
-                level3::Decode::Refused(reason) => panic!("the client sent {reason}"),
+                wire::Decode::Incomplete(_) => {}
+                wire::Decode::Refused(reason) => panic!("the client sent {reason}"),
             }
             if self.stream.read_buf(&mut self.buffer).await.unwrap_or(0) == 0 {
                 return None;
@@ -83,9 +78,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         }
     }
 
-    pub(crate) async fn say2(&mut self, reply: level3::Reply) {
+    pub(crate) async fn say2(&mut self, reply: wire::Reply) {
         let mut bytes = Vec::new();
-        level3::encode_reply(&reply, &mut bytes);
+        wire::encode_reply(&reply, &mut bytes);
         self.raw(&bytes).await;
     }
 
@@ -117,7 +112,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     /// Returns the next request, or `None` at the end of the stream.
     pub(crate) async fn next(&mut self) -> Option<Request> {
         loop {
-            match decode_request(&self.buffer) {
+            match decode_request(&self.buffer, Level::One) {
                 Decode::Complete(request, consumed) => {
                     self.buffer.drain(..consumed);
                     return Some(request);

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use wire::level3::{self, Cause, Claim, Renew, Reply, Withdraw};
-use wire::{Key, Owner, Release, Token};
+use wire::{Cause, Claim, Key, Owner, Release, Renew, Reply, Token, Withdraw};
 
 use super::case::{Options, Outcome, PLAIN};
 use super::event::{Failure, SessionId};
@@ -130,7 +129,7 @@ impl Calls {
         &mut self,
         key: &Key,
         lease_s: u8,
-        claimed: Option<&level3::Acquire>,
+        claimed: Option<&wire::ClaimedAcquire>,
         request: Request,
     ) -> Result<&'static str, Failure> {
         if let Some(call) = self
@@ -499,7 +498,7 @@ impl Call {
     }
 
     /// Checks that an acquire carries the options of the call.
-    fn check_fields(&self, claimed: Option<&level3::Acquire>) -> Result<(), Failure> {
+    fn check_fields(&self, claimed: Option<&wire::ClaimedAcquire>) -> Result<(), Failure> {
         let Options { label, limit, .. } = self.options;
         match claimed {
             None if self.options.needs_level_2() => {

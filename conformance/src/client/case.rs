@@ -5,8 +5,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use wire::level3::Cause;
-use wire::level4::Level;
+use wire::{Cause, Level};
 
 use super::sticky_words::{Frame, Task, Verdict};
 use crate::frames::Pairs;

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use wire::level4::Level;
+use wire::Level;
 
 use super::case::Case;
 use super::{cases, dead_connections, defaults, level2, level3, level4, sticky_cases};

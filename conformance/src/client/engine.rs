@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use wire::level3::Request;
-use wire::level4::Level;
+use wire::{Level, Request};
 
 use super::calls::{Call, seconds};
 use super::case::{ACQUIRE_ALL_WAIT_S, Case, Outcome, PLAIN, Role, Server, Sign, Step};

@@ -3,7 +3,7 @@
 //! Some of these duties need no new frame. They belong to level 3 because a released client of
 //! level 2 must keep passing the cases of its level.
 
-use wire::level3::Cause;
+use wire::Cause;
 
 use super::case::Answer::{Grant, Refuse};
 use super::case::Outcome::{Busy, Granted, Indeterminate, Lost, NotCurrent, Released};

@@ -1,7 +1,7 @@
 //! The cases for clients of level 4. In every case, an attribute below that level is a malformed
 //! frame.
 
-use wire::level3::Cause;
+use wire::Cause;
 
 use super::case::Answer::{Grant, Refuse};
 use super::case::Outcome::{Failed, Granted, OldServer, Refused, Working};

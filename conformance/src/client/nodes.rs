@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wire::level3::{self, Reason, Reply, Request};
-use wire::level4::{Attributes, Envelope, Level, decode_request, encode_reply};
-use wire::{AuthToken, Decode, Nonce, Owner, decode_line, verify};
+use wire::envelope::{decode_request, encode_reply};
+use wire::{
+    Attributes, AuthToken, Decode, Envelope, Level, Nonce, Owner, Reason, Reply, Request,
+    decode_line, verify,
+};
 
 use super::case::{Role, Server, UNLISTED_LEADER};
 use super::event::{Action, Output, SessionId};
@@ -125,9 +127,9 @@ impl Nodes {
         }
     }
 
-    /// Returns a node's `H`. [`Self::send`] fills in a level above 3.
+    /// Returns a node's `H`.
     pub(super) fn offer(&self, node: usize) -> Reply {
-        Envelope::offer(self.level(node)).message
+        Reply::Level(self.level(node))
     }
 
     /// Adds the attributes to a reply, if its request had any.
@@ -284,13 +286,13 @@ impl Nodes {
         while session.stage == Stage::Open {
             // What came together with a hello was sent before its answer, so the level stays.
             match decode_request(&session.input, level) {
-                level3::Decode::Complete(request, consumed) => {
+                wire::Decode::Complete(request, consumed) => {
                     session.input.drain(..consumed);
                     session.pinged |= request.message == Request::Ping;
                     requests.push(request);
                 }
-                level3::Decode::Incomplete(_) => break,
-                level3::Decode::Refused(reason) => {
+                wire::Decode::Incomplete(_) => break,
+                wire::Decode::Refused(reason) => {
                     let bytes = session.input.escape_ascii();
                     return Err(format!(
                         "it sent a malformed frame ({reason} at level {}): {bytes}",
@@ -371,13 +373,10 @@ impl Nodes {
                 session.answered = session.answered.max(Some(came_at));
             }
             Reply::Level(level) => {
-                session.offered = Some((*level).into());
-                let server = self.nodes[node - 1].server;
-                if server >= Server::Level4 {
-                    session.offered = Some(Level::Four);
-                    let level = if server == Server::Future { 5 } else { 4 };
-                    out.saw(format_args!("node {node} > {id}: level {level}"));
-                    return out.write(id, vec![b'H', level, b'\n']);
+                session.offered = Some(*level);
+                if self.nodes[node - 1].server == Server::Future {
+                    out.saw(format_args!("node {node} > {id}: level 5"));
+                    return out.write(id, vec![b'H', 5, b'\n']);
                 }
             }
             _ => {}

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wire::level3::{Run, RunStep, STICKY_SECONDS_MAX};
+use wire::{Run, RunStep, STICKY_SECONDS_MAX};
 
 use super::event::Failure;
 

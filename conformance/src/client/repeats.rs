@@ -13,8 +13,7 @@
 use std::collections::HashSet;
 use std::mem::{Discriminant, discriminant};
 
-use wire::level3::Request;
-use wire::{Key, Token};
+use wire::{Key, Request, Token};
 
 use super::calls::Calls;
 use super::event::Failure;

@@ -11,8 +11,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::{Mutex, OnceCell, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use wire::level3::Claim;
-use wire::level4::Level;
+use wire::{Claim, Level};
 
 use super::case::Case;
 use super::engine::{Engine, Progress};

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wire::level3::{self, Cause, HELLO_KEY, Reply, Request, Withdraw};
-use wire::level4::{Attributes, Envelope, Level, encode_reply};
-use wire::{Key, Owner, Token};
+use wire::envelope::encode_reply;
+use wire::{
+    Attributes, Cause, Envelope, HELLO_KEY, Key, Level, Owner, Reply, Request, Token, Withdraw,
+};
 
 use super::calls::{self, Calls, RequestState};
 use super::case::{Answer, Op, Role, Server};
@@ -93,9 +94,9 @@ impl Service {
         if self.nodes.may_mislead(session) {
             self.repeats.record(node, &request, &self.calls);
         }
-        let count = self.requests.entry(request.level().into()).or_default();
+        let count = self.requests.entry(request.level()).or_default();
         *count += 1;
-        if request.level() > level3::Level::One && *count > REQUESTS_MAX {
+        if request.level() > wire::Level::One && *count > REQUESTS_MAX {
             return Err(format!("it sent more than {REQUESTS_MAX} requests: a busy loop").into());
         }
         if let Some(owner) = self.check_owner(session, &request)?
@@ -237,7 +238,7 @@ impl Service {
     fn claim(
         &mut self,
         session: SessionId,
-        claimed: &level3::Acquire,
+        claimed: &wire::ClaimedAcquire,
         holder: Option<&str>,
         out: &mut Output,
     ) -> Result<(), Failure> {
@@ -306,7 +307,7 @@ impl Service {
         &mut self,
         session: SessionId,
         acquire: &wire::Acquire,
-        claimed: Option<&level3::Acquire>,
+        claimed: Option<&wire::ClaimedAcquire>,
         out: &mut Output,
     ) -> Result<(), Failure> {
         let node = self.nodes.node_of(session);

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use wire::level3::{Cause, Claim, Label, Limit, Reply, Request, RunStep, StickForm, StickyLease};
-use wire::{Key, Owner, Token};
+use wire::{
+    Cause, Claim, Key, Label, Limit, Owner, Reply, Request, RunStep, StickForm, StickyLease, Token,
+};
 
 use super::event::{Failure, SessionId};
 use super::once_options::OnceOptions;

@@ -1,6 +1,6 @@
 //! The cases for sticky locks and runs, which need level 3.
 
-use wire::level3::Cause::{self, Ended, HeldByName, StickyLimit};
+use wire::{Cause, Cause::Ended, Cause::HeldByName, Cause::StickyLimit};
 
 use super::case::Answer::{Grant, Refuse};
 use super::case::Outcome::{

@@ -1,7 +1,7 @@
 //! The words in which the cases for sticky locks and runs are written. A call's key is its name.
 
 use serde_json::{Value, json};
-use wire::level3::Cause;
+use wire::Cause;
 
 use super::once_options::OnceOptions;
 

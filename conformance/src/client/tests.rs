@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wire::level3::{self, Claim, Label, Limit};
 use wire::{
-    Acquire, AuthToken, Decode, Lease, Owner, Release, Request, Token, Wait, decode_challenge,
-    digest, encode_request,
+    Acquire, AuthToken, Claim, Decode, Label, Lease, Limit, Owner, Release, Request, Token, Wait,
+    decode_challenge, digest, encode_request,
 };
 
 use super::case::{Role, Step};
@@ -117,11 +116,11 @@ impl Client {
     fn attempt(&mut self, session: SessionId, key: u8, attempt: u32) -> Result<Progress, Failure> {
         let mut send = |request| {
             let mut bytes = Vec::new();
-            level3::encode_request(&request, &mut bytes);
+            wire::encode_request(&request, &mut bytes);
             self.event(Event::Received { session, bytes })
         };
-        send(level3::Request::Hello)?;
-        send(level3::Request::Claim(level3::Acquire {
+        send(wire::Request::Hello)?;
+        send(wire::Request::Claim(wire::ClaimedAcquire {
             wait: Wait(60),
             lease: Lease::from_seconds(30).expect("it is a lease"),
             owner: Owner(attempt.into()),

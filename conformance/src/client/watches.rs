@@ -5,9 +5,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use wire::level2::Holders;
-use wire::level3::{Holder, LABEL_BYTES_MAX, Reply, Version, Watch};
-use wire::{Key, Token};
+use wire::{Holder, Holders, Key, LABEL_BYTES_MAX, Reply, Token, Version, Watch};
 
 use super::calls::{Calls, seconds};
 use super::event::SessionId;
@@ -71,7 +69,7 @@ impl Watches {
         let mut answers = Vec::new();
         for pending in std::mem::take(&mut self.pending) {
             let holders = self.state(pending.watch.key.as_str(), calls);
-            if holders.version == pending.watch.after && now < pending.expires_at {
+            if holders.version() == pending.watch.after && now < pending.expires_at {
                 self.pending.push(pending);
                 continue;
             }
@@ -79,7 +77,7 @@ impl Watches {
             self.sent.push((key.clone(), Arc::clone(&holders)));
             let reply = Reply::Holders {
                 owner,
-                holders: Arc::new((&*holders).into()),
+                holders,
                 key,
             };
             answers.push((pending.session, reply));
@@ -96,9 +94,9 @@ impl Watches {
 
 /// Returns the list that an adapter must report for this state.
 pub(super) fn as_reported(state: &Holders) -> Vec<ReportedHolder> {
-    let holders = state.holders.iter().map(|holder| ReportedHolder {
-        token: holder.token.to_string(),
-        label: holder.label.to_string(),
+    let holders = state.iter().map(|(token, label)| ReportedHolder {
+        token: token.to_string(),
+        label: label.to_owned(),
     });
     holders.collect()
 }
@@ -116,5 +114,6 @@ fn state(mut holders: Vec<Holder>) -> Arc<Holders> {
     }
     // Never 0, and negative for a client that reads it as signed.
     let version = Version(hasher.finish() | 1 << 63);
-    Arc::new(Holders { version, holders })
+    let holders = holders.iter().map(|it| (it.token, it.label.as_str()));
+    Arc::new(Holders::new(version, holders))
 }

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{self, Holder, Limit, Reply};
-use wire::{Acquire, Key, Token};
+use wire::{Acquire, Holder, Key, Limit, Reply, Token};
 
 use crate::clock::at_least;
 
@@ -15,7 +14,7 @@ pub(super) struct Call {
     /// The fields that `A` and `a` share.
     pub(super) request: Acquire,
     /// The whole request, if it is an `a`.
-    pub(super) claimed: Option<level3::Acquire>,
+    pub(super) claimed: Option<wire::ClaimedAcquire>,
     pub(super) sent_at: Instant,
     grant: Option<Grant>,
 }
@@ -34,7 +33,7 @@ pub(super) struct Calls(BTreeMap<&'static str, Call>);
 
 impl Call {
     /// Makes a call whose request is about to be sent.
-    pub(super) fn new(on: usize, request: Acquire, claimed: Option<level3::Acquire>) -> Self {
+    pub(super) fn new(on: usize, request: Acquire, claimed: Option<wire::ClaimedAcquire>) -> Self {
         Self {
             on,
             request,
@@ -71,7 +70,7 @@ impl Calls {
     }
 
     /// Returns the `a` of a call.
-    pub(super) fn claimed(&self, name: &str) -> &level3::Acquire {
+    pub(super) fn claimed(&self, name: &str) -> &wire::ClaimedAcquire {
         self.get(name)
             .claimed
             .as_ref()

@@ -3,8 +3,7 @@
 //! A call is one acquire and what follows it. Cases name calls by letters and connections by
 //! numbers. A connection is opened by the first step that uses it.
 
-use wire::level3::{Cause, RunStep};
-use wire::level4::Level;
+use wire::{Cause, Level, RunStep};
 
 use crate::frames::Pairs;
 

@@ -5,9 +5,11 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use wire::level3::{self, Reply, Request, encode_request};
-use wire::level4::{Envelope, decode_reply};
-use wire::{AuthToken, Decode, Nonce, Token, decode_challenge, digest};
+use wire::envelope::decode_reply;
+use wire::{
+    AuthToken, Decode, Envelope, Nonce, Reply, Request, Token, decode_challenge, digest,
+    encode_request,
+};
 
 /// The time limit for everything that the server has to do at once. The machine may be busy.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -79,15 +81,15 @@ impl Connection {
         let answer = async {
             loop {
                 match decode_reply(&self.input) {
-                    level3::Decode::Complete(reply, consumed) => {
+                    wire::Decode::Complete(reply, consumed) => {
                         self.input.drain(..consumed);
                         if !matches!(reply.message, Reply::Leader(_)) {
                             return Ok(Some(reply));
                         }
                         continue;
                     }
-                    level3::Decode::Incomplete(_) => {}
-                    level3::Decode::Refused(reason) => {
+                    wire::Decode::Incomplete(_) => {}
+                    wire::Decode::Refused(reason) => {
                         let bytes = self.input.escape_ascii();
                         return Err(format!("a malformed frame ({reason}): {bytes}"));
                     }

@@ -1,6 +1,6 @@
 //! The cases for a server of level 2. Connection 1 acquires, 2 waits, 3 releases, and 4 watches.
 
-use wire::level3::Cause;
+use wire::Cause;
 
 use super::case::Step::{
     Claim, ClaimAndWithdraw, Denied, Follower, Granted, Hello, Holders, Malformed, Moved,

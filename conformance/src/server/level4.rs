@@ -1,6 +1,6 @@
 //! The cases for a server of level 4. Every case fails on attributes that were not asked for.
 
-use wire::level3::Cause::Forbidden;
+use wire::Cause::Forbidden;
 
 use super::case::Step::{Carried, Claim, Denied, Granted, Message, With};
 use super::case::{Ask, Case, Step};

@@ -3,9 +3,7 @@
 use std::io;
 
 use tokio::time::Instant;
-use wire::AuthToken;
-use wire::level3::{Reply, Request};
-use wire::level4::Level;
+use wire::{AuthToken, Level, Reply, Request};
 
 use super::connection::{ANSWER_TIMEOUT, Connection};
 
@@ -70,9 +68,9 @@ impl Nodes {
 async fn level(address: &str, auth_token: &AuthToken) -> Result<Level, String> {
     let mut connection = Connection::open(address, auth_token).await?;
     let answer = connection.ask(&Request::Hello).await?;
-    match answer.as_ref().map(|it| (it.offered(), &it.message)) {
-        Some((Some(level), _)) => Ok(level),
-        Some((_, Reply::NotCurrent { .. })) => Ok(Level::One),
+    match answer.as_ref().map(|it| &it.message) {
+        Some(Reply::Level(level)) => Ok(*level),
+        Some(Reply::NotCurrent { .. }) => Ok(Level::One),
         _ => Err(format!("{address} answers a hello with {answer:?}")),
     }
 }

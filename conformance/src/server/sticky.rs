@@ -1,7 +1,6 @@
 //! The cases for sticky grants and runs. No lease is above 250 s, so they need no further right.
 
-use wire::level3::Cause::HeldByName;
-use wire::level3::RunStep::{Begin, BeginAtMostOnce, Finish};
+use wire::{Cause::HeldByName, RunStep::Begin, RunStep::BeginAtMostOnce, RunStep::Finish};
 
 use super::case::Step::{
     Claim, Denied, Granted, Malformed, Pause, Queued, Release, Released, Run, Stick, Unstick,

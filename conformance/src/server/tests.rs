@@ -21,7 +21,9 @@ async fn serve(mut stream: TcpStream, number: u8, answer: Answer) {
             input.drain(..=end);
             is_proven = true;
         }
-        while is_proven && let Decode::Complete(request, consumed) = decode_request(&input) {
+        while is_proven
+            && let Decode::Complete(request, consumed) = decode_request(&input, wire::Level::One)
+        {
             input.drain(..consumed);
             count += 1;
             let mut output = Vec::new();
@@ -73,6 +75,7 @@ fn grant(request: Request, token: u64) -> Reply {
             token: release.token,
             key: release.key,
         },
+        other => panic!("{other:?} in a case of level 1"),
     }
 }
 
@@ -94,7 +97,7 @@ async fn a_lock_with_two_holders_is_found() {
     let found = fault("lease-over", |request, _| {
         let token = match &request {
             Request::Acquire(asked) => asked.owner.0,
-            Request::Release(_) => 0,
+            _ => 0,
         };
         grant(request, token)
     });

@@ -23,8 +23,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Cause, HolderName, Reply};
-use wire::{Key, Lease, Owner, Wait};
+use wire::{Cause, HolderName, Key, Lease, Owner, Reply, Wait};
 
 use super::admission::CountedAs;
 use super::event::SessionId;

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use wire::level4::Level;
+use wire::Level;
 
 use super::keys::ReleaseProgress;
 use super::serving::{BatchInFlight, RequestKind, Serving, TableRequest};

@@ -7,9 +7,7 @@ use crate::feed::{Activation, LeaderEpoch, Status};
 use crate::history::Waited;
 use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::{Applicant, Applied, Tenure};
-use wire::level3::{Reason, Reply, Request};
-use wire::level4::Envelope;
-use wire::{Key, Owner, Token};
+use wire::{Envelope, Key, Owner, Reason, Reply, Request, Token};
 
 /// One authenticated client connection of this process; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

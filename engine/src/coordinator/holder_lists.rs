@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use wire::Key;
-use wire::level3::{Holders, Version};
+use wire::{Holders, Key, Version};
 
 use super::keys::Keys;
 use crate::lock_table::{chain, text_hash};

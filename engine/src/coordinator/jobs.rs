@@ -1,8 +1,7 @@
 //! The coordinator's part in the state of jobs. The lock table keeps that state, and no decision
 //! depends on it, so there is no mirror: this module translates between attributes and commands.
 
-use wire::Key;
-use wire::level4::{Attributes, GRACE_SECONDS_DEFAULT, Level, TIME_MAX, name};
+use wire::{Attributes, GRACE_SECONDS_DEFAULT, Key, Level, TIME_MAX, name};
 
 use super::options::Options;
 use super::run_warnings::CallTiming;

@@ -13,8 +13,7 @@ use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-use wire::level3::{Claim, HolderName, Limit};
-use wire::{Key, Token};
+use wire::{Claim, HolderName, Key, Limit, Token};
 
 use super::admission::Gate;
 use super::waiters::{Place, Waiter, WaiterId, Waiters};

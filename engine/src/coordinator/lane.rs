@@ -14,9 +14,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Cause, Renew, Reply, Withdraw};
-use wire::level4::Envelope;
-use wire::{Key, Release, Token};
+use wire::{Cause, Envelope, Key, Release, Renew, Reply, Token, Withdraw};
 
 use super::event::{Effect, SessionId};
 use super::keys::{MirroredGrant, ReleaseProgress};

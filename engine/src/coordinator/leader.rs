@@ -1,6 +1,6 @@
 //! The leader's address, as sessions are told it: by an `L`, and in the refusal of a request.
 
-use wire::level3::{Reason, Reply};
+use wire::{Reason, Reply};
 
 use super::event::{Effect, SessionId};
 use super::sessions::Sessions;

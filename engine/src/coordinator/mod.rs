@@ -96,9 +96,7 @@ mod watches;
 use std::iter::repeat_n;
 use std::sync::Arc;
 
-use wire::level3::{Reason, Reply, Request};
-use wire::level4::{Envelope, Level};
-use wire::{Key, Token};
+use wire::{Envelope, Key, Level, Reason, Reply, Request, Token};
 
 use crate::feed::{Activation, LeaderEpoch, Status};
 use crate::lock_table::{Applicant, Batch};
@@ -450,7 +448,7 @@ impl Coordinator {
         }
         let is_greeted = |id: &SessionId| self.sessions.get(*id).is_some_and(|open| open.greeted);
         let greeted = self.sessions.open_ids().filter(is_greeted);
-        effects.extend(greeted.map(|id| Effect::Reply(id, Envelope::offer(level))));
+        effects.extend(greeted.map(|id| Effect::Reply(id, Reply::Level(level).into())));
     }
 
     fn request(
@@ -474,7 +472,7 @@ impl Coordinator {
             // On any node, and without an effect on later requests.
             _ if matches!(request.message, Request::Hello) => {
                 session.greeted = true;
-                effects.push(Effect::Reply(id, Envelope::offer(self.level)));
+                effects.push(Effect::Reply(id, Reply::Level(self.level).into()));
                 return;
             }
             _ if request.level() > offered => {

@@ -18,8 +18,7 @@
 //! exact. So a deposed leader decides nothing, and neither does a grant that changed on the way. A
 //! request that must change nothing sends a release of no token through the log.
 
-use wire::Key;
-use wire::level3::{Cause, HolderName, Reply};
+use wire::{Cause, HolderName, Key, Reply};
 
 use super::keys::MirroredGrant;
 use super::lane::NO_TOKEN;

@@ -6,8 +6,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Cause, Label, Reply, Run};
-use wire::level4::{Attributes, Envelope};
+use wire::{Attributes, Cause, Envelope, Label, Reply, Run};
 
 use super::event::{Effect, Naming, SessionId};
 use super::lane::{is_allowed, refuse};

@@ -10,15 +10,13 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use wire::level3::{Cause, Reply, Request, RunStep};
-use wire::level4::name::{
-    AT, BAD_ATTRIBUTE, CAUSE, DETAILS, DUE, FOREVER, GRACE, LATE, MAX_ATTEMPTS, MESSAGE, NEXT, NOW,
-    OUTCOME, PEEK, REASON, RETRY, SCHEDULE, TICK, TZ, UNKNOWN_ATTRIBUTE, URGENT,
+use wire::{
+    ATTEMPTS_MAX, Attributes, Cause, Envelope, GRACE_SECONDS_MAX, Key, Owner, REASON_BYTES_MAX,
+    Reply, Request, RunOutcome, RunStep, TIME_MAX, name::AT, name::BAD_ATTRIBUTE, name::CAUSE,
+    name::DETAILS, name::DUE, name::FOREVER, name::GRACE, name::LATE, name::MAX_ATTEMPTS,
+    name::MESSAGE, name::NEXT, name::NOW, name::OUTCOME, name::PEEK, name::REASON, name::RETRY,
+    name::SCHEDULE, name::TICK, name::TZ, name::UNKNOWN_ATTRIBUTE, name::URGENT,
 };
-use wire::level4::{
-    ATTEMPTS_MAX, Attributes, Envelope, GRACE_SECONDS_MAX, REASON_BYTES_MAX, RunOutcome, TIME_MAX,
-};
-use wire::{Key, Owner};
 
 use crate::lock_table::{RunExtras, Tick, WallTime};
 

@@ -5,9 +5,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Cause, Reason, Reply};
-use wire::level4::{Attributes, Envelope, Level, name};
-use wire::{Key, Token};
+use wire::{Attributes, Cause, Envelope, Key, Level, Reason, Reply, Token, name};
 
 use super::admission::CountedAs;
 use super::event::{Effect, SessionId};

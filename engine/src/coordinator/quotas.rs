@@ -16,8 +16,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use wire::Key;
-use wire::level3::Limit;
+use wire::{Key, Limit};
 
 use super::admission::CountedAs;
 use super::waiters::Waiter;

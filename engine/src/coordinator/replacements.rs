@@ -14,8 +14,7 @@
 //!
 //! All this is decided here, because older nodes apply the same log and must get the same outcomes.
 
-use wire::level3::{Claim, Limit};
-use wire::{Key, Token};
+use wire::{Claim, Key, Limit, Token};
 
 use super::outcomes::Answer;
 use super::serving::Serving;

@@ -3,7 +3,7 @@
 //! Handles: *runs that are lost or doubled in silence,* because callers disagree about the schedule
 //! or the time. The leader decides and words it, so that all clients give the same warning.
 
-use wire::level4::GRACE_SECONDS_DEFAULT;
+use wire::GRACE_SECONDS_DEFAULT;
 
 use super::options::Options;
 use crate::lock_table::{AHEAD_SECONDS_MAX, Change, Verdict};

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use wire::level3::{Cause, Claim, HolderName, Limit, Renew, Reply, StickyLease, Withdraw};
-use wire::level4::Level;
-use wire::{Key, Owner, Token};
+use wire::{
+    Cause, Claim, HolderName, Key, Level, Limit, Owner, Renew, Reply, StickyLease, Token, Withdraw,
+};
 
 use super::admission::{Admission, CountedAs, Limits};
 use super::cluster_clock::{ClusterClock, IDLE_STAMP_NANOS_MAX, STAMP_NANOS_MAX};

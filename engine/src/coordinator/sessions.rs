@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wire::level3::{Reason, Reply};
+use wire::{Reason, Reply};
 
 use super::event::{Effect, SessionId};
 use super::waiters::WaiterId;

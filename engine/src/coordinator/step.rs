@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use wire::Key;
-use wire::level3::Reply;
-use wire::level4::Envelope;
+use wire::{Envelope, Key, Reply};
 
 use super::event::{Effect, SessionId};
 use super::sessions::Sessions;

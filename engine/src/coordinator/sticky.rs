@@ -17,11 +17,10 @@
 
 use std::sync::Arc;
 
-use wire::level3::{
-    Cause, Claim, Label, Limit, Reply, Run, Stick, StickForm, StickyLease, Unstick,
+use wire::{
+    Cause, Claim, Envelope, Key, Label, Level, Limit, Owner, Reply, Run, Stick, StickForm,
+    StickyLease, Token, Unstick,
 };
-use wire::level4::{Envelope, Level};
-use wire::{Key, Owner, Token};
 
 use super::event::SessionId;
 use super::jobs::{run_attributes, run_details};

@@ -19,8 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wire::level3::{Claim, HolderName, Limit};
-use wire::{Key, Lease, Owner};
+use wire::{Claim, HolderName, Key, Lease, Limit, Owner};
 
 use super::admission::CountedAs;
 use super::event::SessionId;

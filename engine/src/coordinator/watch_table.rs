@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wire::level3::Version;
-use wire::{Key, Owner};
+use wire::{Key, Owner, Version};
 
 use super::event::SessionId;
 use super::sessions::WatchId;

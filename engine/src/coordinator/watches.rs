@@ -21,8 +21,7 @@
 
 use std::sync::Arc;
 
-use wire::Key;
-use wire::level3::{Cause, Holders, Reply, Watch};
+use wire::{Cause, Holders, Key, Reply, Watch};
 
 use super::event::SessionId;
 use super::holder_lists::is_long_list;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
-use wire::level3::{Claim, Label, Limit};
+use wire::{Claim, Label, Limit};
 
 use crate::identity::NAME_BYTES_MAX;
 
@@ -62,7 +62,7 @@ impl Applicant {
     }
 
     /// Describes an acquire of level 2 by the identity with this name.
-    pub fn claiming(identity: &str, acquire: &wire::level3::Acquire) -> Self {
+    pub fn claiming(identity: &str, acquire: &wire::ClaimedAcquire) -> Self {
         let label = acquire.label.as_str();
         Self {
             limit: acquire.limit,

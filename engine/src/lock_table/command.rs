@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wire::level3::{Claim, HolderName, Limit};
-use wire::level4::RunOutcome;
-use wire::{Key, Lease, Token};
+use wire::{Claim, HolderName, Key, Lease, Limit, RunOutcome, Token};
 
 use super::applicant::Applicant;
 use super::run_details::{Recorded, RunDetails, Verdict};

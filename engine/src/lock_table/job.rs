@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wire::level3::HolderName;
-use wire::level4::RunOutcome;
-use wire::{Key, Token};
+use wire::{HolderName, Key, RunOutcome, Token};
 
 use super::command::Stamp;
 use super::ordering::{Failure, Order, OrderedStep};

@@ -15,9 +15,7 @@
 
 use std::sync::Arc;
 
-use wire::Key;
-use wire::level3::RunKey;
-use wire::level4::RunOutcome;
+use wire::{Key, RunKey, RunOutcome};
 
 use super::LockTable;
 use super::command::{Held, Lock, Stamp};

@@ -67,8 +67,7 @@ mod tests;
 use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
-use wire::level3::{Claim, Limit};
-use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
+use wire::{Claim, Key, LEASE_SECONDS_MAX, Lease, Limit, Token};
 
 pub use applicant::Applicant;
 pub(crate) use applicant::fits;

@@ -18,7 +18,7 @@
 //! None of this refuses or skips a run: a leader with a wrong clock raises alerts, but stops none.
 
 use serde::{Deserialize, Serialize};
-use wire::level4::RunOutcome;
+use wire::RunOutcome;
 
 use super::run_details::{DueChange, RunDetails, WallTime};
 use super::run_extras::{Tick, tick_in_id};

@@ -14,8 +14,7 @@
 //! The reserve only adds room, so no request is refused that an earlier format version granted.
 //! Replicas apply these numbers, so other values need a new format version.
 
-use wire::Key;
-use wire::level3::STICKY_GRANTS_MAX;
+use wire::{Key, STICKY_GRANTS_MAX};
 
 use super::grants::Grants;
 

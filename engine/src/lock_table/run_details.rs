@@ -2,7 +2,7 @@
 //! `jobs`.
 
 use serde::{Deserialize, Serialize};
-use wire::level4::RunOutcome;
+use wire::RunOutcome;
 
 /// Seconds from 1970 on a caller's or a leader's clock. The table never decides by it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! The vocabulary that format version 5 adds to the steps of a run. Its rules are in `ordering`.
 
 use serde::{Deserialize, Serialize};
-use wire::level4::RunOutcome;
+use wire::RunOutcome;
 
 use super::run_details::WallTime;
 

@@ -14,9 +14,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Limit, RECORD_HOLDER, RunStep};
-use wire::level4::RunOutcome;
-use wire::{Lease, Token};
+use wire::{Lease, Limit, RECORD_HOLDER, RunOutcome, RunStep, Token};
 
 use super::command::{Change, Grant, Held, Lock};
 use super::endings::End;

@@ -4,7 +4,7 @@
 //! others, and the grant fits only if they are fewer than its limit. So a slot is below its
 //! holder's limit, whatever limits the others have.
 
-use wire::level3::{HOLDERS_MAX, Limit};
+use wire::{HOLDERS_MAX, Limit};
 
 /// The number of a grant among the current ones of its key, from 0.
 pub type Slot = u16;

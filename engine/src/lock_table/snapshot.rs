@@ -17,9 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wire::level3::LABEL_BYTES_MAX;
-use wire::level4::REASON_BYTES_MAX;
-use wire::{KEY_BYTES_MAX, Key, Lease, Token};
+use wire::{KEY_BYTES_MAX, Key, LABEL_BYTES_MAX, Lease, REASON_BYTES_MAX, Token};
 
 use super::applicant::Applicant;
 use super::command::{Grant, Held, Stamp};
@@ -557,7 +555,7 @@ mod tests {
         let sticky = Tenure::Sticky(crate::lock_table::Sticky {
             holder: "once".parse().unwrap(),
             lease: 300.try_into().unwrap(),
-            writer: Some((crate::testscripts::claim(9), wire::level3::RunStep::Finish)),
+            writer: Some((crate::testscripts::claim(9), wire::RunStep::Finish)),
             recorded: None,
         });
         let reserving = Tenure::Reserving("a@1".parse().unwrap());
@@ -612,7 +610,7 @@ mod tests {
         let mut table = LockTable::from(shared_image());
         table.active_keys_max = Some(3);
         let run = RunCommand {
-            step: wire::level3::RunStep::Finish,
+            step: wire::RunStep::Finish,
             job: "a".parse().unwrap(),
             token: Token::new(1),
             claim: crate::testscripts::claim(1),

@@ -12,8 +12,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Claim, HolderName, Label, StickyLease};
-use wire::{Key, Token};
+use wire::{Claim, HolderName, Key, Label, StickyLease, Token};
 
 use super::command::{Change, Held, Stamp};
 use super::endings::End;

@@ -1,8 +1,7 @@
 //! The replicated vocabulary of sticky grants and runs. Their rules are in `sticky` and `runs`.
 
 use serde::{Deserialize, Serialize};
-use wire::level3::{Claim, HolderName, Label, RECORD_HOLDER, RunStep, StickyLease};
-use wire::{Key, Token};
+use wire::{Claim, HolderName, Key, Label, RECORD_HOLDER, RunStep, StickyLease, Token};
 
 use super::run_details::Recorded;
 

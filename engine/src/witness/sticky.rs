@@ -2,8 +2,7 @@
 //! holder of a job writes its record, nothing but a record skips a run, and a run has no more
 //! attempts than its record allows.
 
-use wire::level3::{Claim, HolderName, RECORD_HOLDER, RunStep};
-use wire::{Key, Token};
+use wire::{Claim, HolderName, Key, RECORD_HOLDER, RunStep, Token};
 
 use super::{HeldKey, Witness};
 use crate::lock_table::{Change, Lock, Refusal, RunCommand, RunDetails, Stamp, StickCommand};

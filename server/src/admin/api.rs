@@ -20,7 +20,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use wire::level3::Limit;
+use wire::Limit;
 
 /// The beginning of a path that is meant for the leader.
 pub const LEADER_PREFIX: &str = "/leader";

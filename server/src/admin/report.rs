@@ -13,8 +13,7 @@ use raft::node::{Metrics, Notice, Notices, Overview};
 use support::admission::ConnectionSlots;
 use support::reloadable::Reloadable;
 use tokio::time::{sleep, timeout};
-use wire::level3::HOLDERS_MAX;
-use wire::{Key, Token};
+use wire::{HOLDERS_MAX, Key, Token};
 
 use crate::conditions::files::{FileNotice, FileNotices};
 use crate::driver::{DriverReport, KeyUsage};

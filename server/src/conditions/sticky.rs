@@ -7,7 +7,7 @@
 
 use engine::lock_table::{Census, JOBS_MAX};
 use raft::node::{Notices, Topic};
-use wire::level3::STICKY_GRANTS_MAX;
+use wire::STICKY_GRANTS_MAX;
 
 use crate::identities::Identities;
 

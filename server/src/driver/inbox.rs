@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use engine::coordinator::SessionId;
 use support::clock::Clock;
 use tokio::sync::{Semaphore, mpsc, watch};
-use wire::level3::{Reason, Request};
-use wire::level4::{Envelope, Level};
-use wire::{Key, Token};
+use wire::{Envelope, Key, Level, Reason, Request, Token};
 
 use super::outbox::Outbox;
 use super::requesters::ProvenClient;

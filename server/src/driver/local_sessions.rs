@@ -12,8 +12,7 @@ use std::task::{Context, Poll};
 
 use engine::coordinator::{SessionId, uses_release_lane};
 use tokio::sync::mpsc::error::TrySendError;
-use wire::level3::{Reason, Reply, Request};
-use wire::level4::{Envelope, Level};
+use wire::{Envelope, Level, Reason, Reply, Request};
 
 use super::inbox::{Inbox, SessionMessage};
 use super::outbox::Outbox;

@@ -2,7 +2,7 @@
 
 use engine::coordinator::CoordinatorMetrics;
 use support::metrics::Histogram;
-use wire::level3::{Reason, Reply};
+use wire::{Reason, Reply};
 
 /// Bounds of commands in a batch; the last one is the most that there can be.
 const BATCH_COMMANDS: &[u64] = &[0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512];

@@ -65,8 +65,7 @@ use support::reloadable::Reloadable;
 use support::timer::LazyTimer;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
-use wire::level3::{Reason, Reply, Request};
-use wire::level4::{Envelope, Level};
+use wire::{Envelope, Level, Reason, Reply, Request};
 
 use crate::history::History;
 use crate::identities::Identities;

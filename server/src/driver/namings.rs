@@ -13,8 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use engine::coordinator::{AttributeRefusal, Event, Naming, SessionId};
 use support::machine::spawn_blocking;
 use tokio::task::JoinHandle;
-use wire::level3::Reply;
-use wire::level4::{Attributes, Envelope, name};
+use wire::{Attributes, Envelope, Reply, name};
 
 use crate::schedule::{NamedRun, ScheduleError, zone};
 

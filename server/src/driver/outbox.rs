@@ -18,9 +18,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 
-use wire::FRAME_BYTES_MAX;
-use wire::level3::Reply;
-use wire::level4::Envelope;
+use wire::{Envelope, LEVEL1_FRAME_BYTES_MAX, Reply};
 
 use super::stalls::reply_bytes;
 
@@ -207,13 +205,13 @@ fn is_short(reply: &Envelope<Reply>) -> bool {
         Reply::Run { label, .. } => label.as_str().len(),
         _ => 0,
     };
-    FRAME_BYTES_MAX + 1 + label_bytes + reply.attributes.frames().len() <= SHORT_REPLY_BYTES_MAX
+    LEVEL1_FRAME_BYTES_MAX + 1 + label_bytes + reply.attributes.frames().len()
+        <= SHORT_REPLY_BYTES_MAX
 }
 
 #[cfg(test)]
 mod tests {
-    use wire::Token;
-    use wire::level3::Reason;
+    use wire::{Reason, Token};
 
     use super::*;
 
@@ -256,7 +254,7 @@ mod tests {
     fn a_long_reply_shares_no_write_with_other_replies() {
         let holders = Reply::Holders {
             owner: wire::Owner(1),
-            holders: std::sync::Arc::new(wire::level3::Holders::new(wire::level3::Version(1), [])),
+            holders: std::sync::Arc::new(wire::Holders::new(wire::Version(1), [])),
             key: "job".parse().unwrap(),
         };
         let record = Reply::Run {
@@ -267,7 +265,7 @@ mod tests {
             label: "l".repeat(128).parse().unwrap(),
         };
         let with = |token, bytes| {
-            let attributes = wire::level4::Attributes::default();
+            let attributes = wire::Attributes::default();
             Envelope::new(reply(token), attributes.with("a", "v".repeat(bytes)))
         };
         for long in [holders.into(), record.into(), with(0, 128)] {

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::coordinator::SessionId;
-use wire::level3::{Reason, Reply};
-use wire::level4::Envelope;
-use wire::{Key, Token};
+use wire::{Envelope, Key, Reason, Reply, Token};
 
 use super::outbox::Outbox;
 use super::stalls::{self, CHECK_AFTER_BYTES, Stall, UnsentList, reply_bytes};

@@ -10,8 +10,7 @@ use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
 use engine::lock_table::{Census, JobListing, Listing, Lock, Summary};
 use support::task::boxed;
 use tokio::sync::{mpsc, oneshot};
-use wire::level4::Level;
-use wire::{Key, Token};
+use wire::{Key, Level, Token};
 
 use super::metrics::ReplyMetrics;
 use super::requesters::IdentityReport;

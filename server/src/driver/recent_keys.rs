@@ -3,8 +3,7 @@
 
 use std::collections::VecDeque;
 
-use wire::Key;
-use wire::level3::Reply;
+use wire::{Key, Reply};
 
 /// The size of the sample.
 const RECENT_KEYS_MAX: usize = 1024;

@@ -14,8 +14,7 @@ use engine::identity::{Denial, Requester, Right};
 use engine::lock_table::{Applicant, Tenure};
 use support::log_limiter::LogLimiter;
 use support::reloadable::Reloadable;
-use wire::level3::Reason;
-use wire::{AuthToken, Key, Token};
+use wire::{AuthToken, Key, Reason, Token};
 
 use crate::identities::Identities;
 

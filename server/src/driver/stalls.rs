@@ -10,8 +10,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use engine::coordinator::{SessionId, is_long_list};
-use wire::level3::{Holders, Reply};
-use wire::level4::Envelope;
+use wire::{Envelope, Holders, Reply};
 
 /// The maximum memory of the replies of all stalled sessions.
 const STALLED_BYTES_MAX: usize = 32 << 20;

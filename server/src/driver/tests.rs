@@ -5,8 +5,7 @@ use std::task::{Context, Waker};
 use engine::SingleNode;
 use support::clock::ManualClock;
 use tokio::time::timeout;
-use wire::level3::Reply;
-use wire::{Acquire, AuthToken, Lease, Owner, Release, Token, Wait};
+use wire::{Acquire, AuthToken, Lease, Owner, Release, Reply, Token, Wait};
 
 use super::*;
 
@@ -182,8 +181,8 @@ async fn the_namings_of_one_identity_do_not_hold_up_those_of_another() {
         &[1; 35],
         b"job -\n",
     ];
-    let decoded = wire::level4::decode_request(&frame.concat(), Level::Four);
-    let wire::level3::Decode::Complete(naming, _) = decoded else {
+    let decoded = wire::envelope::decode_request(&frame.concat(), Level::Four);
+    let wire::Decode::Complete(naming, _) = decoded else {
         panic!("{decoded:?}")
     };
     let mut calls = tokio::task::JoinSet::new();

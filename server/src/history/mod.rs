@@ -41,8 +41,7 @@ use std::time::UNIX_EPOCH;
 
 use engine::history::{AppliedBatch, End, Recorder, Timing, Waited};
 use engine::lock_table::{Lock, Stamp, Verdict};
-use wire::level4::RunOutcome;
-use wire::{Key, Token};
+use wire::{Key, RunOutcome, Token};
 
 pub use api::{ContendedKey, Contention, KeyHistory, Moment, PastGrant};
 

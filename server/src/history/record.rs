@@ -5,8 +5,7 @@
 
 use engine::history::End;
 use engine::lock_table::{Lock, Stamp, Tenure};
-use wire::Key;
-use wire::level3::RECORD_HOLDER;
+use wire::{Key, RECORD_HOLDER};
 
 use super::api::{NANOS_PER_MS, PastGrant};
 use super::timeline::Timeline;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use engine::lock_table::{
     ACTIVE_KEYS_MAX, Applicant, Batch, Command, LockTable, RunCommand, StickCommand,
 };
-use wire::level3::{Acquire, Claim, Limit, RunStep};
-use wire::{Lease, Owner, Wait};
+use wire::{Claim, ClaimedAcquire, Lease, Limit, Owner, RunStep, Wait};
 
 use super::ranking::table_bytes;
 use super::*;
@@ -116,7 +115,7 @@ fn lease() -> Lease {
 }
 
 fn acquire(name: &str, attempt: u32) -> Command {
-    let acquire = Acquire {
+    let acquire = ClaimedAcquire {
         wait: Wait(0),
         lease: lease(),
         owner: Owner(1),

@@ -10,9 +10,9 @@ use std::ops::RangeInclusive;
 use axum::extract::Query;
 use hyper::Uri;
 use serde_json::{Map, Value};
-use wire::level3::{CLAIM_BYTES, Claim, HOLDERS_MAX, Limit};
-use wire::level4::{Attributes, name};
-use wire::{LEASE_SECONDS_MAX, Lease, Wait};
+use wire::{
+    Attributes, CLAIM_BYTES, Claim, HOLDERS_MAX, LEASE_SECONDS_MAX, Lease, Limit, Wait, name,
+};
 
 use super::problem::{Code, Problem};
 use crate::input::duration::{self, Unit};

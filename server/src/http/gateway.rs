@@ -19,9 +19,9 @@ use support::task::boxed;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use wire::level3::{Limit, Reason, Reply, Request, Withdraw};
-use wire::level4::{Attributes, Envelope, Level, name};
-use wire::{Owner, Wait};
+use wire::{
+    Attributes, Envelope, Level, Limit, Owner, Reason, Reply, Request, Wait, Withdraw, name,
+};
 
 use super::metrics::HttpMetrics;
 use super::relay::{Caller, Follower};

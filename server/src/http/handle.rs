@@ -6,8 +6,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use wire::level3::{Claim, Label, RunKey, StickyLease};
-use wire::{Key, Token};
+use wire::{Claim, Key, Label, RunKey, StickyLease, Token};
 
 /// The first byte, so that the layout can change.
 const LAYOUT: u8 = 1;

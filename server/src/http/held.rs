@@ -15,8 +15,7 @@ use std::time::Duration;
 use engine::lock_table::Lock;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
-use wire::level3::{Holders, Limit, Reply, Request, Version, Watch};
-use wire::{Key, Token, Wait};
+use wire::{Holders, Key, Limit, Reply, Request, Token, Version, Wait, Watch};
 
 use super::gateway::{Gateway, OWNER};
 use super::problem::{Code, Holder, Named, Problem};

@@ -12,8 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use hyper::body::Bytes;
 use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use wire::Key;
-use wire::level3::{Holders, Version};
+use wire::{Holders, Key, Version};
 
 use super::problem::{Code, Problem};
 

@@ -17,9 +17,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use engine::coordinator::clean_reason;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use wire::level3::{Acquire, LABEL_BYTES_MAX, Limit, Reply, Request, Run, RunStep, Withdraw};
-use wire::level4::{Attributes, Envelope, RunOutcome, name};
-use wire::{Token, Wait};
+use wire::{
+    Attributes, ClaimedAcquire, Envelope, LABEL_BYTES_MAX, Limit, Reply, Request, Run, RunOutcome,
+    RunStep, Token, Wait, Withdraw, name,
+};
 
 use super::fields::{Fields, bad, draw_claim};
 use super::gateway::{Failure, Gateway, OWNER, Outcome, Undelivered, sure_millis, wait_after};
@@ -68,7 +69,7 @@ pub(super) async fn begin(
     }
     let (terms, due) = (&plan.terms, plan.attributes.parse::<u64>(name::DUE));
     let (key, claim) = (terms.key.job().clone(), draw_claim()?);
-    let request = Acquire {
+    let request = ClaimedAcquire {
         wait,
         lease,
         owner: OWNER,
@@ -148,7 +149,7 @@ pub(super) async fn begin(
 /// token, and the milliseconds of its lease from `started`.
 async fn acquire(
     grant: &mut Undelivered<'_>,
-    mut request: Acquire,
+    mut request: ClaimedAcquire,
     started: Instant,
 ) -> Result<(Token, u64), Problem> {
     let (gateway, caller, wait) = (grant.gateway, grant.caller, request.wait);

@@ -1,7 +1,6 @@
 //! Words the outcomes of a request that are no success.
 
-use wire::level3::{Cause, Reply};
-use wire::level4::{Attributes, name};
+use wire::{Attributes, Cause, Reply, name};
 
 use super::gateway::{Failure, Outcome};
 use super::problem::{Code, Problem};

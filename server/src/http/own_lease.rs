@@ -9,8 +9,7 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use wire::Lease;
-use wire::level3::HOLDERS_MAX;
+use wire::{HOLDERS_MAX, Lease};
 
 use super::handle::Handle;
 use crate::driver::Queries;

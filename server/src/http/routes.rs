@@ -11,9 +11,10 @@ use std::sync::Arc;
 use hyper::body::Bytes;
 use hyper::{Method, Uri};
 use serde_json::{Value, json};
-use wire::level3::{Acquire, Label, Limit, Renew, Reply, Request, Version, Watch, Withdraw};
-use wire::level4::{Envelope, name};
-use wire::{Key, Lease};
+use wire::{
+    ClaimedAcquire, Envelope, Key, Label, Lease, Limit, Renew, Reply, Request, Version, Watch,
+    Withdraw, name,
+};
 
 use super::fields::{Fields, draw_claim, parse_claim, refuse_query};
 use super::gateway::{Failure, Gateway, OWNER};
@@ -175,7 +176,7 @@ async fn acquire_with_claim(
     let attempt = fields.attempt()?;
     let (lease, claim) = (lease(fields)?, chosen.map_or_else(draw_claim, Ok)?);
     let (wait, limit) = (fields.wait()?, fields.limit()?);
-    let request = Request::Claim(Acquire {
+    let request = Request::Claim(ClaimedAcquire {
         wait,
         lease,
         owner: OWNER,

@@ -4,9 +4,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use wire::level3::{Label, Reply, Request, Run, RunKey, RunStep, STICKY_SECONDS_MAX, StickyLease};
-use wire::level4::{ATTEMPTS_MAX, Attributes, Envelope, GRACE_SECONDS_MAX, name};
-use wire::{Key, Token};
+use wire::{
+    ATTEMPTS_MAX, Attributes, Envelope, GRACE_SECONDS_MAX, Key, Label, Reply, Request, Run, RunKey,
+    RunStep, STICKY_SECONDS_MAX, StickyLease, Token, name,
+};
 
 use super::fields::{Fields, bad, draw_claim};
 use super::gateway::{Failure, Gateway, OWNER};

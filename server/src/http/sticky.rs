@@ -20,12 +20,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use wire::level3::{
-    Acquire, Cause, HolderName, Label, Named, Reply, Request, STICKY_SECONDS_MAX, Stick, StickForm,
-    StickyLease, Unstick, Withdraw,
+use wire::{
+    Attributes, Cause, ClaimedAcquire, Envelope, HolderName, Key, LEASE_SECONDS_MAX, Label, Lease,
+    Named, Reply, Request, STICKY_SECONDS_MAX, Stick, StickForm, StickyLease, Token, Unstick, Wait,
+    Withdraw, name,
 };
-use wire::level4::{Attributes, Envelope, name};
-use wire::{Key, LEASE_SECONDS_MAX, Lease, Token, Wait};
 
 use super::fields::{Fields, LEASE_SECONDS_DEFAULT, draw_claim};
 use super::gateway::{Failure, Gateway, OWNER, Outcome, Undelivered, sure_millis, wait_after};
@@ -72,7 +71,7 @@ pub(super) async fn acquire(
             answer => return acquired(answer, delay),
         }
         let claim = draw_claim()?;
-        let acquire = Acquire {
+        let acquire = ClaimedAcquire {
             wait: wait_left(),
             lease: short_lease(lease),
             owner: OWNER,

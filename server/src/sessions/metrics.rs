@@ -12,8 +12,7 @@ use std::sync::Arc;
 use rustls::AlertDescription;
 use support::log_limiter::LogLimiter;
 use support::metrics::Counter;
-use wire::AuthToken;
-use wire::level3::Reason;
+use wire::{AuthToken, Reason};
 
 use super::connection_quotas::{ConnectionQuotas, CountedConnection};
 use crate::identities::Identities;

@@ -1,8 +1,6 @@
 //! The bytes that a client has sent and that are not decoded yet, in a bounded buffer.
 
-use wire::HANDSHAKE_LINE_BYTES_MAX;
-use wire::level3::FRAME_BYTES_MAX;
-use wire::level4::ATTRIBUTES_BYTES_MAX;
+use wire::{ATTRIBUTES_BYTES_MAX, FRAME_BYTES_MAX, HANDSHAKE_LINE_BYTES_MAX};
 
 // A request is decoded together with its attributes.
 const _: () = assert!(ATTRIBUTES_BYTES_MAX + FRAME_BYTES_MAX < BUFFER_BYTES);

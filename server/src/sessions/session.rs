@@ -71,9 +71,8 @@ use support::timer::LazyTimer;
 use tokio::io::ReadBuf;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::task::unconstrained;
-use wire::level3::{Decode, Reason, Reply, Request};
-use wire::level4::{Envelope, Level, decode_request};
-use wire::{AuthToken, Key, Token};
+use wire::envelope::decode_request;
+use wire::{AuthToken, Decode, Envelope, Key, Level, Reason, Reply, Request, Token};
 
 use super::metrics::{ClientFailure, ServerMetrics};
 use super::probes::Probes;

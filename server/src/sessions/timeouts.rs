@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::SILENCE_MAX;
+use wire::SILENCE_MAX;
 
 use super::probes::{CHECK_PERIOD, FIRST_CHECK};
 

@@ -16,9 +16,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use engine::coordinator::is_long_list;
-use wire::level3::{Holders, Reply, encode_holders_head};
-use wire::level4::{Envelope, encode_reply};
-use wire::{Key, Token};
+use wire::envelope::encode_reply;
+use wire::{Envelope, Holders, Key, Reply, Token, encode_holders_head};
 
 use super::stream::{ACCEPTED_BYTES_MAX, ClientStream};
 use crate::driver::SHORT_REPLY_BYTES_MAX;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use client::{FOREVER, Token};
-use wire::level3::HolderName;
+use wire::HolderName;
 
 use super::claim_file::ClaimFile;
 use super::durations::{check_short_lease, parse_sticky_lease};

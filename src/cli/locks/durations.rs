@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use client::FOREVER;
-use wire::LEASE_SECONDS_MAX;
-use wire::level3::STICKY_SECONDS_MAX;
+use wire::{LEASE_SECONDS_MAX, STICKY_SECONDS_MAX};
 
 use crate::cli::error::CliError;
 use crate::input::duration::{self, Unit};

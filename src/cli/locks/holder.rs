@@ -9,8 +9,7 @@ use std::time::Duration;
 use client::{Client, Holder, Key, Label};
 use rustix::process::getuid;
 use tokio::time::timeout;
-use wire::level2::LABEL_BYTES_MAX;
-use wire::level3::HolderName;
+use wire::{HolderName, LABEL_BYTES_MAX};
 
 use super::inspect::{self, HeldKey, find};
 use crate::cli::admin_client::AdminClient;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use clap::Args;
 use serde::Serialize;
-use wire::level2::HOLDERS_MAX;
+use wire::HOLDERS_MAX;
 
 use super::list::{holder, identity, lease_and_left, list, warn_unless_leader};
 use crate::admin::{LOCKS_MAX, ListedLock, ListedSticky, ListedTerms};

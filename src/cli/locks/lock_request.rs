@@ -13,8 +13,7 @@ use client::{
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use wire::level2::{HOLDERS_MAX, Limit};
-use wire::level3::HolderName;
+use wire::{HOLDERS_MAX, HolderName, Limit};
 
 use super::durations::{parse_lease, parse_wait};
 use super::{holder, outage};

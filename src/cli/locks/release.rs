@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use client::{ReleaseOutcome, Token};
-use wire::level3::HolderName;
+use wire::HolderName;
 
 use super::claim_file;
 use super::forced_release::{self, ForcedReleaseArgs};

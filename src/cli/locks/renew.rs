@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::{Error, FOREVER, Token};
-use wire::level3::HolderName;
+use wire::HolderName;
 
 use super::acquire::{GrantFormat, print_grant};
 use super::claim_file;

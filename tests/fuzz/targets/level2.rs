@@ -2,8 +2,7 @@
 
 use std::fmt::Debug;
 
-use wire::level2::{self, Claim, Decode, Level, Reply, Request};
-use wire::{Key, Token};
+use wire::{Claim, Decode, Level, Reply, Request, Key, Token};
 
 use crate::naive::after_keep_alives;
 use crate::naive2::{self, Fields, Message};
@@ -23,27 +22,27 @@ pub fn compare(input: &[u8]) {
 /// Checks the request at the front of `input`. Returns its length, if it is complete.
 fn request(input: &[u8]) -> Option<usize> {
     let old: Decode<Request> = wire::decode_request(input).into();
-    assert_eq!(level2::decode_request(input, Level::One), old);
-    let decode = |bytes: &[u8]| level2::decode_request(bytes, Level::Two);
+    assert_eq!(wire::decode_request(input, Level::One), old);
+    let decode = |bytes: &[u8]| wire::decode_request(bytes, Level::Two);
     if !agree(input, naive2::REQUESTS, decode, request_fields) {
         assert_eq!(decode(input), old);
     }
-    round_trip(input, decode, level2::encode_request)
+    round_trip(input, decode, wire::encode_request)
 }
 
 /// Checks the reply at the front of `input`. Returns its length, if it is complete.
 fn reply(input: &[u8]) -> Option<usize> {
-    let decoded = level2::decode_reply(input);
+    let decoded = wire::decode_reply(input);
     let frame = after_keep_alives(input);
     if let Some(error) = naive2::ERRORS.iter().find(|error| frame.starts_with(error)) {
         let Decode::Complete(Reply::Error(reason), _) = decoded else {
             panic!("{decoded:?}");
         };
         assert_eq!(format!("E{reason}\n").as_bytes(), *error);
-    } else if !agree(input, naive2::REPLIES, level2::decode_reply, reply_fields) {
+    } else if !agree(input, naive2::REPLIES, wire::decode_reply, reply_fields) {
         assert_eq!(decoded, wire::decode_reply(input).into());
     }
-    round_trip(input, level2::decode_reply, level2::encode_reply)
+    round_trip(input, wire::decode_reply, wire::encode_reply)
 }
 
 /// Compares a decoder with the second reader. Returns false if the op is not one of `layouts`.

@@ -1,7 +1,7 @@
 //! The decoders of level 3 against a second reader, written from section 11 of the protocol, and
 //! against the encoders.
 
-use wire::level3::{self, Decode, Level};
+use wire::{Decode, Level};
 
 use crate::level2::round_trip;
 use crate::naive::{Frame, Read, after_keep_alives};
@@ -21,9 +21,9 @@ const SECONDS_MAX: u128 = 31_622_400;
 
 /// Reads `input` as requests and as replies, until a frame is incomplete or refused.
 pub fn compare(input: &[u8]) {
-    let decode_request = |bytes: &[u8]| level3::decode_request(bytes, Level::Three);
-    read_all(input, REQUESTS, decode_request, level3::encode_request);
-    read_all(input, REPLIES, level3::decode_reply, level3::encode_reply);
+    let decode_request = |bytes: &[u8]| wire::decode_request(bytes, Level::Three);
+    read_all(input, REQUESTS, decode_request, wire::encode_request);
+    read_all(input, REPLIES, wire::decode_reply, wire::encode_reply);
 }
 
 fn read_all<T: std::fmt::Debug + PartialEq>(

@@ -1,21 +1,20 @@
 //! The decoders of level 4 against those of level 3, a second reader, and the encoders.
 
-use wire::level3::{self, Decode};
-use wire::level4::{self, Envelope, Level};
+use wire::{Decode, Envelope, Level};
 
 use crate::level2::round_trip;
 use crate::naive::after_keep_alives;
 
 /// Reads `input` as requests and as replies, until one is incomplete or refused.
 pub fn compare(input: &[u8]) {
-    let request = |bytes: &[u8]| level4::decode_request(bytes, Level::Four);
-    let bare = |bytes: &[u8]| level3::decode_request(bytes, level3::Level::Three);
-    read_all(input, request, bare, level4::encode_request);
+    let request = |bytes: &[u8]| wire::envelope::decode_request(bytes, Level::Four);
+    let bare = |bytes: &[u8]| wire::decode_request(bytes, wire::Level::Three);
+    read_all(input, request, bare, wire::envelope::encode_request);
     read_all(
         input,
-        level4::decode_reply,
-        level3::decode_reply,
-        level4::encode_reply,
+        wire::envelope::decode_reply,
+        wire::decode_reply,
+        wire::envelope::encode_reply,
     );
 }
 

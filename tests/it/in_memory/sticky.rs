@@ -5,8 +5,7 @@ use std::time::Duration;
 use client::{Client, Error, FOREVER, ReleaseOutcome, Token, testing};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use wire::level3::{Decode, Reply, decode_reply};
-use wire::{NONCE_RANDOM_BYTES, Nonce};
+use wire::{Decode, NONCE_RANDOM_BYTES, Nonce, Reply, decode_reply};
 
 use super::{Connect, LONG, SECOND, is_held, lock, run};
 use crate::harness::Server;

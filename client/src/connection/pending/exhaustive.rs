@@ -9,9 +9,8 @@ use std::sync::Mutex;
 
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
-use wire::Lease;
-use wire::level3::{Claim, Decode, Label, Limit, Request};
-use wire::level4::{Level, decode_request};
+use wire::envelope::decode_request;
+use wire::{Claim, Decode, Label, Lease, Level, Limit, Request};
 
 use super::*;
 use crate::call::backlog::EndingClaim;

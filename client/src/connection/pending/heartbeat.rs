@@ -5,8 +5,7 @@
 //! of a connection that goes silent. That is always safe, and costs a live caller only its place.
 
 use tokio::time::Instant;
-use wire::level3::{PING_INTERVAL, Request, encode_request};
-use wire::level4::Level;
+use wire::{Level, PING_INTERVAL, Request, encode_request};
 
 /// The pings of one connection.
 #[derive(Default)]

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{PING_INTERVAL, Request, encode_request};
+use wire::{PING_INTERVAL, Request, encode_request};
 
 use crate::error::DisconnectReason;
 

@@ -26,9 +26,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Cause, HELLO_KEY, Limit, Reason, Reply};
-use wire::level4::{Attributes, Envelope, Level};
-use wire::{Key, Owner, Token};
+use wire::{
+    Attributes, Cause, Envelope, HELLO_KEY, Key, Level, Limit, Owner, Reason, Reply, Token,
+};
 
 use self::heartbeat::Heartbeat;
 use self::keep_alive::KeepAlive;
@@ -378,7 +378,6 @@ impl PendingRequests {
         now: Instant,
     ) -> Result<NodeNews, DisconnectReason> {
         let reply = reply.into();
-        let offered = reply.offered();
         let attributes = self.legacy.has_attributes().then_some(reply.attributes);
         let reply = reply.message;
         match reply {
@@ -436,8 +435,7 @@ impl PendingRequests {
                 self.repeatables
                     .answer(owner, key, &reply, attributes, self.clock, now)?;
             }
-            Reply::Level(_) => {
-                let level = offered.expect("an `H` offers a level");
+            Reply::Level(level) => {
                 let hello = HELLO_KEY.parse().expect("the hello's key is valid");
                 // An `H` that the server pushed answers nothing.
                 let _ = self
@@ -613,8 +611,7 @@ fn asker(
 #[cfg(test)]
 mod tests {
     use tokio::sync::{Semaphore, oneshot};
-    use wire::Lease;
-    use wire::level3::Label;
+    use wire::{Label, Lease};
 
     use super::*;
     use crate::call::backlog::EndingClaim;
@@ -659,7 +656,9 @@ mod tests {
         for owner in (1..=10_000).map(Owner) {
             if owner == Owner(5000) {
                 assert!(pending.held.len() <= 2 * LEFTOVERS_MAX);
-                pending.reply(Envelope::offer(Level::Two), now).unwrap();
+                pending
+                    .reply(Envelope::from(Reply::Level(Level::Two)), now)
+                    .unwrap();
             }
             let claim = CallClaim::draw(Arc::new(NoReleases), "k".parse().unwrap(), terms.clone());
             let call = AcquireCall {

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
-use wire::level3::{Claim, Request, Withdraw, encode_request};
-use wire::{Key, Owner, Release, Token};
+use wire::{Claim, Key, Owner, Release, Request, Token, Withdraw, encode_request};
 
 use crate::Error;
 use crate::call::request::{

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Cause, Renew, Reply, Request, Watch, Withdraw, encode_request};
-use wire::level4::{Attributes, Level};
-use wire::{Key, Owner, Wait};
+use wire::{
+    Attributes, Cause, Key, Level, Owner, Renew, Reply, Request, Wait, Watch, Withdraw,
+    encode_request,
+};
 
 use crate::Error;
 use crate::call::request::{

@@ -1,6 +1,6 @@
 //! Cases about the fields of an `a`, its refusals, withdrawals and retries.
 
-use wire::level3::Cause;
+use wire::Cause;
 
 use super::words::{
     acquire, acquire_with, asked, label, limit, pause, retry_for, says, withdrawing,

@@ -1,6 +1,6 @@
 //! Cases about manual and automatic renewal, and the lost signal.
 
-use wire::level3::Cause;
+use wire::Cause;
 
 use super::words::{RENEW, acquire, acquire_with, asked, holders, pause, renewing, says};
 use crate::client::case::Answer::Grant;

@@ -1,6 +1,6 @@
 //! Cases about watches. A watch has the name of its key.
 
-use wire::level3::Cause;
+use wire::Cause;
 
 use super::words::{acquire, asked, holders, says, watching};
 use crate::client::case::Answer::Grant;

@@ -1,11 +1,10 @@
 //! The state of one sticky call or run of the model client, and the request that it sends next.
 
 use serde_json::Value;
-use wire::level3::{
-    self, Claim, Limit, Named, Request, Run, RunKey, RunStep, Stick, StickForm, StickyLease,
-    Unstick,
+use wire::{
+    Claim, Key, Lease, Limit, Named, Owner, Request, Run, RunKey, RunStep, Stick, StickForm,
+    StickyLease, Token, Unstick, Wait,
 };
-use wire::{Key, Lease, Owner, Token, Wait};
 
 use super::sent::Sent;
 
@@ -68,7 +67,7 @@ impl Job {
                 label: None,
             })),
             Phase::Acquire => {
-                let acquire = level3::Acquire {
+                let acquire = wire::ClaimedAcquire {
                     wait: Wait(60),
                     lease: Lease::from_seconds(10).unwrap(),
                     owner,

@@ -19,7 +19,7 @@ mod replies;
 
 use std::time::Duration;
 
-use wire::level4::Level;
+use wire::Level;
 
 use self::bug::Bug;
 use self::model::{Forms, Model};

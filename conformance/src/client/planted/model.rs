@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wire::level3::{self, Claim, Label, Limit, PING_INTERVAL, Request, Version};
-use wire::level4::{Attributes, Envelope, Level, encode_request, name};
-use wire::{Key, Lease, Owner, Release, Token, Wait};
+use wire::envelope::encode_request;
+use wire::{
+    Attributes, Claim, Envelope, Key, Label, Lease, Level, Limit, Owner, PING_INTERVAL, Release,
+    Request, Token, Version, Wait, name,
+};
 
 use super::bug::Bug;
 use super::job::Job;
@@ -384,7 +386,7 @@ impl Model {
         let key = lock.key.clone();
         let request = match lock.is_claimed && !self.has(Bug::ReleasesByToken) {
             false => Request::Release(Release { token, key }),
-            true => Request::Withdraw(level3::Withdraw {
+            true => Request::Withdraw(wire::Withdraw {
                 owner: Owner(self.number()),
                 token: Some(token).filter(|_| !self.has(Bug::ReleasesByClaimAlone)),
                 claim: lock.claim,
@@ -395,7 +397,7 @@ impl Model {
     }
 
     pub(super) fn withdraw(&mut self, lock: &Lock) {
-        let withdraw = level3::Withdraw {
+        let withdraw = wire::Withdraw {
             owner: Owner(self.number()),
             token: None,
             claim: lock.claim,
@@ -489,7 +491,7 @@ impl Model {
                 owner,
                 key,
             }),
-            true => Request::Claim(level3::Acquire {
+            true => Request::Claim(wire::ClaimedAcquire {
                 wait,
                 lease,
                 owner,
@@ -532,7 +534,7 @@ impl Model {
             }
             Some(_) => {
                 let (key, claim) = (lock.key.clone(), lock.claim);
-                let renew = |owner| level3::Renew {
+                let renew = |owner| wire::Renew {
                     lease,
                     owner,
                     token,
@@ -570,7 +572,7 @@ impl Model {
             {
                 let (wait, after, key) = (Wait(30), watch.version, name.parse().unwrap());
                 let request = |owner| {
-                    Request::Watch(level3::Watch {
+                    Request::Watch(wire::Watch {
                         wait,
                         owner,
                         after,

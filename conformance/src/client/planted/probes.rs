@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use wire::level3::Request;
-use wire::level4::Level;
+use wire::{Level, Request};
 
 use super::bug::Bug;
 use super::model::Model;

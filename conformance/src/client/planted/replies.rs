@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use serde_json::json;
-use wire::level3::{Cause, Decode, Reply, Request, encode_request};
-use wire::level4::{Attributes, Level, decode_reply, name};
-use wire::{AuthToken, Owner, Token, decode_challenge, digest};
+use wire::envelope::decode_reply;
+use wire::{
+    Attributes, AuthToken, Cause, Decode, Level, Owner, Reply, Request, Token, decode_challenge,
+    digest, encode_request, name,
+};
 
 use super::bug::Bug;
 use super::model::{Call, Model, PAUSE, Watch};
@@ -66,7 +68,7 @@ impl Model {
             && let Decode::Complete(reply, consumed) = decode_reply(&link.input)
         {
             link.input.drain(..consumed);
-            if let Some(level) = reply.offered() {
+            if let Reply::Level(level) = reply.message {
                 self.offered(session, level);
             }
             self.received = match reply.attributes.iter().next() {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wire::level3::{Cause, Limit, Reply, Request, StickForm, Withdraw};
-use wire::level4::{Attributes, Level, name};
-use wire::{Owner, Token};
+use wire::{
+    Attributes, Cause, Level, Limit, Owner, Reply, Request, StickForm, Token, Withdraw, name,
+};
 
 use super::bug::Bug;
 use super::job::{Job, Phase};

@@ -1,7 +1,6 @@
 //! The attributes of the model server.
 
-use wire::level3::{self, Cause, Reply, Request};
-use wire::level4::{Attributes, Envelope, Level, name};
+use wire::{Attributes, Cause, Envelope, Level, Reply, Request, name};
 
 use super::model::{Bug, Session, Table, refusal};
 use crate::frames::owner_of;
@@ -31,7 +30,9 @@ impl Table {
     pub(super) fn wrap(&self, reply: Reply) -> Envelope<Reply> {
         let asked = self.asked.iter().find(|it| Some(it.0) == owner_of(&reply));
         let attributes = match (&reply, asked.map(|it| it.1.clone())) {
-            (Reply::Level(level3::Level::Three), _) => return Envelope::offer(Level::Four),
+            (Reply::Level(wire::Level::Three), _) => {
+                return Envelope::from(Reply::Level(Level::Four));
+            }
             (Reply::Claimed { token, .. } | Reply::Sticky { token, .. }, Some(attributes)) => {
                 let grant = self.grants.iter().find(|grant| grant.token == *token);
                 attributes.with(name::SLOT, grant.unwrap().slot)

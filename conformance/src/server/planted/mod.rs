@@ -11,9 +11,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
-use wire::Nonce;
-use wire::level3::{Decode, Reason, Reply, Request};
-use wire::level4::{Level, decode_request, encode_reply};
+use wire::envelope::{decode_request, encode_reply};
+use wire::{Decode, Level, Nonce, Reason, Reply, Request};
 
 use self::model::{Bug, Table};
 use super::{Case, Server, level2, level3, level4, run_cases};

@@ -4,12 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::UnboundedSender;
-use wire::level3::{
-    Acquire, Cause, Claim, HolderName, Holders, Label, Level, Limit, Renew, Reply, Request,
-    SILENCE_MAX, Version, Watch, Withdraw,
+use wire::{
+    Attributes, Cause, Claim, ClaimedAcquire, HolderName, Holders, Label, Level, Limit, Owner,
+    Renew, Reply, Request, SILENCE_MAX, Token, Version, Watch, Withdraw,
 };
-use wire::level4::Attributes;
-use wire::{Owner, Token};
 
 /// A mistake that the model can make, or a way in which it is older.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +68,7 @@ pub(super) type Session = UnboundedSender<Reply>;
 pub(super) struct Waiting<T>(pub(super) T, pub(super) Session, Instant);
 
 pub(super) struct Grant {
-    pub(super) request: Acquire,
+    pub(super) request: ClaimedAcquire,
     pub(super) token: Token,
     pub(super) slot: u16,
     pub(super) until: Instant,
@@ -83,7 +81,7 @@ pub(super) struct Table {
     pub(super) bug: Option<Bug>,
     tokens: u64,
     pub(super) grants: Vec<Grant>,
-    pub(super) queue: Vec<Waiting<Acquire>>,
+    pub(super) queue: Vec<Waiting<ClaimedAcquire>>,
     /// The claim and the name of each `n`.
     pub(super) names: Vec<(Claim, HolderName)>,
     /// The record of the only run: the claim that wrote it, and its label.
@@ -129,7 +127,7 @@ impl Table {
                 .then_some(Reply::Level(Level::Three)),
             Request::Hello if self.has(Bug::PredatesLevel2) => Some(Reply::NotCurrent {
                 token: Token::new(0),
-                key: wire::level3::HELLO_KEY.parse().unwrap(),
+                key: wire::HELLO_KEY.parse().unwrap(),
             }),
             Request::Hello if self.has(Bug::OffersLevel1) => Some(Reply::Level(Level::One)),
             Request::Hello if self.has(Bug::OffersLevel2) => Some(Reply::Level(Level::Two)),
@@ -142,7 +140,7 @@ impl Table {
             }) => {
                 let claim = Claim::new(UNCLAIMED).unwrap();
                 let (limit, label) = (Limit::EXCLUSIVE, Label::default());
-                let request = Acquire {
+                let request = ClaimedAcquire {
                     wait,
                     lease,
                     owner,
@@ -219,7 +217,7 @@ impl Table {
         Some(place)
     }
 
-    fn acquire(&mut self, request: Acquire, session: &Session) -> Option<Reply> {
+    fn acquire(&mut self, request: ClaimedAcquire, session: &Session) -> Option<Reply> {
         let held = self.grants.iter().map(|grant| &grant.request);
         let mut known = held.chain(self.queue.iter().map(|it| &it.0));
         if known.any(|it| it.claim == request.claim && it.attempt >= request.attempt)
@@ -300,7 +298,11 @@ impl Table {
         }
     }
 
-    fn grant(&mut self, Waiting(request, session, came_at): Waiting<Acquire>, slot: Option<u16>) {
+    fn grant(
+        &mut self,
+        Waiting(request, session, came_at): Waiting<ClaimedAcquire>,
+        slot: Option<u16>,
+    ) {
         self.tokens += 1;
         let (token, owner, key) = (Token::new(self.tokens), request.owner, request.key.clone());
         let waited_ms = match self.bug {
@@ -390,6 +392,6 @@ impl Table {
     }
 }
 
-pub(super) fn refusal(Acquire { owner, key, .. }: Acquire, cause: Cause) -> Reply {
+pub(super) fn refusal(ClaimedAcquire { owner, key, .. }: ClaimedAcquire, cause: Cause) -> Reply {
     Reply::Refused { owner, cause, key }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use wire::level3::{Cause, Claim, HolderName, Label, Reply, Run, RunStep, Stick, Unstick};
+use wire::{Cause, Claim, HolderName, Label, Reply, Run, RunStep, Stick, Unstick};
 
 use super::model::{Bug, Table, refusal};
 

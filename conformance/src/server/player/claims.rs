@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::Holders;
-use wire::level3::{self, CLAIM_BYTES, Cause, Claim, Limit, Reply, Request, Version};
-use wire::{Lease, Owner, Token, Wait};
+use wire::{
+    CLAIM_BYTES, Cause, Claim, Holders, Lease, Limit, Owner, Reply, Request, Token, Version, Wait,
+};
 
 use super::{Player, check_wait, expect};
 use crate::server::calls::Call;
@@ -21,7 +21,7 @@ impl Player<'_> {
             Some((earlier, attempt)) => (self.calls.claimed(earlier).claim, attempt),
             None => (new_claim()?, 1),
         };
-        let claimed = level3::Acquire {
+        let claimed = wire::ClaimedAcquire {
             wait: request.wait,
             lease: request.lease,
             owner: request.owner,
@@ -35,7 +35,7 @@ impl Player<'_> {
             .add(name, Call::new(ask.on, request, Some(claimed.clone())));
         let request = match ask.holder {
             None => Request::Claim(claimed),
-            Some(holder) => Request::Named(Box::new(level3::Named {
+            Some(holder) => Request::Named(Box::new(wire::Named {
                 acquire: claimed,
                 holder: holder.parse().expect("the names of cases are valid"),
             })),
@@ -45,7 +45,7 @@ impl Player<'_> {
 
     pub(super) async fn await_queued(&mut self, name: &str) -> Result<(), String> {
         let (on, owner) = (self.calls.get(name).on, self.owner());
-        let repeat = level3::Acquire {
+        let repeat = wire::ClaimedAcquire {
             owner,
             ..self.calls.claimed(name).clone()
         };
@@ -64,7 +64,7 @@ impl Player<'_> {
     ) -> Result<(), String> {
         let (on, owner) = (self.calls.get(claim_of).on, self.owner());
         let (token, key) = self.calls.grant(name);
-        let renew = level3::Renew {
+        let renew = wire::Renew {
             lease: Lease::from_seconds(lease_s).expect("the leases of cases are valid"),
             owner,
             token,
@@ -97,8 +97,8 @@ impl Player<'_> {
 
     async fn send_withdrawal(&mut self, name: &str, token: Option<Token>) -> Result<Owner, String> {
         let (on, owner) = (self.calls.get(name).on, self.owner());
-        let level3::Acquire { claim, key, .. } = self.calls.claimed(name).clone();
-        let withdraw = level3::Withdraw {
+        let wire::ClaimedAcquire { claim, key, .. } = self.calls.claimed(name).clone();
+        let withdraw = wire::Withdraw {
             owner,
             token,
             claim,
@@ -167,13 +167,13 @@ impl Player<'_> {
 
     pub(super) async fn send_watch(&mut self, on: usize, wait: Wait) -> Result<(), String> {
         self.connection(on).await?;
-        let watch = level3::Watch {
+        let watch = wire::Watch {
             wait,
             owner: self.owner(),
             after: self
                 .holders
                 .as_ref()
-                .map_or(Version::NONE, |seen| seen.version),
+                .map_or(Version::NONE, Holders::version),
             key: self.key("k"),
         };
         self.watch = Some((watch.clone(), on, Instant::now()));
@@ -184,21 +184,21 @@ impl Player<'_> {
     pub(super) async fn await_holders(&mut self, calls: &[&str]) -> Result<(), String> {
         let (watch, on, sent_at) = self.watch.take().expect("a case sends a watch first");
         let state = match self.answer_to(on, watch.owner, Wait(0)).await? {
-            Reply::Holders { holders, key, .. } if key == watch.key => Holders::from(&*holders),
+            Reply::Holders { holders, key, .. } if key == watch.key => Holders::clone(&holders),
             answer => return Err(format!("the answer was {answer:?} and not the holders")),
         };
         let expected: Vec<_> = calls.iter().map(|call| self.calls.holder(call)).collect();
-        if state.holders != expected {
+        if state.to_vec() != expected {
             return Err(format!("the holders are {expected:?}"));
         }
-        if state.version == Version::NONE {
+        if state.version() == Version::NONE {
             return Err("no state has version 0".into());
         }
         let is_unchanged = self
             .holders
             .as_ref()
-            .is_some_and(|seen| seen.holders == expected);
-        if is_unchanged != (state.version == watch.after) {
+            .is_some_and(|seen| seen.to_vec() == expected);
+        if is_unchanged != (state.version() == watch.after) {
             return Err("a version must change when the holders do, and only then".into());
         }
         if is_unchanged {

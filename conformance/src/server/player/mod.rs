@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::Holders;
-use wire::level3::{Cause, Reason, Reply, Request, SILENCE_MAX, Watch};
-use wire::level4::{Attributes, Envelope, Level, encode_request, name};
-use wire::{Acquire, AuthToken, Key, Lease, Owner, Release, Wait};
+use wire::envelope::encode_request;
+use wire::{
+    Acquire, Attributes, AuthToken, Cause, Envelope, Holders, Key, Lease, Level, Owner, Reason,
+    Release, Reply, Request, SILENCE_MAX, Wait, Watch, name,
+};
 
 use super::calls::{Call, Calls};
 use super::case::{Case, Step};
@@ -408,15 +409,15 @@ impl<'a> Player<'a> {
 /// Sends a hello, and awaits `level`. A follower may apply the switch later than its leader.
 async fn greet(connection: &mut Connection, level: Level) -> Result<(), String> {
     let mut answer = connection.ask(&Request::Hello).await?;
-    if answer
-        .as_ref()
-        .and_then(Envelope::offered)
-        .is_some_and(|offered| offered < level)
-    {
+    let offered = |answer: &Option<Envelope<Reply>>| match answer.as_ref()?.message {
+        Reply::Level(offered) => Some(offered),
+        _ => None,
+    };
+    if offered(&answer).is_some_and(|offered| offered < level) {
         answer = connection.answer(ANSWER_TIMEOUT).await?;
     }
     match answer {
-        Some(answer) if answer.offered() >= Some(level) => Ok(()),
+        _ if offered(&answer) >= Some(level) => Ok(()),
         answer => Err(format!("the answer to a hello was {answer:?}")),
     }
 }

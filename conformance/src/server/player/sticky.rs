@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::Wait;
-use wire::level3::{
+use wire::{
     Cause, HolderName, Label, Reply, Request, Run, RunKey, RunStep, Stick, StickyLease, Unstick,
+    Wait,
 };
 
 use super::{Player, expect};

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::lock_table::{Command, Lock, Stamp, Tenure, fits};
-use wire::level3::Limit;
-use wire::level4::Level;
-use wire::{Key, Owner, Token};
+use wire::{Key, Level, Limit, Owner, Token};
 
 use super::world::{IDENTITY, Node, World};
 use crate::coordinator::admission::CountedAs;

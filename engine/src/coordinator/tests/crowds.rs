@@ -1,7 +1,6 @@
 //! Crowds that come and vanish: what it costs, and what is left.
 
-use wire::level3::{self, Label, Limit, Request};
-use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
+use wire::{Acquire, Key, Label, Lease, Limit, Owner, Release, Request, Token, Wait};
 
 use super::consistency;
 use super::world::{ROOMY, World, opened};
@@ -179,7 +178,7 @@ pub(super) fn request(session: u64, request: Request) -> Event {
 }
 
 pub(super) fn claiming(number: u64, limit: Limit) -> Event {
-    let acquire = level3::Acquire {
+    let acquire = wire::ClaimedAcquire {
         wait: Wait(60),
         lease: Lease::from_seconds(1).expect("a lease"),
         owner: Owner(number),

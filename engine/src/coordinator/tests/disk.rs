@@ -1,7 +1,6 @@
 //! The answers while the leader's disk is full.
 
-use wire::level3::{Reply, Request};
-use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
+use wire::{Acquire, Key, Lease, Owner, Release, Reply, Request, Token, Wait};
 
 use super::world::{ROOMY, World, opened};
 use crate::coordinator::{Effect, Event, SessionId};

@@ -2,8 +2,7 @@
 
 use crate::LeaderEpoch;
 use crate::lock_table::{Applied, Attempt, Grant, Outcome, Stamp};
-use wire::level3::{Reply, Request};
-use wire::{Acquire, Lease, Owner, Token, Wait};
+use wire::{Acquire, Lease, Owner, Reply, Request, Token, Wait};
 
 use super::world::{ORIGIN, ROOMY, World, opened};
 use crate::coordinator::{Effect, Event, SessionId};

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Reply, Request};
-use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
+use wire::{Acquire, Key, Lease, Owner, Release, Reply, Request, Token, Wait};
 
 use super::world::{ROOMY, World, opened, requester};
 use crate::coordinator::{Effect, Event, SessionId};

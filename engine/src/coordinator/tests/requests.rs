@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::str::FromStr;
 
-use wire::level3::{self, Limit, Renew, Request, Version, Watch, Withdraw};
-use wire::level3::{Named, Run, RunKey, RunStep, Stick, StickForm, StickyLease, Unstick};
-use wire::level4::{Attributes, Envelope};
-use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
+use wire::{
+    Acquire, Attributes, Envelope, Key, Lease, Limit, Named, Owner, Release, Renew, Request, Run,
+    RunKey, RunStep, Stick, StickForm, StickyLease, Token, Unstick, Version, Wait, Watch, Withdraw,
+};
 
 use crate::testscripts::claim;
 
@@ -77,7 +77,7 @@ pub(super) fn parse(
             key,
         }),
         ("acquire", Some(claim)) => {
-            let acquire = level3::Acquire {
+            let acquire = wire::ClaimedAcquire {
                 wait,
                 lease,
                 owner,

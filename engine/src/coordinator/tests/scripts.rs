@@ -46,9 +46,7 @@ use std::sync::Arc;
 use crate::lock_table::{Batch, Command, STAMP_MAX, Stamp, TokenFloor};
 use crate::{LeaderEpoch, Leadership};
 use goldenscript::{ArgumentConsumer, Context, Runner};
-use wire::level3::{Holders, Reason, Reply, Request};
-use wire::level4::{Attributes, Envelope};
-use wire::{Key, Owner, Token};
+use wire::{Attributes, Envelope, Holders, Key, Owner, Reason, Reply, Request, Token};
 
 use super::requests::{Outcome, parse};
 use super::world::{IDENTITY, ROOMY, World, opened, requester};
@@ -481,9 +479,6 @@ fn describe_effect(effect: &Effect) -> String {
 }
 
 fn describe_envelope(reply: &Envelope<Reply>) -> String {
-    if let Some(level) = reply.offered() {
-        return format!("level {}", level as u8);
-    }
     let frames = reply.attributes.frames().lines();
     frames.fold(describe_reply(&reply.message), |all, it| all + " " + it)
 }
@@ -501,7 +496,7 @@ fn describe_reply(reply: &Reply) -> String {
         Reply::Busy { owner, key } => owned("busy", owner, key),
         Reply::Released { token, key } => format!("released {key} token={token}"),
         Reply::NotCurrent { token, key } => format!("not current {key} token={token}"),
-        Reply::Level(_) => unreachable!("only its envelope has the level"),
+        Reply::Level(level) => format!("level {}", *level as u8),
         Reply::Claimed {
             token,
             owner,

@@ -1,11 +1,10 @@
 //! Sticky grants over weeks of virtual time, at their limit, and after a restore.
 
 use support::format_version::VERSION_MAX;
-use wire::level3::{
-    Acquire, Cause, Label, Limit, Named, Reply, Request, Run, RunKey, RunStep, Stick, StickyLease,
-    Unstick,
+use wire::{
+    Cause, ClaimedAcquire, Label, Lease, Limit, Named, Owner, Reply, Request, Run, RunKey, RunStep,
+    Stick, StickyLease, Token, Unstick, Wait,
 };
-use wire::{Lease, Owner, Token, Wait};
 
 use super::world::{IDENTITY, NODES, ROOMY, World, opened};
 use crate::coordinator::{Effect, Event, SessionId};
@@ -132,8 +131,8 @@ impl Cluster {
     }
 }
 
-fn acquire(key: &str) -> Acquire {
-    Acquire {
+fn acquire(key: &str) -> ClaimedAcquire {
+    ClaimedAcquire {
         wait: Wait(0),
         lease: Lease::from_seconds(10).unwrap(),
         owner: Owner(0),

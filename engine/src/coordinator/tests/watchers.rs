@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Cause, Holders, Limit, Reply, Request, Version, Watch};
-use wire::{Owner, Wait};
+use wire::{Cause, Holders, Limit, Owner, Reply, Request, Version, Wait, Watch};
 
 use super::consistency;
 use super::crowds::{claiming, commit, greeted, request};

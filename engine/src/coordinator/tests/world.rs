@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
-use wire::level3::Reason;
+use wire::Reason;
 
 use crate::applier::Applier;
 use crate::identity::{Identity, Quota, Requester};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use wire::level3::RunStep::{Begin, BeginAtMostOnce, Finish};
+use wire::{RunStep::Begin, RunStep::BeginAtMostOnce, RunStep::Finish};
 
 use super::runners::Runners;
 use crate::lock_table::{JOBS_MAX, JobState, RunDetails, Stamp, Verdict, WallTime};

@@ -1,7 +1,6 @@
 //! The reserve of places: what may fill each step, and in which format version.
 
-use wire::level3::{Label, RunStep, StickyLease};
-use wire::{Lease, Token};
+use wire::{Label, Lease, RunStep, StickyLease, Token};
 
 use crate::lock_table::{
     ACTIVE_KEYS_MAX, Batch, Command, LockTable, Outcome, Refusal, RunCommand, Stamp, StickCommand,

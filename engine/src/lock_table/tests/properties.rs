@@ -16,8 +16,7 @@ use std::sync::Arc;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use support::format_version::VERSION_MAX;
-use wire::level3::Claim;
-use wire::{Key, Lease, Token};
+use wire::{Claim, Key, Lease, Token};
 
 use crate::lock_table::{
     Applicant, Applied, Attempt, Batch, Command, Grant, Lock, LockTable, Outcome, Refusal,

@@ -15,9 +15,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 
 use goldenscript::{Context, Runner};
-use wire::level3::RunStep;
-use wire::level4::RunOutcome;
-use wire::{Lease, Token};
+use wire::{Lease, RunOutcome, RunStep, Token};
 
 use crate::lock_table::{
     ACTIVE_KEYS_MAX, Attempt, Batch, Change, Command, Due, DueChange, ListedJob, LockTable,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use checker::history::{EventKind, Name, Recorder, S, Sighting};
 use client::Client;
 use tokio::time::timeout;
-use wire::level2::{Holder, Version};
+use wire::{Holder, Version};
 
 use crate::raw_client::claim_in_label;
 use crate::worker::{Clients, Worker};
@@ -44,8 +44,8 @@ async fn watch_raw(mut worker: Worker, key: Name) {
                 record(recorder, &key, session.node(), since, kept);
             }
             if let Some(state) = answer {
-                record(recorder, &key, session.node(), since, &state.holders);
-                known = Some((state.version, state.holders.clone()));
+                record(recorder, &key, session.node(), since, &state.to_vec());
+                known = Some((state.version(), state.to_vec()));
             }
         }
         worker.pause_for(1..300).await;

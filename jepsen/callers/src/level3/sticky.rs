@@ -13,7 +13,7 @@ use checker::Error;
 use checker::history::{EventKind, StickyStep};
 use client::{Client, FOREVER};
 use tokio::time::{sleep, timeout};
-use wire::level3::HOLDERS_MAX;
+use wire::HOLDERS_MAX;
 
 use super::by_name::{NamedCaller, Route, WAIT_SECONDS};
 use crate::official;

@@ -9,10 +9,10 @@ use std::time::Duration;
 use checker::history::{Call, ClientKind, Outcome, Terms, UnknownReason};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use wire::level2::Holders;
-use wire::level3::{Acquire, CLAIM_BYTES, Claim, Limit, Renew, Request, Version, Watch, Withdraw};
-use wire::level4::Level;
-use wire::{Owner, Token, Wait};
+use wire::{
+    CLAIM_BYTES, Claim, ClaimedAcquire, Holders, Level, Limit, Owner, Renew, Request, Token,
+    Version, Wait, Watch, Withdraw,
+};
 
 use super::replies::{Expected, PendingCalls};
 use super::session::{OPEN_TIMEOUT, SILENCE_TIMEOUT, SentCall, Session, lease, parse};
@@ -37,7 +37,7 @@ impl Session {
     pub(crate) async fn send_claim(&self, key: &str, times: (u8, u8), terms: Terms) -> SentCall {
         let (wait_s, lease_s) = times;
         let request = |op| {
-            Request::Claim(Acquire {
+            Request::Claim(ClaimedAcquire {
                 wait: Wait(wait_s),
                 lease: lease(lease_s),
                 owner: Owner(op),

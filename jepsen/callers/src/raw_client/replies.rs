@@ -7,10 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
-use wire::level2::Holders;
-use wire::level3::{Cause, Reason, Reply};
-use wire::level4::{Envelope, Level, name};
-use wire::{Key, Owner, Token};
+use wire::{Cause, Envelope, Holders, Key, Level, Owner, Reason, Reply, Token, name};
 
 use checker::history::{Answer, EventKind, MS, OpId, Outcome, Recorder, Refusal, S, UnknownReason};
 
@@ -183,7 +180,7 @@ impl PendingCalls {
         if self.is_closed {
             return;
         }
-        let (level, reply) = (envelope.offered(), envelope.message);
+        let reply = envelope.message;
         if let Some((key, token)) = reply.grant() {
             let slot = envelope.attributes.parse(name::SLOT);
             self.recorder.slot(key.as_str(), token.get(), slot);
@@ -199,11 +196,11 @@ impl PendingCalls {
             Reply::Holders { owner, holders, .. } => {
                 let watcher = self.watches.remove(owner);
                 watcher
-                    .map(|watcher| watcher.send(Arc::new(Holders::from(&**holders))))
+                    .map(|watcher| watcher.send(Arc::clone(holders)))
                     .is_some()
             }
             // A level never falls.
-            Reply::Level(_) => self.level.send_replace(level) <= level,
+            Reply::Level(level) => self.level.send_replace(Some(*level)) <= Some(*level),
             Reply::Released { token, key } => self.released(*token, key, Answer::Released),
             Reply::NotCurrent { token, key } => self.released(*token, key, Answer::NotCurrent),
             Reply::Leader(address) => {

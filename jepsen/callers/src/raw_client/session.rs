@@ -12,9 +12,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
-use wire::level3::{Decode, Request};
-use wire::level4::{Attributes, Envelope, Level, decode_reply, encode_request, name};
-use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
+use wire::envelope::{decode_reply, encode_request};
+use wire::{
+    Acquire, Attributes, Decode, Envelope, Key, Lease, Level, Owner, Release, Request, Token, Wait,
+    name,
+};
 
 use super::replies::{Caller, Expected, PendingCalls};
 use crate::dial::{Connection, Dialer};

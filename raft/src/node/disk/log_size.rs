@@ -23,9 +23,7 @@ use engine::identity::NAME_BYTES_MAX;
 use engine::lock_table::{ACTIVE_KEYS_MAX, JOBS_MAX, PLACES_MAX};
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::Storage;
-use wire::KEY_BYTES_MAX;
-use wire::level3::LABEL_BYTES_MAX;
-use wire::level4::REASON_BYTES_MAX;
+use wire::{KEY_BYTES_MAX, LABEL_BYTES_MAX, REASON_BYTES_MAX};
 
 use crate::state_machine::RaftHandle;
 use crate::transport::PeerNetwork;
@@ -184,12 +182,12 @@ mod tests {
     fn the_largest_snapshot_and_batch_are_within_their_bounds() {
         let mut table = LockTable::new(ACTIVE_KEYS_MAX);
         let lease = Lease::from_seconds(1).unwrap();
-        let longest = wire::level3::Acquire {
+        let longest = wire::ClaimedAcquire {
             wait: wire::Wait(0),
             lease,
             owner: wire::Owner(0),
-            limit: wire::level3::Limit::EXCLUSIVE,
-            claim: wire::level3::Claim::new([1; 16]).unwrap(),
+            limit: wire::Limit::EXCLUSIVE,
+            claim: wire::Claim::new([1; 16]).unwrap(),
             attempt: 1,
             key: "unused".parse().unwrap(),
             label: "x".repeat(LABEL_BYTES_MAX).parse().unwrap(),
@@ -218,7 +216,7 @@ mod tests {
         };
         let begin = |number: u32| {
             let run = RunCommand {
-                step: wire::level3::RunStep::Begin,
+                step: wire::RunStep::Begin,
                 job: name(number).parse().unwrap(),
                 token: wire::Token::new(u64::from(number) + 1),
                 claim: longest.claim,
@@ -243,7 +241,7 @@ mod tests {
         };
         table.apply(&batch_of((0..ACTIVE_KEYS_MAX).map(begin).collect()));
         // Sticky locks fill the rest of the reserve, with names of the greatest length.
-        let holder = "x".repeat(wire::level3::HOLDER_NAME_BYTES_MAX);
+        let holder = "x".repeat(wire::HOLDER_NAME_BYTES_MAX);
         let stick = |number: u32| {
             Command::Stick(Box::new(StickCommand {
                 key: name(number).parse().unwrap(),

@@ -12,8 +12,7 @@ use raft::{Node, Status};
 use support::task::boxed;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
-use wire::level3::{Reply, Request, Watch};
-use wire::level4::Envelope;
+use wire::{Envelope, Reply, Request, Watch};
 
 use super::messages::{self, Answer, Caller, ToLeader};
 use super::polls::SharedPolls;

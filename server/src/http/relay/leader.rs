@@ -10,8 +10,7 @@ use support::task::boxed;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
-use wire::level3::{Reason, Reply, Request};
-use wire::level4::Envelope;
+use wire::{Envelope, Reason, Reply, Request};
 
 use super::messages::{self, Answer, ToLeader};
 use crate::driver::LocalSessions;

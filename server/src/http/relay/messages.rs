@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use support::codec;
-use wire::AuthToken;
-use wire::level3::{Decode, HOLDERS_MAX, Holders, REPLY_BYTES_MAX, Reply, Request};
-use wire::level4::{self, Envelope, Level};
+use wire::{
+    AuthToken, Decode, Envelope, HOLDERS_MAX, Holders, Level, REPLY_BYTES_MAX, Reply, Request,
+};
 
 use crate::driver::ProvenClient;
 
@@ -67,12 +67,12 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 
 pub(super) fn encode_request(request: &Envelope<Request>) -> Vec<u8> {
     let mut frame = Vec::new();
-    level4::encode_request(request, &mut frame);
+    wire::envelope::encode_request(request, &mut frame);
     frame
 }
 
 pub(super) fn decode_request(frame: &[u8]) -> Option<Envelope<Request>> {
-    match level4::decode_request(frame, Level::Four) {
+    match wire::envelope::decode_request(frame, Level::Four) {
         Decode::Complete(request, _) => Some(request),
         _ => None,
     }
@@ -80,7 +80,7 @@ pub(super) fn decode_request(frame: &[u8]) -> Option<Envelope<Request>> {
 
 pub(super) fn encode_reply(reply: &Envelope<Reply>) -> Vec<u8> {
     let mut frame = Vec::new();
-    level4::encode_reply(reply, &mut frame);
+    wire::envelope::encode_reply(reply, &mut frame);
     if let Reply::Holders { holders, .. } = &reply.message {
         frame.extend(holders.slots().iter().flat_map(|slot| slot.to_be_bytes()));
     }
@@ -88,7 +88,7 @@ pub(super) fn encode_reply(reply: &Envelope<Reply>) -> Vec<u8> {
 }
 
 pub(super) fn decode_reply(frame: &[u8]) -> Option<Envelope<Reply>> {
-    let Decode::Complete(mut reply, used) = level4::decode_reply(frame) else {
+    let Decode::Complete(mut reply, used) = wire::envelope::decode_reply(frame) else {
         return None;
     };
     let (slots, _) = frame[used..].as_chunks();

@@ -11,8 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::timeout;
-use wire::level3::{Reply, Request, Version, Watch};
-use wire::{Key, Wait};
+use wire::{Key, Reply, Request, Version, Wait, Watch};
 
 use super::messages::Caller;
 

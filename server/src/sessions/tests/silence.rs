@@ -10,7 +10,7 @@ const PING: &str = "p\n";
 async fn greeted(server: &TestServer) -> TestClient<DuplexStream> {
     let mut client = server.client(LARGE_PIPE).await;
     let mut hello = Vec::new();
-    wire::level3::encode_request(&wire::level3::Request::Hello, &mut hello);
+    wire::encode_request(&wire::Request::Hello, &mut hello);
     client.send(hello).await;
     client.expect(b"H\x04\n").await;
     client

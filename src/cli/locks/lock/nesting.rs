@@ -6,7 +6,7 @@
 
 use client::Key;
 use rustix::process::getpid;
-use wire::level2::Limit;
+use wire::Limit;
 
 use super::process_table;
 

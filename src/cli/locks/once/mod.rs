@@ -28,7 +28,7 @@ use clap::ArgGroup;
 use client::{Begun, RunDecision};
 use client::{Error, FOREVER, Label, Once, RunOutcome, Ticket};
 use rustix::process::Signal;
-use wire::level4::{ATTEMPTS_MAX, GRACE_SECONDS_MAX};
+use wire::{ATTEMPTS_MAX, GRACE_SECONDS_MAX};
 
 use self::naming::NamingArgs;
 use self::records::LEFTOVERS_OUTCOME;

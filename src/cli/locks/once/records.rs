@@ -2,7 +2,7 @@
 
 use client::{Client, Error, Key, ReleaseOutcome, RunOutcome};
 use serde_json::json;
-use wire::level3::RECORD_HOLDER;
+use wire::RECORD_HOLDER;
 
 use crate::admin::LOCKS_MAX;
 use crate::cli::admin_client::AdminClient;

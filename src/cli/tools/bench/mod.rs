@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use clap::value_parser;
 use client::Client;
-use wire::level2::LABEL_BYTES_MAX;
+use wire::LABEL_BYTES_MAX;
 
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;

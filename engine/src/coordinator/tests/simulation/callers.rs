@@ -4,7 +4,7 @@
 //! arrives later. They are judged only by what they were told, so this finds two holders even when
 //! the log and every single reply are in order.
 
-use wire::level3::{Cause, Reply};
+use wire::{Cause, Reply};
 
 use super::plan::{MILLISECOND, SECOND};
 

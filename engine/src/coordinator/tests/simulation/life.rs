@@ -4,9 +4,7 @@ mod clients;
 
 use std::collections::BTreeMap;
 
-use wire::level3::{Acquire, Reason, Reply};
-use wire::level4::Level;
-use wire::{Key, Token};
+use wire::{ClaimedAcquire, Key, Level, Reason, Reply, Token};
 
 use super::callers;
 use super::observer::{Observer, is_repeat};
@@ -54,7 +52,7 @@ pub(super) struct Life {
     sessions_opened: u64,
     owners: u64,
     /// The acquires with a claim of their own, each with its highest attempt.
-    calls: Vec<Acquire>,
+    calls: Vec<ClaimedAcquire>,
     /// Processes that were told to stop.
     stopped: [bool; NODES],
     /// The newest token when the node's epoch began: older ones are not its coordinator's to give

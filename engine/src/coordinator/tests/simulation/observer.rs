@@ -7,9 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wire::level3::{Claim, Holders, Reason, Reply, Request};
-use wire::level4::Envelope;
-use wire::{Key, Token};
+use wire::{Claim, Envelope, Holders, Key, Reason, Reply, Request, Token};
 
 use super::callers::Callers;
 use super::replies::Asked;
@@ -305,11 +303,7 @@ impl Observer {
         }
         let kind = asked.judge(reply, world.now, &mut self.witness);
         self.count(kind);
-        let detail = sent
-            .attributes
-            .iter()
-            .next()
-            .filter(|_| sent.offered().is_none());
+        let detail = sent.attributes.iter().next();
         assert_eq!(
             detail.map(|(name, _)| name),
             asked.detail(reply),

@@ -7,7 +7,7 @@
 //! [swarm]: https://www.cs.utah.edu/~regehr/papers/swarm12.pdf
 
 use fastrand::Rng;
-use wire::level4::Level::{self, Four, One, Three, Two};
+use wire::{Level, Level::Four, Level::One, Level::Three, Level::Two};
 
 use super::callers::{Call, Flaw, NAMES};
 use crate::coordinator::Limits;

@@ -1,8 +1,6 @@
 //! The replies that each request may get, and what each promises.
 
-use wire::level3::{Cause, Limit, Reply, Request, RunStep, StickForm};
-use wire::level4::Attributes;
-use wire::{Key, Token, Wait};
+use wire::{Attributes, Cause, Key, Limit, Reply, Request, RunStep, StickForm, Token, Wait};
 
 use super::plan::MILLISECOND;
 use crate::coordinator::SessionId;
@@ -57,7 +55,7 @@ impl Asked {
     }
 
     /// Returns an acquire that has a claim.
-    pub(super) fn claimed(&self) -> Option<&wire::level3::Acquire> {
+    pub(super) fn claimed(&self) -> Option<&wire::ClaimedAcquire> {
         match &self.request {
             Request::Claim(asked) => Some(asked),
             Request::Named(named) => Some(&named.acquire),

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use wire::Token;
-use wire::level3::{HolderName, Limit, RunStep, StickyLease};
-use wire::level4::RunOutcome;
+use wire::{HolderName, Limit, RunOutcome, RunStep, StickyLease, Token};
 
 use super::{ACTIVE_KEYS_MAX, Model, SECOND, hold_end, key_of};
 use crate::lock_table::run_details::Recorded;

@@ -1,8 +1,6 @@
 //! The clients' side of a life: sessions, and the requests on them.
 
-use wire::level3::{Reason, Request};
-use wire::level4::{Envelope, Level};
-use wire::{Key, Owner};
+use wire::{Envelope, Key, Level, Owner, Reason, Request};
 
 use super::super::replies::Asked;
 use super::{LEADER, Life, callers, consistency, is_busy};

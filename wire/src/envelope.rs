@@ -1,10 +1,11 @@
 //! A request or reply together with its attributes: bytes to values and back.
 
-use super::{Attributes, Level};
-use crate::level3::{self, Decode, Reason, Reply, Request};
-
-/// Marks the `H` of level 4, for which the released [`Reply`] has no value. It is never sent.
-const LEVEL_FOUR: &str = "level_four";
+use crate::attributes::Attributes;
+use crate::framing::Decode;
+use crate::level::Level;
+use crate::reason::Reason;
+use crate::reply::{self, Reply};
+use crate::request::{self, Request};
 
 /// A request or reply, and the attributes before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,36 +36,16 @@ impl Envelope<Request> {
     /// Returns the level that a server must offer for this request.
     pub fn level(&self) -> Level {
         if self.attributes.is_empty() {
-            self.message.level().into()
+            self.message.level()
         } else {
             Level::Four
         }
     }
 }
 
-impl Envelope<Reply> {
-    /// Returns the `H` that offers `level`.
-    pub fn offer(level: Level) -> Self {
-        let mut offer = Self::from(Reply::Level(level.of_frames()));
-        if level == Level::Four {
-            offer.attributes = offer.attributes.with(LEVEL_FOUR, "");
-        }
-        offer
-    }
-
-    /// Returns the level on offer, if this is an `H`. Its `message` alone shows at most level 3.
-    pub fn offered(&self) -> Option<Level> {
-        match self.message {
-            Reply::Level(_) if self.attributes.get(LEVEL_FOUR).is_some() => Some(Level::Four),
-            Reply::Level(level) => Some(level.into()),
-            _ => None,
-        }
-    }
-}
-
 /// Decodes one request and its attributes from the front of `buf`. Ops above `level` are unknown.
 pub fn decode_request(buf: &[u8], level: Level) -> Decode<Envelope<Request>> {
-    let request = |buf: &[u8]| level3::decode_request(buf, level.of_frames());
+    let request = |buf: &[u8]| request::decode_request(buf, level);
     if level < Level::Four || !Attributes::are_next(buf) {
         return request(buf).map(Envelope::from);
     }
@@ -81,18 +62,12 @@ pub fn decode_request(buf: &[u8], level: Level) -> Decode<Envelope<Request>> {
 /// Decodes one reply of any level and its attributes from the front of `buf`.
 pub fn decode_reply(buf: &[u8]) -> Decode<Envelope<Reply>> {
     if Attributes::are_next(buf) {
-        return decode_attributed(buf, |buf| match level3::decode_reply(buf) {
+        return decode_attributed(buf, |buf| match reply::decode_reply(buf) {
             Decode::Complete(Reply::Level(_), _) => Decode::Refused(Reason::BadRequest),
             other => other,
         });
     }
-    match level3::decode_reply(buf) {
-        // An `H` ends with its level and a newline. A higher level includes this one.
-        Decode::Complete(Reply::Level(_), bytes) if buf[bytes - 2] >= Level::Four as u8 => {
-            Decode::Complete(Envelope::offer(Level::Four), bytes)
-        }
-        other => other.map(Envelope::from),
-    }
+    reply::decode_reply(buf).map(Envelope::from)
 }
 
 fn decode_attributed<T>(
@@ -117,14 +92,11 @@ fn decode_attributed<T>(
 /// Appends the frames of `request` to `out`.
 pub fn encode_request(request: &Envelope<Request>, out: &mut Vec<u8>) {
     out.extend_from_slice(request.attributes.frames().as_bytes());
-    level3::encode_request(&request.message, out);
+    request::encode_request(&request.message, out);
 }
 
 /// Appends the frames of `reply` to `out`.
 pub fn encode_reply(reply: &Envelope<Reply>, out: &mut Vec<u8>) {
-    if let Some(level) = reply.offered() {
-        return out.extend_from_slice(&[b'H', level as u8, b'\n']);
-    }
     out.extend_from_slice(reply.attributes.frames().as_bytes());
-    level3::encode_reply(&reply.message, out);
+    reply::encode_reply(&reply.message, out);
 }

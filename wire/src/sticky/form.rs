@@ -1,10 +1,9 @@
 //! The four requests that share the frame `s`.
 //!
-//! Level 3 was released with two of them. The other two look like the convert of a grant that no
-//! server has, so a released server answers them as it answers a renewal.
+//! An acquire and a look-up have the shape of a convert, with a token that no grant has.
 
-use crate::Token;
-use crate::level2::{CLAIM_BYTES, Claim, Limit};
+use crate::claim_types::{CLAIM_BYTES, Claim, Limit};
+use crate::types::Token;
 
 /// Marks the forms that name no short grant. A token floor is at most 2^62, far below this.
 const MARK: Token = Token::new(u64::MAX);

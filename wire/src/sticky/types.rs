@@ -1,4 +1,4 @@
-//! The types of the fields that level 3 adds. They hold valid values only.
+//! The types of the fields of sticky grants and runs. They hold valid values only.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 #[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
-use crate::{KEY_BYTES_MAX, Key, LEASE_SECONDS_MAX};
+use crate::types::{KEY_BYTES_MAX, Key, LEASE_SECONDS_MAX};
 
 /// The longest holder name, in bytes of UTF-8.
 pub const HOLDER_NAME_BYTES_MAX: usize = 64;

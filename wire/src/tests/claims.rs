@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use super::*;
-use crate::{Key, Lease, Owner, Token, Wait};
+use crate::*;
 
 const OWNER: Owner = Owner(10);
 
@@ -17,8 +16,8 @@ fn claim() -> Claim {
     Claim::new(std::array::from_fn(|index| index as u8 + 1)).unwrap()
 }
 
-fn acquire() -> Acquire {
-    Acquire {
+fn acquire() -> ClaimedAcquire {
+    ClaimedAcquire {
         wait: Wait(5),
         lease: Lease::from_seconds(30).unwrap(),
         owner: OWNER,
@@ -30,7 +29,7 @@ fn acquire() -> Acquire {
     }
 }
 
-pub(crate) fn requests() -> Vec<Request> {
+fn requests() -> Vec<Request> {
     let (owner, token, claim) = (OWNER, Token::new(7), claim());
     vec![
         Request::Hello,
@@ -58,14 +57,10 @@ pub(crate) fn requests() -> Vec<Request> {
 }
 
 fn holders(labels: &[&str]) -> Reply {
-    let holder = |(label, token): (&&str, u64)| Holder {
-        token: Token::new(token),
-        label: label.parse().unwrap(),
-    };
-    let holders = Holders {
-        version: Version(0x33),
-        holders: labels.iter().zip(7..).map(holder).collect(),
-    };
+    let holders = Holders::new(
+        Version(0x33),
+        (7..).map(Token::new).zip(labels.iter().copied()),
+    );
     Reply::Holders {
         owner: OWNER,
         holders: Arc::new(holders),
@@ -73,7 +68,7 @@ fn holders(labels: &[&str]) -> Reply {
     }
 }
 
-pub(crate) fn replies() -> Vec<Reply> {
+fn replies() -> Vec<Reply> {
     let owner = OWNER;
     vec![
         Reply::Level(Level::Two),
@@ -102,13 +97,13 @@ pub(crate) fn replies() -> Vec<Reply> {
     ]
 }
 
-pub(crate) fn request_bytes(request: &Request) -> Vec<u8> {
+fn request_bytes(request: &Request) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_request(request, &mut bytes);
     bytes
 }
 
-pub(crate) fn reply_bytes(reply: &Reply) -> Vec<u8> {
+fn reply_bytes(reply: &Reply) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_reply(reply, &mut bytes);
     bytes
@@ -162,34 +157,43 @@ fn frames_are_incomplete_until_their_last_byte() {
 }
 
 #[test]
-fn replies_of_level_1_keep_their_bytes() {
-    let (token, owner) = (Token::new(7), OWNER);
-    let mut replies = vec![
-        crate::Reply::Granted {
-            token,
-            owner,
-            key: key(),
-        },
-        crate::Reply::TimedOut { owner, key: key() },
-        crate::Reply::Busy { owner, key: key() },
-        crate::Reply::Released { token, key: key() },
-        crate::Reply::NotCurrent { token, key: key() },
-        crate::Reply::Moved("a:1".to_owned()),
-        crate::Reply::Leader("a:1".to_owned()),
-    ];
-    replies.extend(crate::Reason::ALL.map(crate::Reply::Error));
-    for reply in replies {
-        let mut bytes = Vec::new();
-        crate::encode_reply(&reply, &mut bytes);
-        assert_eq!(reply_bytes(&reply.into()), bytes);
+fn the_ops_of_level_1_keep_their_limit_at_every_level() {
+    for op in *b"AR" {
+        assert_eq!(
+            decode_request(&[op; 192], Level::Four),
+            Decode::Incomplete(0)
+        );
+        let too_long = decode_request(&[op; 193], Level::Four);
+        assert_eq!(too_long, Decode::Refused(Reason::LineTooLong));
     }
 }
 
 #[test]
-fn an_error_keeps_the_limit_of_level_1() {
-    assert_eq!(decode_reply(&[b'E'; 192]), Decode::Incomplete(0));
-    let too_long = decode_reply(&[b'E'; 193]);
-    assert_eq!(too_long, Decode::Refused(Reason::LineTooLong));
+fn each_level_knows_exactly_its_ops() {
+    for (level, ops) in [
+        (Level::One, "\nAR"),
+        (Level::Two, "\nARaorw"),
+        (Level::Three, "\nARanoprsuwx"),
+        (Level::Four, "\n+ARanoprsuwx"),
+    ] {
+        let is_known =
+            |op: &u8| envelope::decode_request(&[*op], level) != Decode::Refused(Reason::BadOp);
+        assert_eq!(
+            Vec::from_iter((0..=u8::MAX).filter(is_known)),
+            ops.as_bytes()
+        );
+    }
+}
+
+#[test]
+fn the_replies_of_level_1_keep_their_limit() {
+    for op in *b"ATBRNMLE" {
+        assert_eq!(decode_reply(&[op; 192]), Decode::Incomplete(0));
+        assert_eq!(
+            decode_reply(&[op; 193]),
+            Decode::Refused(Reason::LineTooLong)
+        );
+    }
 }
 
 #[test]
@@ -231,12 +235,6 @@ fn a_claim_is_never_printed() {
 }
 
 proptest! {
-    #[test]
-    fn level_1_refuses_and_accepts_what_it_always_did(bytes: Vec<u8>) {
-        let before: Decode<Request> = crate::decode_request(&bytes).into();
-        prop_assert_eq!(decode_request(&bytes, Level::One), before);
-    }
-
     #[test]
     fn random_bytes_never_panic(op in prop::sample::select(&b"arwoHgbkdh"[..]), rest: Vec<u8>) {
         let bytes = [&[op][..], &rest, b"\n"].concat();

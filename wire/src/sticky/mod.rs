@@ -1,15 +1,24 @@
 //! The requests about sticky grants and runs: bytes to values and back.
 
-use super::types::{HolderName, RunKey, RunStep, StickyLease};
-use crate::level2::framing::{Frame, encode};
-use crate::level2::{Acquire, CLAIM_BYTES, Claim, Label, Reason};
-use crate::{Key, Owner, Token};
+mod form;
+mod types;
+
+pub use self::form::StickForm;
+pub use self::types::{
+    HOLDER_NAME_BYTES_MAX, HolderName, HolderNameError, RECORD_HOLDER, RunKey, RunKeyError,
+    RunStep, STICKY_GRANTS_MAX, STICKY_SECONDS_MAX, StickyLease, StickyLeaseError,
+};
+use crate::claim_types::{CLAIM_BYTES, Claim, Label};
+use crate::claims::ClaimedAcquire;
+use crate::framing::{Frame, encode};
+use crate::reason::Reason;
+use crate::types::{Key, Owner, Token};
 
 /// The fields of an acquire whose grant is to become sticky.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
     /// The acquire of the short grant.
-    pub acquire: Acquire,
+    pub acquire: ClaimedAcquire,
     /// The name that must not hold the key already.
     pub holder: HolderName,
 }
@@ -22,7 +31,7 @@ pub struct Stick {
     pub lease: Option<StickyLease>,
     /// The client's number for this request; the reply repeats it.
     pub owner: Owner,
-    /// The short grant to convert; `None` in a renewal. See [`StickForm`](super::StickForm).
+    /// The short grant to convert; `None` in a renewal. See [`StickForm`](StickForm).
     pub short: Option<(Token, Claim)>,
     /// The lock's name.
     pub key: Key,
@@ -82,13 +91,13 @@ fn label(bytes: &[u8]) -> Result<Label, Reason> {
 }
 
 /// Returns the space that precedes a label, unless the label is empty.
-pub(super) fn space_before(label: &Label) -> &'static [u8] {
+pub(crate) fn space_before(label: &Label) -> &'static [u8] {
     if label.as_str().is_empty() { b"" } else { b" " }
 }
 
 impl Named {
-    pub(super) fn decode(frame: Frame<'_>) -> Result<Self, Reason> {
-        let (acquire, holder) = Acquire::decode_with(frame, |frame| {
+    pub(crate) fn decode(frame: Frame<'_>) -> Result<Self, Reason> {
+        let (acquire, holder) = ClaimedAcquire::decode_with(frame, |frame| {
             let (key, name, text) = words(frame)?;
             let holder = holder(name)?;
             Ok((key, label(text.unwrap_or_default())?, holder))
@@ -96,14 +105,14 @@ impl Named {
         Ok(Self { acquire, holder })
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let holder = self.holder.as_str().as_bytes();
         self.acquire.encode_with(b'n', [b" ", holder], out);
     }
 }
 
 impl Stick {
-    pub(super) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
+    pub(crate) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
         let seconds = Some(u32::from_be_bytes(frame.bytes())).filter(|seconds| *seconds != 0);
         let lease = seconds.map(StickyLease::try_from).transpose();
         let lease = lease.map_err(|_| Reason::BadLease)?;
@@ -125,7 +134,7 @@ impl Stick {
         })
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let short = self
             .short
             .map(|(token, claim)| (token.get(), claim.to_bytes()));
@@ -146,7 +155,7 @@ impl Stick {
 }
 
 impl Unstick {
-    pub(super) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
+    pub(crate) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
         let (owner, token) = (frame.owner(), frame.token());
         let (key, name, None) = words(&frame)? else {
             return Err(Reason::BadHolder);
@@ -159,7 +168,7 @@ impl Unstick {
         })
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let parts: [&[u8]; 5] = [
             &self.owner.0.to_be_bytes(),
             &self.token.map_or(0, Token::get).to_be_bytes(),
@@ -172,7 +181,7 @@ impl Unstick {
 }
 
 impl Run {
-    pub(super) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
+    pub(crate) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
         let step = match frame.byte() {
             1 => RunStep::Begin,
             2 => RunStep::BeginAtMostOnce,
@@ -195,7 +204,7 @@ impl Run {
         })
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let parts: [&[u8]; 10] = [
             &[self.step as u8],
             &u32::from(self.remember).to_be_bytes(),

@@ -1,34 +1,13 @@
-//! The requests of both levels: bytes to values and back.
+//! The requests under a claim, and watches: bytes to values and back.
 
-use super::framing::{Decode, Frame, Reason, decode, encode, op};
-use super::types::{Claim, Label, Level, Limit, Version};
-use crate::{Key, Lease, Owner, Release, Token, Wait};
-
-/// The key that makes a release of token 0 a [`Request::Hello`].
-pub const HELLO_KEY: &str = "\0level2";
-
-/// A client's request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Request {
-    /// `A`: acquire an exclusive lock, as at level 1.
-    Acquire(crate::Acquire),
-    /// `R`: release a grant.
-    Release(Release),
-    /// `R` with token 0 and [`HELLO_KEY`]: ask for the server's level.
-    Hello,
-    /// `a`: acquire a lock under a claim.
-    Claim(Acquire),
-    /// `r`: extend a lease.
-    Renew(Renew),
-    /// `w`: end whatever a claim holds or waits for.
-    Withdraw(Withdraw),
-    /// `o`: get the holders of a key when they have changed.
-    Watch(Watch),
-}
+use crate::claim_types::{Claim, Label, Limit, Version};
+use crate::framing::{Frame, encode};
+use crate::reason::Reason;
+use crate::types::{Key, Lease, Owner, Token, Wait};
 
 /// The fields of an acquire under a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acquire {
+pub struct ClaimedAcquire {
     /// The longest time that the request may stay queued.
     pub wait: Wait,
     /// The duration of the grant.
@@ -89,102 +68,12 @@ pub struct Watch {
     pub key: Key,
 }
 
-impl Request {
-    /// Returns the level that a server must offer for this request.
-    pub fn level(&self) -> Level {
-        match self {
-            Self::Acquire(_) | Self::Release(_) | Self::Hello => Level::One,
-            Self::Claim(_) | Self::Renew(_) | Self::Withdraw(_) | Self::Watch(_) => Level::Two,
-        }
+impl ClaimedAcquire {
+    pub(crate) fn decode(frame: Frame<'_>) -> Result<Self, Reason> {
+        let body = |frame: &Frame<'_>| frame.key_and_label().map(|(key, label)| (key, label, ()));
+        Self::decode_with(frame, body).map(|(acquire, ())| acquire)
     }
-}
 
-impl From<crate::Request> for Request {
-    fn from(request: crate::Request) -> Self {
-        match request {
-            crate::Request::Acquire(acquire) => Self::Acquire(acquire),
-            crate::Request::Release(Release { token, key })
-                if token.get() == 0 && key.as_str() == HELLO_KEY =>
-            {
-                Self::Hello
-            }
-            crate::Request::Release(release) => Self::Release(release),
-        }
-    }
-}
-
-/// Decodes one request from the front of `buf`. Ops above `level` are unknown.
-///
-/// # Examples
-///
-/// ```
-/// # use ticketing_wire::level2::{Decode, Level, Reason, Request, decode_request};
-/// let hello = b"R\0\0\0\0\0\0\0\0\0level2\n";
-/// assert_eq!(decode_request(hello, Level::One), Decode::Complete(Request::Hello, 17));
-/// assert_eq!(decode_request(b"a", Level::One), Decode::Refused(Reason::BadOp));
-/// assert_eq!(decode_request(b"a", Level::Two), Decode::Incomplete(0));
-/// ```
-pub fn decode_request(buf: &[u8], level: Level) -> Decode<Request> {
-    match op(buf).filter(|_| level == Level::Two) {
-        Some(b'a') => decode(buf, 32, acquire),
-        Some(b'r') => decode(buf, 33, renew),
-        Some(b'w') => decode(buf, 32, withdraw),
-        Some(b'o') => decode(buf, 17, watch),
-        _ => crate::decode_request(buf).into(),
-    }
-}
-
-fn acquire(frame: Frame<'_>) -> Result<Request, Reason> {
-    let body = |frame: &Frame<'_>| frame.key_and_label().map(|(key, label)| (key, label, ()));
-    Acquire::decode_with(frame, body).map(|(acquire, ())| Request::Claim(acquire))
-}
-
-fn renew(mut frame: Frame<'_>) -> Result<Request, Reason> {
-    Ok(Request::Renew(Renew {
-        lease: frame.lease()?,
-        owner: frame.owner(),
-        token: frame.token(),
-        claim: frame.claim()?,
-        key: frame.key()?,
-    }))
-}
-
-fn withdraw(mut frame: Frame<'_>) -> Result<Request, Reason> {
-    Ok(Request::Withdraw(Withdraw {
-        owner: frame.owner(),
-        token: Some(frame.token()).filter(|token| token.get() != 0),
-        claim: frame.claim()?,
-        key: frame.key()?,
-    }))
-}
-
-fn watch(mut frame: Frame<'_>) -> Result<Request, Reason> {
-    Ok(Request::Watch(Watch {
-        wait: Wait(frame.byte()),
-        owner: frame.owner(),
-        after: Version(frame.number()),
-        key: frame.key()?,
-    }))
-}
-
-/// Appends the frame of `request` to `out`.
-pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
-    match request {
-        Request::Acquire(acquire) => {
-            crate::encode_request(&crate::Request::Acquire(acquire.clone()), out);
-        }
-        Request::Release(Release { token, key }) => {
-            encode(b'R', &[&token.get().to_be_bytes(), key.as_bytes()], out);
-        }
-        Request::Hello => encode(b'R', &[&[0; 8], HELLO_KEY.as_bytes()], out),
-        Request::Claim(acquire) => acquire.encode(out),
-        Request::Renew(renew) => renew.encode(out),
-        Request::Withdraw(withdraw) => withdraw.encode(out),
-        Request::Watch(watch) => watch.encode(out),
-    }
-}
-
-impl Acquire {
     /// Reads the header of an acquire. `body` reads the key, the label and whatever else the op
     /// has.
     pub(crate) fn decode_with<T>(
@@ -233,6 +122,16 @@ impl Acquire {
 }
 
 impl Renew {
+    pub(crate) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
+        Ok(Self {
+            lease: frame.lease()?,
+            owner: frame.owner(),
+            token: frame.token(),
+            claim: frame.claim()?,
+            key: frame.key()?,
+        })
+    }
+
     /// Appends its frame to `out`.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let parts: [&[u8]; 5] = [
@@ -247,6 +146,15 @@ impl Renew {
 }
 
 impl Withdraw {
+    pub(crate) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
+        Ok(Self {
+            owner: frame.owner(),
+            token: frame.issued_token().ok(),
+            claim: frame.claim()?,
+            key: frame.key()?,
+        })
+    }
+
     /// Appends its frame to `out`.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let parts: [&[u8]; 4] = [
@@ -260,6 +168,15 @@ impl Withdraw {
 }
 
 impl Watch {
+    pub(crate) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
+        Ok(Self {
+            wait: Wait(frame.byte()),
+            owner: frame.owner(),
+            after: Version(frame.number()),
+            key: frame.key()?,
+        })
+    }
+
     /// Appends its frame to `out`.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let parts: [&[u8]; 4] = [

@@ -2,12 +2,25 @@
 
 use std::sync::Arc;
 
-use super::sticky::space_before;
-use super::{Decode, Holders, Label, Level, Reason};
-use crate::level2::framing::{Frame, decode, encode, op};
-use crate::{Key, Owner, Token, level2};
+use crate::claim_types::{HOLDERS_MAX, LABEL_BYTES_MAX, Label};
+use crate::framing::{
+    Decode, FRAME_BYTES_MAX, Frame, LEVEL1_FRAME_BYTES_MAX, decode, encode, op, without_known_op,
+};
+use crate::holders::Holders;
+use crate::level::Level;
+use crate::reason::Reason;
+use crate::sticky::space_before;
+use crate::types::{Key, Owner, Token};
 
-/// A server's reply, or its news. The first eight are those of [level 1](crate::Reply).
+/// The longest `host:port` in an `M` or `L`, in bytes.
+pub const ADDRESS_BYTES_MAX: usize = LEVEL1_FRAME_BYTES_MAX - 1;
+
+/// The longest reply in bytes: an `h` with all its `e` frames. A buffer for [`decode_reply`] must
+/// be able to grow to this size.
+pub const REPLY_BYTES_MAX: usize =
+    FRAME_BYTES_MAX + 1 + HOLDERS_MAX as usize * (1 + 8 + LABEL_BYTES_MAX + 1);
+
+/// A server's reply, or its news.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// `A`: an `A` is granted.
@@ -153,7 +166,7 @@ pub enum Cause {
     Silent = 8,
     /// The name in an `n` holds the key already.
     HeldByName = 9,
-    /// There are [`STICKY_GRANTS_MAX`](super::STICKY_GRANTS_MAX) sticky grants, records and
+    /// There are [`STICKY_GRANTS_MAX`](crate::STICKY_GRANTS_MAX) sticky grants, records and
     /// reservations.
     StickyLimit = 10,
 }
@@ -190,85 +203,6 @@ impl Cause {
     }
 }
 
-impl From<level2::Cause> for Cause {
-    fn from(cause: level2::Cause) -> Self {
-        match cause {
-            level2::Cause::Limit => Self::Limit,
-            level2::Cause::Quarantine => Self::Quarantine,
-            level2::Cause::DiskFull => Self::DiskFull,
-            level2::Cause::Forbidden => Self::Forbidden,
-            level2::Cause::Repeated => Self::Repeated,
-            level2::Cause::Superseded => Self::Superseded,
-            level2::Cause::Ended => Self::Ended,
-        }
-    }
-}
-
-impl From<level2::Reply> for Reply {
-    fn from(reply: level2::Reply) -> Self {
-        use level2::Reply as Old;
-        match reply {
-            Old::Granted { token, owner, key } => Self::Granted { token, owner, key },
-            Old::TimedOut { owner, key } => Self::TimedOut { owner, key },
-            Old::Busy { owner, key } => Self::Busy { owner, key },
-            Old::Released { token, key } => Self::Released { token, key },
-            Old::NotCurrent { token, key } => Self::NotCurrent { token, key },
-            Old::Claimed {
-                token,
-                owner,
-                waited_ms,
-                key,
-            } => Self::Claimed {
-                token,
-                owner,
-                waited_ms,
-                key,
-            },
-            Old::Renewed {
-                owner,
-                lease_ms,
-                key,
-            } => Self::Renewed {
-                owner,
-                lease_ms,
-                key,
-            },
-            Old::Withdrawn {
-                owner,
-                released,
-                key,
-            } => Self::Withdrawn {
-                owner,
-                released,
-                key,
-            },
-            Old::Moved(address) => Self::Moved(address),
-            Old::Leader(address) => Self::Leader(address),
-            Old::Error(reason) => Self::Error(reason),
-            Old::Level(level) => Self::Level(level.into()),
-            Old::Refused { owner, cause, key } => {
-                let cause = cause.into();
-                Self::Refused { owner, cause, key }
-            }
-            Old::Holders {
-                owner,
-                holders,
-                key,
-            } => Self::Holders {
-                owner,
-                holders: Arc::new(Holders::from(&*holders)),
-                key,
-            },
-        }
-    }
-}
-
-impl From<crate::Reply> for Reply {
-    fn from(reply: crate::Reply) -> Self {
-        level2::Reply::from(reply).into()
-    }
-}
-
 impl Reply {
     /// The `left_ms` of a grant without an end.
     pub const NO_END: u64 = u64::MAX;
@@ -291,12 +225,38 @@ impl Reply {
 /// # Examples
 ///
 /// ```
-/// # use ticketing_wire::level3::{Decode, Level, Reply, decode_reply};
+/// # use ticketing_wire::{Decode, Level, Reply, decode_reply};
 /// assert_eq!(decode_reply(b"H\x03\n"), Decode::Complete(Reply::Level(Level::Three), 3));
 /// ```
 pub fn decode_reply(buf: &[u8]) -> Decode<Reply> {
     match op(buf) {
+        Some(b'A') => decode(buf, 16, granted),
+        Some(b'T') => decode(buf, 8, |mut frame| {
+            let (owner, key) = (frame.owner(), frame.key()?);
+            Ok(Reply::TimedOut { owner, key })
+        }),
+        Some(b'B') => decode(buf, 8, |mut frame| {
+            let (owner, key) = (frame.owner(), frame.key()?);
+            Ok(Reply::Busy { owner, key })
+        }),
+        Some(b'R') => decode(buf, 8, |mut frame| {
+            let (token, key) = (frame.token(), frame.key()?);
+            Ok(Reply::Released { token, key })
+        }),
+        Some(b'N') => decode(buf, 8, |mut frame| {
+            let (token, key) = (frame.token(), frame.key()?);
+            Ok(Reply::NotCurrent { token, key })
+        }),
+        Some(b'M') => decode(buf, 0, address).map(Reply::Moved),
+        Some(b'L') => decode(buf, 0, address).map(Reply::Leader),
+        Some(b'E') => decode(buf, 0, |frame| {
+            Reason::from_bytes(frame.body).ok_or(Reason::BadRequest)
+        })
+        .map(Reply::Error),
         Some(b'H') => decode(buf, 1, level),
+        Some(b'g') => decode(buf, 20, claimed),
+        Some(b'k') => decode(buf, 12, renewed),
+        Some(b'd') => decode(buf, 9, withdrawn),
         Some(b'b') => decode(buf, 9, refused),
         Some(b'S') => decode(buf, 25, sticky),
         Some(b'U') => decode(buf, 10, run),
@@ -305,16 +265,65 @@ pub fn decode_reply(buf: &[u8]) -> Decode<Reply> {
             holders: Arc::new(holders),
             key,
         }),
-        _ => level2::decode_reply(buf).map(From::from),
+        _ => without_known_op(buf),
     }
+}
+
+/// Returns the reason of the `E` at the front of `buf` if the frame is complete and this version
+/// does not know the reason. Newer servers may have new ones, which [`decode_reply`] refuses. The
+/// text is 1 to 191 characters of printable ASCII; an `E` with anything else is malformed.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::decode_unknown_reason;
+/// assert_eq!(decode_unknown_reason(b"Etoo_hot\n").as_deref(), Some("too_hot"));
+/// ```
+pub fn decode_unknown_reason(buf: &[u8]) -> Option<String> {
+    let text = decode(buf, 0, |frame| {
+        let is_printable = frame.body.iter().all(|byte| matches!(byte, b' '..=b'~'));
+        let is_unknown = !frame.body.is_empty() && Reason::from_bytes(frame.body).is_none();
+        Ok((is_printable && is_unknown).then(|| String::from_utf8_lossy(frame.body).into_owned()))
+    });
+    match text {
+        Decode::Complete(text, _) if op(buf) == Some(b'E') => text,
+        _ => None,
+    }
+}
+
+/// Returns whether `address` fits an `M` or `L`: 1 to [`ADDRESS_BYTES_MAX`] bytes, no newline.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::is_address;
+/// assert!(is_address("ticketing-1:5225") && !is_address(""));
+/// ```
+pub fn is_address(address: &str) -> bool {
+    (1..=ADDRESS_BYTES_MAX).contains(&address.len()) && !address.contains('\n')
+}
+
+fn address(frame: Frame<'_>) -> Result<String, Reason> {
+    let text = std::str::from_utf8(frame.body).ok();
+    let text = text.filter(|text| is_address(text));
+    text.map(str::to_owned).ok_or(Reason::BadRequest)
+}
+
+fn granted(mut frame: Frame<'_>) -> Result<Reply, Reason> {
+    Ok(Reply::Granted {
+        token: frame.issued_token()?,
+        owner: frame.owner(),
+        key: frame.key()?,
+    })
 }
 
 fn level(mut frame: Frame<'_>) -> Result<Reply, Reason> {
     match (frame.byte(), frame.body) {
         (1, []) => Ok(Reply::Level(Level::One)),
         (2, []) => Ok(Reply::Level(Level::Two)),
+        (3, []) => Ok(Reply::Level(Level::Three)),
         // A higher level includes this one.
-        (3.., []) => Ok(Reply::Level(Level::Three)),
+        (4.., []) => Ok(Reply::Level(Level::Four)),
         _ => Err(Reason::BadRequest),
     }
 }
@@ -329,26 +338,43 @@ fn refused(mut frame: Frame<'_>) -> Result<Reply, Reason> {
     })
 }
 
-fn flag(frame: &mut Frame<'_>) -> Result<bool, Reason> {
-    match frame.byte() {
-        0 => Ok(false),
-        1 => Ok(true),
-        _ => Err(Reason::BadRequest),
-    }
+fn claimed(mut frame: Frame<'_>) -> Result<Reply, Reason> {
+    Ok(Reply::Claimed {
+        token: frame.issued_token()?,
+        owner: frame.owner(),
+        waited_ms: u32::from_be_bytes(frame.bytes()),
+        key: frame.key()?,
+    })
+}
+
+fn renewed(mut frame: Frame<'_>) -> Result<Reply, Reason> {
+    Ok(Reply::Renewed {
+        owner: frame.owner(),
+        lease_ms: u32::from_be_bytes(frame.bytes()),
+        key: frame.key()?,
+    })
+}
+
+fn withdrawn(mut frame: Frame<'_>) -> Result<Reply, Reason> {
+    Ok(Reply::Withdrawn {
+        owner: frame.owner(),
+        released: frame.flag()?,
+        key: frame.key()?,
+    })
 }
 
 fn sticky(mut frame: Frame<'_>) -> Result<Reply, Reason> {
     Ok(Reply::Sticky {
         owner: frame.owner(),
-        token: level2::issued(frame.token())?,
+        token: frame.issued_token()?,
         left_ms: frame.number(),
-        durable: flag(&mut frame)?,
+        durable: frame.flag()?,
         key: frame.key()?,
     })
 }
 
 fn run(mut frame: Frame<'_>) -> Result<Reply, Reason> {
-    let (owner, recorded, durable) = (frame.owner(), flag(&mut frame)?, flag(&mut frame)?);
+    let (owner, recorded, durable) = (frame.owner(), frame.flag()?, frame.flag()?);
     let (key, label) = frame.key_and_label()?;
     Ok(Reply::Run {
         owner,

@@ -1,11 +1,34 @@
 //! The attributes of one request or reply, kept in the form in which they are sent.
+//!
+//! A server refuses a request with an attribute that it does not know, and a client ignores such an
+//! attribute in a reply.
+
+pub mod name;
+mod outcome;
 
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use crate::level2::framing::{decode, op};
-use crate::level3::{Decode, FRAME_BYTES_MAX, Reason};
+pub use self::outcome::RunOutcome;
+use crate::framing::{Decode, FRAME_BYTES_MAX, decode, op};
+use crate::reason::Reason;
+use crate::sticky::STICKY_SECONDS_MAX;
+
+/// The latest time in an attribute, in seconds from 1970: the end of the year 9999.
+pub const TIME_MAX: u64 = 253_402_300_799;
+
+/// The maximum of [`name::GRACE`].
+pub const GRACE_SECONDS_MAX: u32 = STICKY_SECONDS_MAX;
+
+/// The default of [`name::GRACE`].
+pub const GRACE_SECONDS_DEFAULT: u32 = 300;
+
+/// The maximum of [`name::MAX_ATTEMPTS`].
+pub const ATTEMPTS_MAX: u16 = 1_000;
+
+/// The maximum length of [`name::REASON`].
+pub const REASON_BYTES_MAX: usize = 32;
 
 /// The maximum size of all attribute frames before one request or reply.
 pub const ATTRIBUTES_BYTES_MAX: usize = 1_024;
@@ -107,7 +130,7 @@ impl Attributes {
 
     /// Decodes the attribute frames at the front of `buf`, which begins with no keep-alive. It is
     /// complete once the first byte of another frame is there.
-    pub(super) fn decode(buf: &[u8]) -> Decode<Self> {
+    pub(crate) fn decode(buf: &[u8]) -> Decode<Self> {
         let (mut attributes, mut used) = (Self::default(), 0);
         while buf.get(used) == Some(&b'+') {
             let pushed = decode(&buf[used..], 0, |frame| {
@@ -136,7 +159,7 @@ impl Attributes {
     }
 
     /// Returns true if the next frame in `buf` is an attribute.
-    pub(super) fn are_next(buf: &[u8]) -> bool {
+    pub(crate) fn are_next(buf: &[u8]) -> bool {
         op(buf) == Some(b'+')
     }
 }

@@ -1,4 +1,4 @@
-//! The types of the fields that level 2 adds. Like those of level 1, they hold valid values only.
+//! The types of the fields of claims and watches. They hold valid values only.
 
 use std::fmt;
 
@@ -13,16 +13,6 @@ pub const LABEL_BYTES_MAX: usize = 128;
 
 /// The maximum number of holders of one key.
 pub const HOLDERS_MAX: u16 = 1024;
-
-/// A level of the protocol.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Level {
-    /// Acquire and release.
-    #[default]
-    One = 1,
-    /// Everything in [this module](super).
-    Two = 2,
-}
 
 /// The random id of one call. It is a secret, so it has no `Display`, and `Debug` hides it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 
-use super::*;
-use crate::level3::{Decode, Reason, Reply};
+use crate::envelope::*;
+use crate::{Attributes, Decode, Level, Reason, RunOutcome};
 
 /// A release by name, and its reply.
 const REQUEST: &[u8] = b"x\0\0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x07job h1\n";
@@ -37,21 +37,6 @@ fn malformed_attributes_end_the_session() {
 fn an_attribute_is_an_unknown_op_below_level_4() {
     let decoded = decode_request(b"+urgent\n", Level::Three);
     assert_eq!(decoded, Decode::Refused(Reason::BadOp));
-}
-
-#[test]
-fn an_offer_is_one_frame_that_released_clients_take_for_their_level() {
-    let mut bytes = Vec::new();
-    encode_reply(&Envelope::offer(Level::Four), &mut bytes);
-    assert_eq!(bytes, b"H\x04\n");
-    let released = Decode::Complete(Reply::Level(level3::Level::Three), 3);
-    assert_eq!(level3::decode_reply(&bytes), released);
-    for (byte, level) in [(3, Level::Three), (4, Level::Four), (10, Level::Four)] {
-        let Decode::Complete(offer, 4) = decode_reply(&[b'\n', b'H', byte, b'\n']) else {
-            panic!("level {byte} is refused");
-        };
-        assert_eq!(offer.offered(), Some(level));
-    }
 }
 
 #[test]

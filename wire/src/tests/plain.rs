@@ -1,9 +1,12 @@
-//! The decoder against the protocol's vectors, its limits and random bytes.
+//! The frames of level 1 against the protocol's vectors, its limits and random bytes.
 
 use proptest::prelude::*;
 
-use super::*;
-use crate::KEY_BYTES_MAX;
+use crate::*;
+
+fn decode_request(buf: &[u8]) -> Decode<Request> {
+    crate::decode_request(buf, Level::One)
+}
 
 fn hex(text: &str) -> Vec<u8> {
     (0..text.len())
@@ -107,12 +110,12 @@ fn keep_alives_are_consumed_with_and_without_a_frame_behind_them() {
 fn a_frame_has_192_bytes_at_most() {
     let header = [b"A" as &[u8], &[0, 1], &[0; 8]].concat();
     let mut frame = header.clone();
-    frame.resize(FRAME_BYTES_MAX, b'k');
+    frame.resize(LEVEL1_FRAME_BYTES_MAX, b'k');
     // As long as a frame may be, so its newline could still come; the key is too long by itself.
     assert_eq!(decode_request(&frame), Decode::Incomplete(0));
     frame.push(b'\n');
     assert_eq!(decode_request(&frame), Decode::Refused(Reason::BadKey));
-    frame[FRAME_BYTES_MAX] = b'k';
+    frame[LEVEL1_FRAME_BYTES_MAX] = b'k';
     assert_eq!(decode_request(&frame), Decode::Refused(Reason::LineTooLong));
     frame.push(b'\n');
     assert_eq!(decode_request(&frame), Decode::Refused(Reason::LineTooLong));
@@ -122,7 +125,7 @@ fn a_frame_has_192_bytes_at_most() {
 fn keep_alives_do_not_count_against_the_limit() {
     let mut frame = vec![b'\n'; 5];
     frame.push(b'M');
-    frame.resize(5 + FRAME_BYTES_MAX, b'h');
+    frame.resize(5 + LEVEL1_FRAME_BYTES_MAX, b'h');
     assert_eq!(decode_reply(&frame), Decode::Incomplete(5));
     frame.push(b'\n');
     let address = "h".repeat(ADDRESS_BYTES_MAX);
@@ -212,12 +215,12 @@ fn an_address_fits_its_frame() {
 fn a_reason_that_is_not_known_is_told_if_it_is_short_and_printable() {
     let unknown = |bytes: &[u8]| decode_unknown_reason(bytes);
     assert_eq!(unknown(b"\n\nEnot today\nL"), Some("not today".into()));
-    let longest = "x".repeat(FRAME_BYTES_MAX - OP_BYTES);
+    let longest = "x".repeat(ADDRESS_BYTES_MAX);
     assert_eq!(unknown(format!("E{longest}\n").as_bytes()), Some(longest));
     for reason in Reason::ALL {
         assert_eq!(unknown(format!("E{reason}\n").as_bytes()), None);
     }
-    let too_long = [b"E", &[b'x'; FRAME_BYTES_MAX] as &[u8], b"\n"].concat();
+    let too_long = [b"E", &[b'x'; LEVEL1_FRAME_BYTES_MAX] as &[u8], b"\n"].concat();
     for other in [
         b"" as &[u8],
         b"Enot_today",

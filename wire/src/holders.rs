@@ -2,16 +2,26 @@
 
 use std::fmt;
 
-use super::{Decode, Holder, Label, Version};
-use crate::level2::framing::encode;
-use crate::{Key, Owner, Token, level2};
+use crate::claim_types::{HOLDERS_MAX, Label, Version};
+use crate::framing::{Decode, Frame, decode, encode};
+use crate::reason::Reason;
+use crate::types::{Key, Owner, Token};
+
+/// One holder of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// Its fencing token.
+    pub token: Token,
+    /// Its description of itself; empty if it gave none.
+    pub label: Label,
+}
 
 /// The holders of a key at one moment, in order of token. They are encoded once, into one
 /// allocation, however many watches get them.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Holders {
     version: Version,
-    pub(super) count: u16,
+    pub(crate) count: u16,
     /// `count` valid `e` frames.
     frames: Box<[u8]>,
     slots: Box<[u16]>,
@@ -19,7 +29,7 @@ pub struct Holders {
 
 impl Holders {
     /// Makes a list of tokens and labels. A client accepts at most
-    /// [`HOLDERS_MAX`](super::HOLDERS_MAX) of them.
+    /// [`HOLDERS_MAX`] of them.
     ///
     /// # Panics
     ///
@@ -82,6 +92,15 @@ impl Holders {
         })
     }
 
+    /// Returns a copy of each holder.
+    pub fn to_vec(&self) -> Vec<Holder> {
+        let holder = |(token, label): (Token, &str)| Holder {
+            token,
+            label: label.parse().expect("the labels of a list are checked"),
+        };
+        self.iter().map(holder).collect()
+    }
+
     /// Returns the `e` frames.
     pub fn frames(&self) -> &[u8] {
         &self.frames
@@ -89,50 +108,52 @@ impl Holders {
 
     /// Decodes the `h` at the front of `buf`, and its `e` frames.
     pub(crate) fn decode(buf: &[u8]) -> Decode<(Owner, Self, Key)> {
-        let mut count = 0;
-        let scanned = level2::scan_holders(buf, |_, _| count += 1);
-        scanned.map(|(owner, version, key, frames)| {
-            let frames = buf[frames].into();
-            (
-                owner,
-                Self {
-                    version,
-                    count,
-                    frames,
-                    slots: Box::default(),
-                },
-                key,
-            )
-        })
+        let head = decode(buf, 18, |mut frame| {
+            let (owner, version) = (frame.owner(), Version(frame.number()));
+            let count = u16::from_be_bytes(frame.bytes());
+            if count > HOLDERS_MAX {
+                return Err(Reason::BadRequest);
+            }
+            Ok((owner, version, count, frame.key()?))
+        });
+        let ((owner, version, count, key), mut consumed) = match head {
+            Decode::Complete(head, consumed) => (head, consumed),
+            Decode::Incomplete(keep_alives) => return Decode::Incomplete(keep_alives),
+            Decode::Refused(reason) => return Decode::Refused(reason),
+        };
+        let incomplete = Decode::Incomplete(buf.iter().take_while(|byte| **byte == b'\n').count());
+        let start = consumed;
+        for _ in 0..count {
+            let rest = &buf[consumed..];
+            // No keep-alive either: the whole reply must have a bound.
+            if rest.first().is_some_and(|op| *op != b'e') {
+                return Decode::Refused(Reason::BadRequest);
+            }
+            match decode(rest, 8, check_holder) {
+                Decode::Complete((), bytes) => consumed += bytes,
+                Decode::Incomplete(_) => return incomplete,
+                Decode::Refused(reason) => return Decode::Refused(reason),
+            }
+        }
+        let holders = Self {
+            version,
+            count,
+            frames: buf[start..consumed].into(),
+            slots: Box::default(),
+        };
+        Decode::Complete((owner, holders, key), consumed)
     }
+}
+
+fn check_holder(mut frame: Frame<'_>) -> Result<(), Reason> {
+    frame.issued_token()?;
+    let label = std::str::from_utf8(frame.body).map_err(|_| Reason::BadLabel)?;
+    Label::check(label).map_err(|_| Reason::BadLabel)
 }
 
 impl fmt::Debug for Holders {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} ", self.version)?;
         f.debug_list().entries(self.iter()).finish()
-    }
-}
-
-impl From<&level2::Holders> for Holders {
-    fn from(list: &level2::Holders) -> Self {
-        let holders = list.holders.iter();
-        Self::new(
-            list.version,
-            holders.map(|holder| (holder.token, holder.label.as_str())),
-        )
-    }
-}
-
-impl From<&Holders> for level2::Holders {
-    fn from(list: &Holders) -> Self {
-        let holder = |(token, label): (Token, &str)| Holder {
-            token,
-            label: label.parse().expect("the labels of a list are checked"),
-        };
-        Self {
-            version: list.version,
-            holders: list.iter().map(holder).collect(),
-        }
     }
 }
