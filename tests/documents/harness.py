@@ -8,6 +8,7 @@ import sys
 import tempfile
 import time
 import unittest
+from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
@@ -24,6 +25,13 @@ def block(page, heading, index: int = 0):
     """Returns a block of code, by default the first, below a heading of a page in docs/."""
     section = (ROOT / "docs" / page).read_text().split(f"## {heading}\n")[1]
     return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[index]
+
+
+def function(code: str, name: str) -> Callable[..., object]:
+    """Returns a function that a block of Python defines."""
+    names = {}
+    exec(code, names)
+    return names[name]
 
 
 def readme_crontab() -> tuple[str, str]:
@@ -61,6 +69,11 @@ def said(*command, **options):
     ended = run(*command, **options)
     assert ended.returncode == 0, ended
     return ended.stdout.strip()
+
+
+def with_descendants(pid: int) -> list[int]:
+    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    return [pid, *(it for child in children for it in with_descendants(int(child)))]
 
 
 class ServerTest(unittest.TestCase):

@@ -3,21 +3,17 @@
 import contextlib
 import importlib.util
 import json
+import os
 import re
 import shutil
 import unittest
+from collections.abc import Callable
 from subprocess import PIPE, STDOUT
-from types import SimpleNamespace
 
-from harness import PATIENCE, ROOT, ServerTest, await_that, block, free_port, listens, require, run, running, said
+from harness import PATIENCE, ROOT, ServerTest, await_that, block, free_port, function, listens, require, run, running, said
 
+S3 = block("guide/FENCING.md", "S3")
 MYSQL_WAITING = "SELECT count(*) FROM performance_schema.data_lock_waits;"
-
-
-def function(heading, name):
-    names = {}
-    exec(block("guide/FENCING.md", heading), names)
-    return names[name]
 
 
 def fence(token):
@@ -114,20 +110,42 @@ class Fencing(ServerTest):
         for session, seen in ((careless, "0"), (careful, "1")):
             self.assertEqual(ask(session, f"{fence(self.current)} {count} COMMIT;"), seen)
 
-    def test_mysql_lets_the_next_holder_pass_a_paused_one_only_with_the_timeout(self):
+    def pause_in_a_transaction(self, client: list[str], setting: str, *flags: str) -> Callable[[], str]:
+        """Lets the late holder begin on a terminal. Returns a function that wakes it, and returns the number of its writes."""
+        keyboard, terminal = os.openpty()
+        self.addCleanup(os.close, keyboard)
+        self.addCleanup(os.close, terminal)
+        options = {"stdin": terminal, "stdout": terminal, "env": os.environ | {"MYSQL_HISTFILE": os.devnull}}
+        screen = self.enterContext(open(keyboard, closefd=False))
+        session = self.enterContext(running(*client, *flags, **options))
+        # To the database, a client that sends nothing is the same as a frozen one.
+        os.write(keyboard, f"START TRANSACTION; {fence(self.late)} SELECT upper('begun'); {setting}\n".encode())
+        next(line for line in screen if "BEGUN" in line)
+
+        def wake() -> str:
+            os.write(keyboard, b"INSERT INTO writes VALUES (1); COMMIT;\nquit\n")
+            session.wait(PATIENCE)
+            return said(*client, input="SELECT count(*) FROM writes;")
+
+        return wake
+
+    def test_mysql_makes_the_next_holder_fail_aloud_behind_a_paused_one(self) -> None:
         client = self.start_mysql_with_fence()
-        (timeout,) = re.findall("`(SET SESSION .*?)`", (ROOT / "docs/guide/FENCING.md").read_text())
-        paused, successors = {}, {}
-        for key, setting in {"control": "", "cured": f"{timeout};"}.items():
-            late, current = (f"START TRANSACTION; {fence(it).replace('order-1', key)}" for it in (self.late, self.current))
-            # To the database, a client that sends nothing is the same as a frozen one.
-            paused[key] = self.enterContext(running(*client, stdin=PIPE, stdout=PIPE, stderr=PIPE))
-            self.assertEqual(ask(paused[key], f"{setting} {late} SELECT 'begun';"), "begun")
-            successors[key] = self.enterContext(running(*client, "-e", f"{current} COMMIT;", stderr=PIPE))
-        self.assertIn("Lock wait timeout", successors["control"].communicate(timeout=PATIENCE)[1])
-        self.assertEqual(successors["cured"].wait(PATIENCE), 0)
-        paused["cured"].communicate("INSERT INTO writes VALUES (1); COMMIT;", PATIENCE)
-        self.assertEqual((paused["cured"].returncode, said(*client, input="SELECT count(*) FROM writes;")), (1, "0"))
+        self.assertEqual(said(*client, input="SELECT @@innodb_lock_wait_timeout;"), "50")
+        wake = self.pause_in_a_transaction(client, "")
+        successor = run(*client, input=f"SET innodb_lock_wait_timeout = 1; START TRANSACTION; {fence(self.current)} COMMIT;")
+        self.assertEqual((successor.returncode, "Lock wait timeout" in successor.stderr), (1, True), successor)
+        # No later holder has passed the fence, so this write is in order.
+        self.assertEqual(wake(), "1")
+
+    def test_mysql_with_the_timeout_writes_outside_the_fence_unless_reconnects_are_off(self) -> None:
+        client, page = self.start_mysql_with_fence(), (ROOT / "docs/guide/FENCING.md").read_text()
+        ((timeout, flag),) = re.findall(r"`(SET SESSION \w+) = \d+`.*`(--.*?)`", page)
+        for flags, late_writes in [([flag], "0"), ([], "1")]:
+            said(*client, input="DELETE FROM fence;")
+            wake = self.pause_in_a_transaction(client, f"{timeout} = 1;", *flags)
+            said(*client, input=f"START TRANSACTION; {fence(self.current)} COMMIT;")
+            self.assertEqual(wake(), late_writes)
 
     def start_s3(self):
         """Returns the client of a store that has the bucket `orders`."""
@@ -155,7 +173,7 @@ class Fencing(ServerTest):
         return s3
 
     def test_s3_refuses_a_holder_that_is_paused_between_read_and_write(self):
-        s3, update = self.start_s3(), function("S3", "update")
+        s3, update = self.start_s3(), function(S3, "update")
         update(s3, "orders", "old", self.late, lambda _: "same")
         for key in ("old", "new"):
 
@@ -166,22 +184,32 @@ class Fencing(ServerTest):
             self.assertRaises(PermissionError, update, s3, "orders", key, self.late, overtaken)
             update(s3, "orders", key, self.current, lambda value: value + " again")
             stored = json.load(s3.get_object(Bucket="orders", Key=key)["Body"])
-            self.assertEqual(stored, {"token": self.current, "value": "same again"})
+            self.assertEqual((stored["token"], stored["value"]), (self.current, "same again"))
 
         # The page's warning: a token in the metadata does not change the entity tag.
         writes = [s3.put_object(Bucket="orders", Key="tag", Body="same", Metadata={"token": n}) for n in "12"]
         self.assertEqual(writes[0]["ETag"], writes[1]["ETag"])
 
-    def test_a_consumer_drops_the_records_of_a_late_holder(self):
-        log = [("a", self.late), ("a", self.current), ("a", self.late), ("b", self.late), ("a", self.current)]
-        records = [
-            SimpleNamespace(offset=offset, key=key, headers=[("fence", b"%d" % token)])
-            for offset, (key, token) in enumerate(log)
-        ]
-        check_fence, greatest = function("Kafka", "check_fence"), {}
-        for record in records:
-            with self.assertRaises(PermissionError) if record.offset == 2 else contextlib.nullcontext():
-                check_fence(record, greatest)
+    def test_s3_applies_a_change_twice_after_a_lost_reply_without_the_id_of_the_call(self) -> None:
+        s3, replies_to_lose = self.start_s3(), []
+        from botocore.awsrequest import AWSPreparedRequest
+        from botocore.exceptions import ConnectionClosedError
+        from botocore.httpsession import URLLib3Session
+
+        def lose_reply(request: AWSPreparedRequest, **_: object) -> None:
+            if replies_to_lose:
+                with contextlib.closing(URLLib3Session()) as session:
+                    self.assertEqual(session.send(request).status_code, replies_to_lose.pop())
+                raise ConnectionClosedError(endpoint_url=request.url)
+
+        s3.meta.events.register("before-send.s3.PutObject", lose_reply)
+        for key, code, totals in [("cured", S3, [1, 2]), ("control", S3.replace('"call": call, ', ""), [2, 4])]:
+            # The first call creates the object.
+            for total in totals:
+                replies_to_lose.append(200)
+                function(code, "update")(s3, "orders", key, self.current, lambda value: (value or 0) + 1)
+                stored = json.load(s3.get_object(Bucket="orders", Key=key)["Body"])
+                self.assertEqual((stored["value"], replies_to_lose), (total, []))
 
 
 class RustClient(unittest.TestCase):

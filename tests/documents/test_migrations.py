@@ -55,6 +55,13 @@ def add_prices(**_):
     connection.cursor().execute({statement!r})
 post_migrate.connect(add_prices)
 """
+# A tool that sends its whole transaction without waiting for a reply.
+PIPELINE = """#!{python}
+import psycopg
+with psycopg.connect(user="shop", autocommit=True) as connection, connection.pipeline():
+    for statement in ("BEGIN", {statement!r}, "COMMIT"):
+        connection.execute(statement)
+"""
 
 INSERT = "INSERT INTO prices SELECT 1 FROM pg_advisory_xact_lock_shared(1) WHERE NOT EXISTS (SELECT FROM prices)"
 INDEX = "CREATE INDEX CONCURRENTLY IF NOT EXISTS by_cents ON prices (cents)"
@@ -152,6 +159,12 @@ class Migrations(ServerTest):
 
     def test_a_stopped_holder_commits_if_its_commit_was_in_the_same_message(self):
         self.write_migration(f"BEGIN; {INSERT}; COMMIT", atomic=True)
+        self.stop_the_holder(checks_connection=False)
+        self.assertEqual(self.sql(ROWS), "2")
+
+    def test_a_stopped_holder_commits_if_its_commit_was_sent_in_a_pipeline(self) -> None:
+        python = Path(shutil.which("django-admin")).with_name("python3")
+        (self.folder / "manage.py").write_text(PIPELINE.format(python=python, statement=INSERT))
         self.stop_the_holder(checks_connection=False)
         self.assertEqual(self.sql(ROWS), "2")
 

@@ -3,6 +3,8 @@
 Scripts stand in for the reader's jobs.
 """
 
+import contextlib
+import functools
 import itertools
 import json
 import os
@@ -11,16 +13,31 @@ import shlex
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
+from http.client import HTTPSConnection
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
 
-from harness import BINARY, PATIENCE, ROOT, ServerTest, await_that, block, daily_schedule, require, run, running, said
+from harness import BINARY, PATIENCE, ROOT, ServerTest, await_that, block, daily_schedule, require, run, running, said, with_descendants
 
 # Notes the token of each run under a lock.
 JOB = '[ -z "$TICKETING_TOKEN" ] || echo "$TICKETING_TOKEN" >>runs'
 UNTIL_DONE = "until [ -e done ]; do sleep 0.1; done"
+
+# Like a service whose image the deploys choose, it is written with the version that the plan has read.
+SERVICE = """
+data "terraform_remote_state" "deploy" {
+  backend = "local"
+  config  = { path = "deploy.tfstate" }
+}
+resource "terraform_data" "service" {
+  provisioner "local-exec" { command = "echo ${data.terraform_remote_state.deploy.outputs.version} >running" }
+}
+"""
 
 
 def apply_once(step: str) -> str:
@@ -49,17 +66,24 @@ def due_at(recipe: str, hours_ago: int) -> str:
 
 
 class Webhook(HTTPServer):
-    """Keeps the JSON that is posted to it, until its `with` block ends."""
+    """Keeps the bodies that are posted to it and the paths that are fetched, until its `with` block ends."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
-            self.server.bodies.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            self.keep(self.rfile.read(int(self.headers["Content-Length"])).decode())
+
+        def do_GET(self) -> None:
+            self.keep(self.path)
+
+        def keep(self, text: str) -> None:
+            self.server.received.append(text)
             self.send_response_only(204)
             self.end_headers()
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), self.Handler)
-        self.bodies: list[dict[str, str]] = []
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.received: list[str] = []
         threading.Thread(target=self.serve_forever).start()
 
     def __exit__(self, *_: object) -> None:
@@ -228,6 +252,17 @@ class Recipes(ServerTest):
         (self.folder / "orders.csv").touch()
         self.assertEqual((self.code(self.wrapped("busy", guarded)), len(self.runs())), (3, 1))
 
+    def test_a_ping_after_the_job_hides_its_failure_unless_the_line_keeps_its_code(self) -> None:
+        require("curl", shutil.which("curl"))
+        webhook = self.enterContext(Webhook())
+        cured = self.wrapped("cured", block("guide/RECIPES.md", "Wrapping an existing line", 2))
+        control = self.wrapped("control", "-c 'make-report; curl $PING_URL/$?'")
+        self.use_admin_ports()
+        self.environment["PING_URL"] = webhook.url
+        self.script("make-report", "exit 3")
+        self.assertEqual((self.code(cured), self.code(control), webhook.received), (3, 0, ["/3", "/3"]))
+        self.assertEqual(dict(self.jobs()), {"cured": "failed", "control": "ok"})
+
     def test_a_job_in_the_background_is_killed_and_shown_as_failed(self) -> None:
         self.script("make-report", "sleep 600")
         line = self.wrapped("background", "-c 'make-report &'")
@@ -237,7 +272,7 @@ class Recipes(ServerTest):
 
     def test_a_job_under_setsid_may_leave_a_process_behind(self) -> None:
         self.script("make-report", "timeout 60 sh -c 'until [ -e ended ]; do sleep 0.1; done; : >survived' >/dev/null 2>&1 &")
-        line = self.wrapped("helper", block("guide/RECIPES.md", "Wrapping an existing line", 2))
+        line = self.wrapped("helper", block("guide/RECIPES.md", "Wrapping an existing line", 3))
         self.use_admin_ports()
         self.assertEqual((self.code(line), self.jobs()), (0, [("helper", "ok")]))
         (self.folder / "ended").touch()
@@ -441,12 +476,12 @@ class Recipes(ServerTest):
         line, check = self.follow("cron"), block("guide/RECIPES.md", "Failures to a webhook")
         webhook = self.enterContext(Webhook())
         self.use_admin_ports()
-        self.environment["WEBHOOK_URL"] = f"http://127.0.0.1:{webhook.server_port}/"
+        self.environment["WEBHOOK_URL"] = webhook.url
 
         def posted(script: str = check) -> str:
-            webhook.bodies.clear()
+            webhook.received.clear()
             self.assertEqual(self.code(script), 0)
-            return "".join(body["text"] or "an empty text" for body in webhook.bodies)
+            return "".join(json.loads(body)["text"] or "an empty text" for body in webhook.received)
 
         self.script("make-report", "exit 0")
         self.assertEqual(self.code(line), 0)
@@ -461,15 +496,75 @@ class Recipes(ServerTest):
         self.cluster.kill(0, 1)
         self.assertIn(f"no node responded: 127.0.0.1:{self.cluster.admin_ports[0]}", posted())
 
+    def fail_jobs(self, count: int) -> None:
+        """Uses HTTP, which is far quicker than a process for each."""
+        headers = {"Authorization": f"Bearer {self.auth_token()}"}
+        context, port = ssl.create_default_context(cafile=self.cluster.clients / "ca.pem"), self.cluster.http_ports[0]
+
+        def fail(numbers: range) -> None:
+            with contextlib.closing(HTTPSConnection("127.0.0.1", port, timeout=PATIENCE, context=context)) as connection:
+
+                def post(route: str, **fields: object) -> dict[str, object] | None:
+                    connection.request("POST", f"/v1/{route}", json.dumps(fields), headers)
+                    reply = json.load(response := connection.getresponse())
+                    return reply if response.status == 200 else None
+
+                def has_failed(key: str) -> bool:
+                    """A busy machine can cause an election, so this may need another try."""
+                    begun = post("once", key=key, id="tonight", remember="1h", wait=60, label="app@web-1.example.net pid 4711")
+                    return bool(begun and ("record" in begun or post("finish", handle=begun["handle"], ok=False, reason="exit 3")))
+
+                for number in numbers:
+                    await_that("the job fails", functools.partial(has_failed, f"reports/monthly-invoices/tenant-{number}"))
+
+        with ThreadPoolExecutor(20) as pool:
+            list(pool.map(fail, (range(first, count, 20) for first in range(20))))
+
+    def test_a_webhook_gets_a_report_that_is_too_long_for_an_argument(self) -> None:
+        require("curl or jq", shutil.which("curl") and shutil.which("jq"))
+        cured, webhook = block("guide/RECIPES.md", "Failures to a webhook"), self.enterContext(Webhook())
+        control = re.sub(r"printf .* jq -Rs .*\|", """jq -n --arg text "$problems" '{text: $text}' |""", cured)
+        self.use_admin_ports()
+        self.environment["WEBHOOK_URL"] = webhook.url
+        self.fail_jobs(1000)
+
+        def posted(script: str) -> str:
+            self.assertEqual(self.code(script), 0)
+            return webhook.received.pop()
+
+        await_that("the report is posted", lambda: re.search(r"(?s)1,?000 failed.*exit 3", json.loads(posted(cured))["text"]))
+        await_that("the control posts an empty body", lambda: posted(control) == "")
+
+    def auth_token(self) -> str:
+        return (self.cluster.clients / "auth-token").read_text().strip()
+
+    def shows_the_token(self, script: str, key: str) -> bool:
+        """Makes a script's `curl` wait for its key, and looks for the auth token in the arguments of its processes."""
+        token = self.acquire(key, lease=250)
+        host = self.start(script)
+        await_that("curl waits", lambda: self.cluster.metric(self.cluster.leader(), "waiters") == 1)
+        arguments = "".join(Path(f"/proc/{pid}/cmdline").read_text() for pid in with_descendants(host.pid))
+        self.assertIn("--cacert", arguments)
+        self.assertEqual((self.code(f"ticketing release {key} {token}"), host.wait(PATIENCE)), (0, 0))
+        return self.auth_token() in arguments
+
+    def test_curl_shows_the_token_to_other_users_unless_it_comes_on_standard_input(self) -> None:
+        require("curl or jq", shutil.which("curl") and shutil.which("jq"))
+        self.script("make-report", "")
+        recipe = block("guide/RECIPES.md", "A job with curl").replace("lock1.example.net:8225", f"127.0.0.1:{self.cluster.http_ports[0]}")
+        example = self.http_example("Acquire, renew, release").replace('"wait": 10', '"wait": 255')
+        for script, key in [(recipe, "http/report"), (example, "nightly-report")]:
+            control = script.replace("-H @-", '-H "$(cat)"')
+            self.assertEqual([self.shows_the_token(it, key) for it in (script, control)], [False, True], key)
+
     def test_curl_runs_a_job_once_and_reports_a_failure(self) -> None:
         require("curl or jq", shutil.which("curl") and shutil.which("jq"))
         recipe = due_at(block("guide/RECIPES.md", "A job with curl") + "# " + command_of("cron"), hours_ago=3)
         recipe, cron = recipe.rsplit("# ", 1)
         scripts = [recipe.replace("lock1.example.net:8225", f"127.0.0.1:{port}") for port in self.cluster.http_ports]
-        # A field that these nodes do not know stands for `reason` on an older one.
-        for code, field, codes in [(0, "reason", [0, 0, 0]), (3, "reason", [1, 1, 3]), (4, "unknown", [1, 1, 4])]:
+        for code, codes in [(0, [0, 0, 0]), (3, [1, 1, 3])]:
             self.script("make-report", f"echo {code} >>runs; exit {code}")
-            hosts = [self.start(script.replace("http/", f"http/{code}").replace("reason", field)) for script in scripts]
+            hosts = [self.start(script.replace("http/", f"http/{code}")) for script in scripts]
             self.assertEqual(sorted(host.wait(PATIENCE) for host in hosts), codes)
             errors = [host.stderr.read() for host in hosts]
             self.assertEqual(sum("3 hours after" in error for error in errors), 2, errors)
@@ -477,7 +572,7 @@ class Recipes(ServerTest):
         self.use_admin_ports()
         self.assertIn('"exit 3"', self.shell("ticketing jobs --json http/3").stdout)
         # The command line names the same run.
-        self.assertEqual((self.code(cron.replace("cron/", "http/0")), self.runs()), (0, [0, 3, 4]))
+        self.assertEqual((self.code(cron.replace("cron/", "http/0")), self.runs()), (0, [0, 3]))
 
     def test_pipelines_get_different_environments_and_reuse_a_free_one(self) -> None:
         require("jq", shutil.which("jq"))
@@ -609,14 +704,32 @@ class Recipes(ServerTest):
         self.assertEqual(verified.returncode, 0, verified)
         self.assertNotIn(str(self.folder), verified.stderr, "there is no warning about them")
 
-    def test_an_apply_takes_its_turn(self) -> None:
+    def apply_behind_a_deploy(self, line: str) -> str:
+        """Version 2 is deployed while the line waits for its turn. Returns the version that runs after the apply."""
+
+        def deploy(version: str) -> None:
+            state = {"version": 4, "outputs": {"version": {"type": "string", "value": version}}}
+            (self.folder / "deploy.tfstate").write_text(json.dumps(state))
+
+        for name in ("terraform.tfstate", "running"):
+            (self.folder / name).unlink(missing_ok=True)
+        deploy("1")
+        token = self.acquire("deploy/production", lease=250)
+        host = self.start(line)
+        self.assertIn("waiting for", host.stderr.readline())
+        deploy("2")
+        self.assertFalse((self.folder / "running").exists())
+        self.assertEqual((self.code(f"ticketing release deploy/production {token}"), host.wait(PATIENCE)), (0, 0))
+        return (self.folder / "running").read_text().strip()
+
+    def test_an_apply_undoes_the_deploy_that_it_waited_for_unless_it_plans_under_the_lock(self) -> None:
         tofu = shutil.which("tofu")
         require("OpenTofu", tofu)
         self.script("terraform", f'exec {tofu} "$@"')
-        self.script("job", JOB)
-        resource = 'resource "terraform_data" "it" {\n provisioner "local-exec" { command = "./job" }\n}\n'
-        (self.folder / "main.tf").write_text(resource)
-        self.check_takes_its_turn(block("guide/RECIPES.md", "Terraform"), "deploy/production", "job")
+        (self.folder / "main.tf").write_text(SERVICE)
+        cured = block("guide/RECIPES.md", "Terraform")
+        control = f"terraform plan -out=plan && {cured.replace('-auto-approve', 'plan')}"
+        self.assertEqual([self.apply_behind_a_deploy(line) for line in (cured, control)], ["2", "1"])
 
     def test_replicas_start_only_after_a_migration_has_succeeded(self) -> None:
         line = self.follow("Init containers")
@@ -708,11 +821,13 @@ class Recipes(ServerTest):
         self.assertEqual([host.wait(PATIENCE) for host in hosts], [0, 0])
         self.assertEqual(self.runs(), [1, 2, 3, 4, 5, 6])
 
+    def http_example(self, heading: str) -> str:
+        """Returns an example of the HTTP API, prepared as its page says for a cluster from `init`."""
+        (definition,) = re.findall(r"`(curl\(\) .*?)`", (ROOT / "docs/reference/HTTP.md").read_text())
+        script = f"{definition}\n{block('reference/HTTP.md', heading)}"
+        return script.replace("http://127.0.0.1:8225", f"https://127.0.0.1:{self.cluster.http_ports[0]}")
+
     def test_the_examples_for_curl_work_with_tls_and_a_token(self) -> None:
         require("curl", shutil.which("curl"))
-        page = (ROOT / "docs/reference/HTTP.md").read_text()
-        (flags,) = re.findall("`(--cacert .*?)`", page)
         for heading in ("Acquire, renew, release", "Sticky locks", "Retries"):
-            script = block("reference/HTTP.md", heading).replace("curl ", f"curl {flags} ")
-            script = script.replace("http://127.0.0.1:8225", f"https://127.0.0.1:{self.cluster.http_ports[0]}")
-            self.assertIn('"token"', said("sh", "-euc", script, env=self.environment))
+            self.assertIn('"token"', said("sh", "-euc", self.http_example(heading), env=self.environment))
