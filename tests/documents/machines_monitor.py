@@ -31,7 +31,7 @@ class Monitor(unittest.TestCase):
             self.first.run(f"echo {setting} | tee --append ticketing-cluster/nodes/*/ticketing.env")
         for node in self.nodes:
             self.install_folder(node)
-        self.first.run(". ticketing-cluster/clients/env.sh; ticketing once --per 1d --wait 2m backup true")
+        self.first.run(". ticketing-cluster/clients/env.sh; ticketing once --per 1d --wait 2m backup -- true")
         self.first.copy("ticketing-cluster/operator", self.host)
         self.host.run(INSTALL)
         self.host.write(CRONTAB.split()[1], CRONTAB.replace("*/10 * * * *", "@reboot"))
@@ -81,5 +81,5 @@ class Monitor(unittest.TestCase):
         self.install_folder(third)
         self.await_silence()
 
-        self.first.run(". ticketing-cluster/clients/env.sh; ! ticketing once --per 1d report false")
+        self.first.run(". ticketing-cluster/clients/env.sh; ! ticketing once --per 1d report -- false")
         self.await_mail("jobs that need attention: 1 failed")

@@ -286,7 +286,7 @@ class Machines(unittest.TestCase):
         The program `step` notes its first argument, and exits with its second. An id keeps a tick from dividing the calls.
         """
         unit = block("guide/RECIPES.md", "systemd timers").replace("timer/report -- make-report", f"timer/{name} {work}")
-        unit = re.sub(r"--schedule .* --tz \S+", "--id tonight", unit)
+        unit = re.sub(r"--schedule .* --tz \S+", "--id tonight --remember 1h", unit)
         call = re.search(r"ticketing once .* timer/\S+", unit)[0]
         host.write("/usr/local/bin/step", f'#!/bin/sh\necho "$1" >>/home/report/{name}\nexit "${{2:-0}}"\n', "755")
         host.write(f"/etc/systemd/system/{name}.service", f"{unit}{more.format(call=call)}\n")
@@ -305,16 +305,19 @@ class Machines(unittest.TestCase):
         line = re.sub(r"(\w+)-report", r"step \1", line)
         self.assertEqual([self.start_unit(host, "one-line", line) for host in (first, second)], ["make send", ""])
 
-    def test_exec_start_post_runs_on_the_hosts_that_skip_a_failed_run(self) -> None:
-        steps = [self.start_unit(host, "with-post", "-- step make 3", "ExecStartPost=step post") for host in self.hosts]
-        self.assertEqual(steps, ["make", "post", "post"])
+    def test_exec_start_post_runs_on_the_hosts_that_skip_only_after_a_success(self) -> None:
+        for code, expected in [(0, ["make post", "post", "post"]), (3, ["make", "", ""])]:
+            steps = [self.start_unit(host, f"post-{code}", f"-- step make {code}", "ExecStartPost=step post") for host in self.hosts]
+            self.assertEqual(steps, expected)
+        self.assertEqual([state(host, "post-3", "ActiveState") for host in self.hosts], ["failed"] * 3)
 
     def test_a_restart_repeats_a_failed_run_only_with_retry_failed(self) -> None:
         host = self.hosts[0]
-        restart = "ExecStartPre=step start\nRestart=on-failure\n[Unit]\nStartLimitIntervalSec=1h\nStartLimitBurst=2"
-        self.assertEqual(self.start_unit(host, "restarted", "-- step make 3", restart), "start make start")
-        self.assertEqual(state(host, "restarted", "Result"), "success")
-        self.assertEqual(self.start_unit(host, "retried", "--retry-failed -- step make 3", restart), "start make start make")
+        limits = re.findall(r"`(StartLimit.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
+        restart = "\n".join(["ExecStartPre=step start", "Restart=on-failure", "[Unit]", *limits])
+        self.assertEqual(self.start_unit(host, "restarted", "-- step make 3", restart), "start make start start")
+        self.assertEqual(state(host, "restarted", "ActiveState"), "failed")
+        self.assertEqual(self.start_unit(host, "retried", "--retry-failed -- step make 3", restart), " ".join(["start make"] * 3))
 
     def test_a_third_machine_reboots_when_one_is_healthy_again(self) -> None:
         def permits() -> str:

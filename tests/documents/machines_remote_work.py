@@ -177,7 +177,7 @@ class RemoteWork(ServerTest):
     def test_no_host_repeats_work_that_has_outlived_its_caller(self) -> None:
         def check(way: str) -> None:
             self.start_and_kill(way, with_timeout(way))
-            self.check_exits(way, with_timeout(way), 0)
+            self.check_exits(way, with_timeout(way), 1)
             self.assertEqual((self.starts(way), self.is_working(way)), (1, True))
 
         self.for_each_way(check)

@@ -161,7 +161,7 @@ class Wrappers(unittest.TestCase):
         for host in hosts:
             host.run("useradd --create-home --shell /bin/bash postgres")
             host.write("/home/postgres/backup.sh", BACKUP, "755")
-            host.write("crontab", f"{settings}\n* * * * * ticketing once --id 1 --max-hold 16 backup -c 'su - postgres -c ./backup.sh'\n")
+            host.write("crontab", f"{settings}\n* * * * * ticketing once --id 1 --remember 1h --max-hold 16 backup -c 'su - postgres -c ./backup.sh'\n")
         for host in hosts:
             host.run("crontab crontab; systemctl start cron")
         await_that("both hosts have run it", lambda: len(set(self.runs())) > 1, pause=0.5)

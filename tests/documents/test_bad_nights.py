@@ -79,7 +79,7 @@ class BadNights(ServerTest):
                 continue
             # Several examples name the same run.
             if " once " in line:
-                line = re.sub(r'"?--schedule.*?--tz[ =]\S+( --grace \S+)?|--(per|id)[ =]\S+', f"--id={number}", line, count=1)
+                line = re.sub(r'"?--schedule.*?--tz[ =]\S+( --grace \S+)?|--per \S+|--id \S+ --remember \S+', f"--id={number} --remember=1h", line, count=1)
             # A loaded machine may need more than a short wait.
             line = re.sub(WAIT, f"--wait={PATIENCE}", line)
             with self.subTest(line):

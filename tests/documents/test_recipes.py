@@ -204,7 +204,7 @@ class Recipes(ServerTest):
         self.assertIn(self.cluster.addresses[0], ended.stderr)
 
     def test_a_monitor_notices_a_failed_job(self) -> None:
-        (check,) = re.findall("`(ticketing jobs --check.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
+        (check,) = re.findall(r"(ticketing jobs --check) 2>&1", block("guide/JOBS.md", "Monitoring it", 1))
         line = self.follow("cron")
         self.use_admin_ports()
         # The recipes for timers and pods refer to this check.
@@ -233,8 +233,15 @@ class Recipes(ServerTest):
 
     def test_only_pipefail_keeps_the_last_archive_when_a_pipeline_fails(self) -> None:
         line = command_of("Keeping the last good result")
-        plain = line.replace("-- bash -o pipefail", "")
-        for key, command, code, result in [("a", line, 0, (0, "a")), ("b", line, 3, (3, "a")), ("c", plain, 3, (0, ""))]:
+        plain = line.replace("set -o pipefail; ", "")
+        cases = [
+            ("a", line, 0, (0, "a")),
+            ("b", line, 3, (3, "a")),
+            ("refused", plain, 3, (64, "a")),
+            # As in a script, which `once` does not read.
+            ("hidden", plain.replace("-c '", "-- sh -c '"), 3, (0, "")),
+        ]
+        for key, command, code, result in cases:
             self.script("make-report", f"[ {code} = 0 ] && printf {key} || exit {code}")
             ended = self.code(command.replace("cron/report", key))
             self.assertEqual((ended, self.shell("zcat report.gz").stdout), result)
@@ -263,12 +270,11 @@ class Recipes(ServerTest):
         self.assertEqual((self.code(cured), self.code(control), webhook.received), (3, 0, ["/3", "/3"]))
         self.assertEqual(dict(self.jobs()), {"cured": "failed", "control": "ok"})
 
-    def test_a_job_in_the_background_is_killed_and_shown_as_failed(self) -> None:
-        self.script("make-report", "sleep 600")
-        line = self.wrapped("background", "-c 'make-report &'")
+    def test_a_job_that_leaves_a_process_behind_fails(self) -> None:
+        self.script("make-report", "sleep 600 &")
+        line = self.wrapped("background", "-c make-report")
         self.use_admin_ports()
-        self.assertEqual((self.code(line), self.code("ticketing jobs --check")), (0, 1))
-        self.assertEqual(self.jobs(), [("background", "failed")])
+        self.assertEqual((self.code(line), self.jobs()), (1, [("background", "failed")]))
 
     def test_a_job_under_setsid_may_leave_a_process_behind(self) -> None:
         self.script("make-report", "timeout 60 sh -c 'until [ -e ended ]; do sleep 0.1; done; : >survived' >/dev/null 2>&1 &")
@@ -285,13 +291,12 @@ class Recipes(ServerTest):
         hosts = [self.start(f"exec {line}") for _ in range(4)]
         self.assertEqual((sorted(host.wait(PATIENCE) for host in hosts), self.runs()), ([1, 3, 3, 3], [0, 300, 600]))
 
-    def test_only_max_attempts_keeps_a_job_from_following_a_failed_one(self) -> None:
+    def test_no_job_follows_a_failed_one(self) -> None:
         line = due_at(block("guide/RECIPES.md", "A job that needs another's success"), hours_ago=1)
         self.script("import.sh", "echo 1 >>runs; exit 3")
         self.script("make-report", "echo 2 >>runs")
         hosts = [self.start(line) for _ in range(3)]
         self.assertEqual((sorted(host.wait(PATIENCE) for host in hosts), self.runs()), ([1, 1, 3], [1]))
-        self.assertEqual((self.code(line.replace("--max-attempts 3", "")), self.runs()), (0, [1, 2]))
 
     def test_a_job_follows_once_when_another_host_has_taken_the_first_over(self) -> None:
         line = due_at(block("guide/RECIPES.md", "A job that needs another's success"), hours_ago=1)
@@ -312,7 +317,8 @@ class Recipes(ServerTest):
             await_that(f"it prints {lines}", lambda: self.shell(f"exec 2>&1; {later}").stdout.splitlines() == list(lines))
 
         await_mail(0, "jobs are missing: run ticketing jobs --check")
-        calls = ["--id 1 good true", "--id 1 often true", "--id 2 often false", "--per 1 --grace 1 cron/report true"]
+        calls = [f"--remember 1h --id {call}" for call in ("1 good -- true", "1 often -- true", "2 often -- false")]
+        calls.append("--per 1 --grace 1 cron/report -- true")
         self.assertEqual([self.code(f"ticketing once --wait 1m {call}") for call in calls], [0, 0, 1, 0])
         self.assertEqual(self.code(pause), 0)
         await_that("the job is overdue", lambda: ("cron/report", "overdue") in self.jobs())
@@ -320,7 +326,7 @@ class Recipes(ServerTest):
         await_mail(30, "often needs attention: exit 1")
         self.assertEqual(self.code(resume), 0)
         await_mail(30, "cron/report needs attention: overdue", "often needs attention: exit 1")
-        self.assertEqual(self.code("ticketing once --id 1 new false"), 1)
+        self.assertEqual(self.code("ticketing once --id 1 --remember 1h new -- false"), 1)
         await_mail(0, "new needs attention: exit 1")
         self.cluster.kill(*self.cluster.indexes)
         outage = self.shell(monitor)
@@ -352,7 +358,7 @@ class Recipes(ServerTest):
         (reason,) = re.findall("`(paused: .*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
         pause, _ = block("guide/RECIPES.md", "Pausing a job").splitlines()
         self.use_admin_ports()
-        self.assertEqual([self.code(line) for line in ("ticketing once --per 1 --grace 1 --wait 1m cron/report true", pause)], [0, 0])
+        self.assertEqual([self.code(line) for line in ("ticketing once --per 1 --grace 1 --wait 1m cron/report -- true", pause)], [0, 0])
         await_that("the job is overdue", lambda: self.jobs() == [("cron/report", "overdue")])
         self.assertIn(reason, self.shell("ticketing jobs").stdout)
 
@@ -425,7 +431,7 @@ class Recipes(ServerTest):
         _, runner, standby = self.runner_and_standby("--at-most-once")
         self.cancel(runner)
         self.end_pause()
-        self.assertEqual((standby.wait(PATIENCE), len(self.runs())), (0, 1))
+        self.assertEqual((standby.wait(PATIENCE), len(self.runs())), (1, 1))
 
     def job_and_its_rename(self) -> list[str]:
         lines = due_at(self.follow("cron") + "\n" + block("guide/RECIPES.md", "Renaming a job"), hours_ago=3)
@@ -615,9 +621,22 @@ class Recipes(ServerTest):
         await_that("all three run", lambda: len(self.runs()) == 3)
         self.assertEqual(sorted(self.runs()), [0, 1, 2])
 
-    def test_a_pod_that_replaces_a_failed_one_runs_the_job(self) -> None:
-        self.script("make-report", "exit 3")
-        self.assertEqual([self.code(self.follow("Kubernetes jobs")) for _ in range(2)], [3, 3])
+    def test_a_pod_that_replaces_a_failed_one_fails_too_and_repeats_the_job_only_with_retry_failed(self) -> None:
+        self.script("make-report", f"{JOB}; exit 3")
+        line = due_at(self.follow("Kubernetes jobs"), hours_ago=0)
+        self.assertEqual(([self.code(line) for _ in range(3)], len(self.runs())), ([3, 1, 1], 1))
+        retrying = line.replace("job/report", "--retry-failed job/retried")
+        self.assertEqual(([self.code(retrying) for _ in range(3)], len(self.runs())), ([3, 3, 3], 4))
+
+    def test_a_pod_that_replaces_an_evicted_one_runs_the_job_although_that_exited_0(self) -> None:
+        self.script("make-report", f"trap 'exit 0' TERM; {JOB}; {UNTIL_DONE}")
+        line = due_at(self.follow("Kubernetes jobs"), hours_ago=0)
+        evicted = self.start(f"exec {line}")
+        await_that("the job runs", self.runs)
+        evicted.terminate()
+        self.assertEqual(evicted.wait(PATIENCE), 143)
+        (self.folder / "done").touch()
+        self.assertEqual((self.code(line), len(self.runs())), (0, 2))
 
     def test_a_pipeline_keeps_its_lock_between_steps(self) -> None:
         self.use_settings(block("guide/RECIPES.md", "A lock across CI steps"))
@@ -688,7 +707,7 @@ class Recipes(ServerTest):
             await_that(f"the deploy is warned on {runner}", (self.folder / "warned").exists)
             (self.folder / "warned").unlink()
             # Less than the lease, so only a release can free the lock.
-            self.assertEqual(self.code("ticketing lock --wait 40 deploy/production true"), 0, runner)
+            self.assertEqual(self.code("ticketing lock --wait 40 deploy/production -- true"), 0, runner)
 
     def test_systemd_accepts_the_units(self) -> None:
         require("systemd", shutil.which("systemd-analyze"))

@@ -90,9 +90,9 @@ def observe(port: int, case: list[str]) -> str:
             return process
 
         server = start("ticketing", "serve", f"--port={port}", f"--admin-bind={admin}")
-        await_that(lambda: succeeds("ticketing", "lock", address, "probe", "true"))
+        await_that(lambda: succeeds("ticketing", "lock", address, "probe", "--", "true"))
         limit = f"--max-hold={LEASE}" if stop == "--max-hold" else f"--lease={LEASE}"
-        line = f"exec ticketing once {address} --id=1 {limit} --kill-after=4 job {words.replace('JOB', str(folder / 'job'))}"
+        line = f"exec ticketing once {address} --id=1 --remember=1h {limit} --kill-after=4 job {words.replace('JOB', str(folder / 'job'))}"
         keyboard, terminal = os.openpty()
         once = start("setsid", "--ctty", "sh", "-c", line, streams=terminal) if place == "terminal" else start("setsid", "sh", "-c", line)
         await_that(lambda: (folder / "ready").exists() or once.poll() is not None)
