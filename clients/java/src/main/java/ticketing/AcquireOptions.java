@@ -17,7 +17,7 @@ import java.time.Duration;
  *     counts as lost this long before the lease ends, at most half a lease. A maximum hold never signals the loss
  *     before one work budget has passed since the grant. The default of 0 leaves no time to stop: when the work
  *     learns of the loss, another client may hold the lock already
- * @param askAgain the former name of {@link #retry}: whether to retry, within the same wait, after a failover and while
+ * @param retry whether to retry, within the same wait, after a failover and while
  *     the server is busy. That never makes two holders. An old server cannot withdraw a lost request: then the lock
  *     stays taken until that lease ends, and a call that gets no grant ends as
  *     {@link TicketingException.Reason#INDETERMINATE}
@@ -32,7 +32,7 @@ public record AcquireOptions(
         Duration maxWait,
         Duration lease,
         Duration workBudget,
-        boolean askAgain,
+        boolean retry,
         String label,
         int limit,
         boolean renew,
@@ -50,7 +50,7 @@ public record AcquireOptions(
     public AcquireOptions {
         if (maxWait.compareTo(FOREVER) > 0) maxWait = FOREVER;
         if (maxHold.compareTo(FOREVER) > 0) maxHold = FOREVER;
-        if (maxWait.isNegative() || !askAgain && wholeSeconds(maxWait) > Frames.WAIT_SECONDS_MAX) {
+        if (maxWait.isNegative() || !retry && wholeSeconds(maxWait) > Frames.WAIT_SECONDS_MAX) {
             throw new IllegalArgumentException(
                     "maxWait must be 0 to 255 seconds, or longer after withRetry(), not " + maxWait);
         }
@@ -75,23 +75,23 @@ public record AcquireOptions(
     }
 
     /** Creates the options of an exclusive lock without a label, which is not renewed automatically. */
-    public AcquireOptions(Duration maxWait, Duration lease, Duration workBudget, boolean askAgain) {
-        this(maxWait, lease, workBudget, askAgain, "", 1, false, FOREVER);
+    public AcquireOptions(Duration maxWait, Duration lease, Duration workBudget, boolean retry) {
+        this(maxWait, lease, workBudget, retry, "", 1, false, FOREVER);
     }
 
     /** Returns the same with another time limit. For more than 255 s, call {@link #withRetry} first. */
     public AcquireOptions withMaxWait(Duration maxWait) {
-        return new AcquireOptions(maxWait, lease, workBudget, askAgain, label, limit, renew, maxHold);
+        return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
     }
 
     /** Returns the same with another lease. */
     public AcquireOptions withLease(Duration lease) {
-        return new AcquireOptions(maxWait, lease, workBudget, askAgain, label, limit, renew, maxHold);
+        return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
     }
 
     /** Returns the same with another work budget. */
     public AcquireOptions withWorkBudget(Duration workBudget) {
-        return new AcquireOptions(maxWait, lease, workBudget, askAgain, label, limit, renew, maxHold);
+        return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
     }
 
     /** Returns the same, retrying after a failover and while the server is busy. */
@@ -99,32 +99,14 @@ public record AcquireOptions(
         return new AcquireOptions(maxWait, lease, workBudget, true, label, limit, renew, maxHold);
     }
 
-    /** Returns whether the call retries. */
-    public boolean retry() {
-        return askAgain;
-    }
-
-    /** @deprecated use {@link #withRetry} */
-    @Deprecated
-    public AcquireOptions withAskAgain() {
-        return withRetry();
-    }
-
-    /** @deprecated use {@link #retry} */
-    @Deprecated
-    @Override
-    public boolean askAgain() {
-        return askAgain;
-    }
-
     /** Returns the same with a label. */
     public AcquireOptions withLabel(String label) {
-        return new AcquireOptions(maxWait, lease, workBudget, askAgain, label, limit, renew, maxHold);
+        return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
     }
 
     /** Returns the same for one of so many holders of a semaphore. */
     public AcquireOptions withPermits(int permits) {
-        return new AcquireOptions(maxWait, lease, workBudget, askAgain, label, permits, renew, maxHold);
+        return new AcquireOptions(maxWait, lease, workBudget, retry, label, permits, renew, maxHold);
     }
 
     /** Returns the same for a reader, which holds the key together with other readers. */
@@ -139,7 +121,7 @@ public record AcquireOptions(
 
     /** Returns the same with automatic renewal, under which the lease ends {@code maxHold} after the grant. */
     public AcquireOptions withRenew(Duration maxHold) {
-        return new AcquireOptions(maxWait, lease, workBudget, askAgain, label, limit, true, maxHold);
+        return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, true, maxHold);
     }
 
     /** Returns the duration in seconds, rounded up. */

@@ -24,7 +24,6 @@ final class Lease {
     final CompletableFuture<Void> ended = new CompletableFuture<>();
 
     final Signal<Loss> lost = new Signal<>(loss);
-    final Signal<Void> over = new Signal<>(loss.thenApply(reason -> null));
 
     /** Is told of the loss too. It can be replaced, so that the lease does not keep a former owner reachable. */
     Consumer<Loss> owner = reason -> {};

@@ -1,7 +1,6 @@
 package ticketing;
 
 import java.time.Duration;
-import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 
@@ -10,15 +9,15 @@ import java.util.concurrent.CompletionException;
  * passes through here. A program that knows of the loss has dealt with it, so {@code close()} throws only if it does not.
  */
 final class LossReport {
-    private final List<Signal<?>> signals;
+    private final Signal<?> signal;
     private volatile boolean wasReported;
 
-    LossReport(Signal<?>... signals) {
-        this.signals = List.of(signals);
+    LossReport(Signal<?> signal) {
+        this.signal = signal;
     }
 
     boolean wasSeen() {
-        return wasReported || signals.stream().anyMatch(Signal::wasSeen);
+        return wasReported || signal.wasSeen();
     }
 
     void markSeen() {

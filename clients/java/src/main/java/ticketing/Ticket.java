@@ -23,7 +23,7 @@ public final class Ticket implements AutoCloseable {
     /** This needs the backend's lock. */
     Ticket(Grant grant, Backend backend) {
         lease = new Lease(grant, backend);
-        report = new LossReport(lease.lost, lease.over);
+        report = new LossReport(lease.lost);
         CLEANER.register(this, lease::warnIfHeld);
     }
 
@@ -78,13 +78,6 @@ public final class Ticket implements AutoCloseable {
         return lease.lost.future();
     }
 
-    /** @deprecated use {@link #lost} */
-    @Deprecated
-    public CompletableFuture<Void> leaseOver() {
-        lease.isLost();
-        return lease.over.future();
-    }
-
     /**
      * Extends the lease to its full duration, under the same token. This is tried, on the next leader if necessary,
      * until the lease ends. Near a maximum hold it succeeds without adding the full lease.
@@ -124,7 +117,7 @@ public final class Ticket implements AutoCloseable {
      *
      * <p>It reports a loss only to a program that has not seen it. The program has seen it if {@link #isLost} returned
      * true, {@link #remaining} returned zero, a renewal failed with it, or {@code withLock} interrupted the work for it.
-     * A future from {@link #lost} or {@link #leaseOver} counts too, unless it was cancelled, or only checked before the loss.
+     * A future from {@link #lost} counts too, unless it was cancelled, or only checked before the loss.
      *
      * @throws LockLostException if this call releases the lock, and it is known to be lost, and the program has not seen that
      */

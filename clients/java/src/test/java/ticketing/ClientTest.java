@@ -12,7 +12,7 @@ import java.util.function.BiPredicate;
 import java.util.function.Consumer;
 import javax.net.ServerSocketFactory;
 
-/** What {@link Client} has beyond {@link Broker}. */
+/** Following the leader, credentials in files, and the variables. */
 public class ClientTest {
     private static final AcquireOptions LONG = AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60));
 
@@ -30,14 +30,14 @@ public class ClientTest {
 
     public void testAClientWithTlsRereadsItsAuthoritiesAndFollowsUnlessItMustNot() throws Exception {
         Path file = Files.createTempFile("ticketing-test", "");
-        Files.write(file, Files.readAllBytes(BrokerTest.CERTIFICATE.resolveSibling("other.pem")));
+        Files.write(file, Files.readAllBytes(SocketTest.CERTIFICATE.resolveSibling("other.pem")));
         try (Log log = new Log();
-                Service leader = new Service(BrokerTest.tlsSockets(), (request, socket) -> false, "");
-                Service follower = new Service(BrokerTest.tlsSockets(), referringTo(leader), "");
+                Service leader = new Service(SocketTest.tlsSockets(), (request, socket) -> false, "");
+                Service follower = new Service(SocketTest.tlsSockets(), referringTo(leader), "");
                 Client client =
                         Client.fromEnv(Map.of("TICKETING_ADDRS", follower.address(), "TICKETING_CA", "" + file))) {
             Check.fails(TicketingException.Reason.PROTOCOL, () -> client.acquire("k", LONG));
-            Files.write(file, Files.readAllBytes(BrokerTest.CERTIFICATE));
+            Files.write(file, Files.readAllBytes(SocketTest.CERTIFICATE));
             Check.eventually(
                     "the leader grants the lock",
                     () -> client.acquireAsync("k", LONG).thenAccept(Ticket::close).handle((x, e) -> e == null).get());

@@ -52,17 +52,14 @@ public class CloseTest {
         };
     }
 
-    @SuppressWarnings("deprecation")
     private static List<Held> allKinds(MemoryClient client) throws InterruptedException {
         Ticket ticket = client.acquire("ticket", LONG);
-        Ticket old = client.acquire("old", LONG);
         TicketSet set = client.lockAll(List.of("a", "b"), LONG);
         TicketSet whole = client.lockAll(List.of("c", "d"), LONG);
         Leadership leader = client.elect("leader", "", LONG.lease());
         Runnable expireBoth = () -> List.of("d", "c").forEach(client::expire);
         return List.of(
                 new Held(ticket::isLost, ticket::remaining, ticket::lost, () -> client.expire("ticket"), ticket::close),
-                new Held(old::isLost, old::remaining, old::leaseOver, () -> client.expire("old"), old::close),
                 new Held(set::isLost, set::remaining, set::lost, () -> client.expire("b"), set::close),
                 new Held(whole::isLost, whole::remaining, whole::lost, expireBoth, whole::close),
                 new Held(leader::isLost, leader::remaining, leader::lost, () -> client.expire("leader"), leader::close));

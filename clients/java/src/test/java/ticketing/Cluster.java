@@ -41,8 +41,8 @@ final class Cluster {
         return ask(key, waitSeconds, false);
     }
 
-    Call.Acquire ask(String key, int waitSeconds, boolean asksAgain) {
-        AcquireOptions options = asksAgain ? AcquireOptions.DEFAULT.withRetry() : AcquireOptions.DEFAULT;
+    Call.Acquire ask(String key, int waitSeconds, boolean retries) {
+        AcquireOptions options = retries ? AcquireOptions.DEFAULT.withRetry() : AcquireOptions.DEFAULT;
         return ask(key, options.withMaxWait(Duration.ofSeconds(waitSeconds)));
     }
 

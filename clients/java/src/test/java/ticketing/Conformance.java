@@ -249,11 +249,11 @@ public final class Conformance {
                         });
     }
 
-    private static void releaseToken(Client broker, String call, Map<String, String> instruction)
+    private static void releaseToken(Client client, String call, Map<String, String> instruction)
             throws InterruptedException {
         long token = Long.parseUnsignedLong(instruction.get("token"));
         try {
-            reportRelease(call, broker.release(instruction.get("key"), token), "");
+            reportRelease(call, client.release(instruction.get("key"), token), "");
         } catch (TicketingException failure) {
             reportFailure(call, failure);
         }

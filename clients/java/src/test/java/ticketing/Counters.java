@@ -49,14 +49,14 @@ public final class Counters {
         List<Counter> counters = Stream.generate(Counter::new).limit(KEYS).toList();
         ExecutorService threads = Executors.newFixedThreadPool(TASKS);
         String token;
-        try (Client broker = Client.fromEnv()) {
-            Ticket renewed = broker.acquire("renewed", RENEWED);
+        try (Client client = Client.fromEnv()) {
+            Ticket renewed = client.acquire("renewed", RENEWED);
             token = Long.toUnsignedString(renewed.token());
             System.out.println("{\"holding\": \"" + token + "\"}");
             List<Future<?>> working = new ArrayList<>();
             for (int task = 0; task < TASKS; task++) {
                 int first = task;
-                working.add(threads.submit(() -> work(broker, counters, first)));
+                working.add(threads.submit(() -> work(client, counters, first)));
             }
             while (System.in.read() >= 0) {}
             isOver = true;
@@ -74,11 +74,11 @@ public final class Counters {
         System.out.println("{\"operations\": " + operations + ", \"token\": \"" + token + "\"}");
     }
 
-    private static Void work(Client broker, List<Counter> counters, int task) throws InterruptedException {
+    private static Void work(Client client, List<Counter> counters, int task) throws InterruptedException {
         for (int operation = task; !isOver; operation++) {
             int index = operation % KEYS;
             try {
-                Ticket ticket = broker.acquire("counter-" + index, OPTIONS);
+                Ticket ticket = client.acquire("counter-" + index, OPTIONS);
                 long value = counters.get(index).read(ticket);
                 Thread.sleep(1);
                 counters.get(index).write(ticket, value + 1);

@@ -82,18 +82,18 @@ public class InputTest {
     }
 
     public void testACaFileMayHaveAnyUsualEncoding() throws Exception {
-        String pem = Files.readString(BrokerTest.CERTIFICATE);
+        String pem = Files.readString(SocketTest.CERTIFICATE);
         List<byte[]> files = new ArrayList<>();
         for (Charset encoding : List.of(StandardCharsets.UTF_8, StandardCharsets.UTF_16LE, StandardCharsets.UTF_16BE)) {
             files.add(("\ufeff" + pem.replace("\n", "\r\n")).getBytes(encoding));
             files.add(pem.replace("\n", "\r").getBytes(encoding));
         }
         files.add(("# ge\u00e4ndert\n" + pem).getBytes(StandardCharsets.ISO_8859_1));
-        try (var in = Files.newInputStream(BrokerTest.CERTIFICATE)) {
+        try (var in = Files.newInputStream(SocketTest.CERTIFICATE)) {
             files.add(CertificateFactory.getInstance("X.509").generateCertificate(in).getEncoded());
         }
         Path file = Files.createTempFile("ticketing-test", "");
-        try (Service service = new Service(BrokerTest.tlsSockets(), (request, socket) -> false, "")) {
+        try (Service service = new Service(SocketTest.tlsSockets(), (request, socket) -> false, "")) {
             for (byte[] contents : files) {
                 try (Client client = Client.builder(service.address()).caFile(Files.write(file, contents)).build()) {
                     client.waitReady(Duration.ofSeconds(60));

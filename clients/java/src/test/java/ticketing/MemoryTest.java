@@ -208,7 +208,6 @@ public class MemoryTest {
         });
     }
 
-    @SuppressWarnings("deprecation")
     public void testAskingForALossAllocatesNothing() throws Exception {
         var threads = (com.sun.management.ThreadMXBean) ManagementFactory.getThreadMXBean();
         try (MemoryClient client = new MemoryClient()) {
@@ -216,7 +215,7 @@ public class MemoryTest {
             TicketSet set = client.lockAll(List.of("x", "y"), LONG);
             long before = threads.getCurrentThreadAllocatedBytes();
             for (int poll = 0; poll < 100_000; poll++) {
-                boolean isLost = ticket.isLost() || ticket.lost().isDone() || ticket.leaseOver().isDone();
+                boolean isLost = ticket.isLost() || ticket.lost().isDone();
                 Check.that(!isLost && !set.isLost() && !set.lost().isDone(), "it is held");
             }
             long bytes = threads.getCurrentThreadAllocatedBytes() - before;

@@ -20,7 +20,7 @@ public final class RunTests {
                     RenewalTest.class,
                     HeartbeatTest.class,
                     RemedyTest.class,
-                    BrokerTest.class,
+                    SocketTest.class,
                     RandomTest.class,
                     ClientTest.class,
                     MemoryTest.class,

@@ -42,14 +42,14 @@ public class RuntimeTest {
         }
     }
 
-    private static Broker broker(String address) {
-        return Broker.builder(address).authToken("secret").build();
+    private static Client client(String address) {
+        return Client.builder(address).authToken("secret").build();
     }
 
     /** Runs a program below in a JVM of its own, which sees this many processors. */
     private static void run(String program, int processors, Service service) throws Exception {
         String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
-        String classes = location(RuntimeTest.class) + System.getProperty("path.separator") + location(Broker.class);
+        String classes = location(RuntimeTest.class) + System.getProperty("path.separator") + location(Client.class);
         List<String> command =
                 List.of(java, "-XX:ActiveProcessorCount=" + processors, "-XX:TieredStopAtLevel=1", "-cp", classes,
                         RuntimeTest.class.getName(), program, service.address());
@@ -64,13 +64,13 @@ public class RuntimeTest {
 
     public static void main(String[] arguments) throws Exception {
         // It is not closed, like a client in a static field.
-        Broker broker = broker(arguments[1]);
+        Client client = client(arguments[1]);
         switch (arguments[0]) {
-            case "busy-pool" -> workWhileTheCommonPoolIsBusy(broker);
-            case "many-calls" -> makeManyCalls(broker);
+            case "busy-pool" -> workWhileTheCommonPoolIsBusy(client);
+            case "many-calls" -> makeManyCalls(client);
             case "many-renewals" -> renewWhileCallbacksBlock(arguments[1]);
-            case "hook" -> closeInAShutdownHook(broker.acquire("k", LONG));
-            default -> broker.acquire("k", LONG).close();
+            case "hook" -> closeInAShutdownHook(client.acquire("k", LONG));
+            default -> client.acquire("k", LONG).close();
         }
     }
 
@@ -84,7 +84,7 @@ public class RuntimeTest {
         Runtime.getRuntime().addShutdownHook(new Thread(late));
     }
 
-    private static void workWhileTheCommonPoolIsBusy(Broker broker) throws Exception {
+    private static void workWhileTheCommonPoolIsBusy(Client client) throws Exception {
         CountDownLatch busy = new CountDownLatch(ForkJoinPool.getCommonPoolParallelism());
         for (long threads = busy.getCount(); threads > 0; threads--) {
             ForkJoinPool.commonPool().submit(() -> {
@@ -93,21 +93,21 @@ public class RuntimeTest {
             });
         }
         busy.await();
-        broker.acquireAsync("async", LONG).get(60, TimeUnit.SECONDS).releaseAsync().get(60, TimeUnit.SECONDS);
-        Broker.Work<Boolean, Exception> work = ticket -> new CountDownLatch(1).await(60, TimeUnit.SECONDS);
+        client.acquireAsync("async", LONG).get(60, TimeUnit.SECONDS).releaseAsync().get(60, TimeUnit.SECONDS);
+        Locker.Work<Boolean, Exception> work = ticket -> new CountDownLatch(1).await(60, TimeUnit.SECONDS);
         AcquireOptions brief = LONG.withLease(Duration.ofSeconds(1));
         TicketingException.Reason reason;
         // The machine may stand still for longer than the lease.
         do {
-            reason = Check.thrown(TicketingException.class, () -> broker.withLock("k", brief, work)).reason();
+            reason = Check.thrown(TicketingException.class, () -> client.withLock("k", brief, work)).reason();
         } while (reason == TicketingException.Reason.INSUFFICIENT_LEASE);
         Check.equal(reason, TicketingException.Reason.LEASE_OVER);
     }
 
-    private static void makeManyCalls(Broker broker) {
+    private static void makeManyCalls(Client client) {
         ThreadMXBean threads = ManagementFactory.getThreadMXBean();
         List<CompletableFuture<Ticket>> calls =
-                IntStream.range(0, 10_000).mapToObj(number -> broker.acquireAsync("k" + number, LONG)).toList();
+                IntStream.range(0, 10_000).mapToObj(number -> client.acquireAsync("k" + number, LONG)).toList();
         Check.equal(calls.stream().map(call -> call.join().token()).distinct().count(), 10_000L);
         Check.that(threads.getTotalStartedThreadCount() < 100, threads.getTotalStartedThreadCount() + " threads");
     }
@@ -192,22 +192,22 @@ public class RuntimeTest {
     }
 
     public void testAnInterruptedThreadSendsNothing() throws Exception {
-        try (Service service = new Service(); Broker broker = broker(service.address())) {
-            broker.acquire("first", LONG);
+        try (Service service = new Service(); Client client = client(service.address())) {
+            client.acquire("first", LONG);
             Thread.currentThread().interrupt();
-            Check.thrown(InterruptedException.class, () -> broker.acquire("interrupted", LONG));
-            Check.equal(broker.acquire("next", LONG).token(), 2L);
+            Check.thrown(InterruptedException.class, () -> client.acquire("interrupted", LONG));
+            Check.equal(client.acquire("next", LONG).token(), 2L);
         }
     }
 
     public void testTheWorkMayReleaseItsTicketOfWhichNothingRemainsThen() throws Exception {
-        try (Service service = new Service(); Broker broker = broker(service.address())) {
-            Broker.Work<Duration, Exception> work =
+        try (Service service = new Service(); Client client = client(service.address())) {
+            Locker.Work<Duration, Exception> work =
                     ticket -> {
                         ticket.release();
                         return ticket.remaining();
                     };
-            Check.equal(broker.withLock("k", LONG, work), Duration.ZERO);
+            Check.equal(client.withLock("k", LONG, work), Duration.ZERO);
         }
     }
 
@@ -218,28 +218,28 @@ public class RuntimeTest {
                     names.complete(((ExtendedSSLSession) ((SSLSocket) socket).getSession()).getRequestedServerNames());
                     return false;
                 };
-        try (Service service = new Service(BrokerTest.tlsSockets(), noting, "");
-                Broker broker =
-                        Broker.builder(service.address().replace("127.0.0.1", "localhost"))
-                                .tls(Tls.trust(BrokerTest.CERTIFICATE))
+        try (Service service = new Service(SocketTest.tlsSockets(), noting, "");
+                Client client =
+                        Client.builder(service.address().replace("127.0.0.1", "localhost"))
+                                .tls(Tls.trust(SocketTest.CERTIFICATE))
                                 .build()) {
-            broker.acquire("k", LONG);
+            client.acquire("k", LONG);
             Check.equal(names.join(), List.of(new SNIHostName("localhost")));
         }
     }
 
     public void testAnUntrustedCertificateIsNamed() throws Exception {
-        try (Service service = new Service(BrokerTest.tlsSockets(), (request, socket) -> false, "");
-                Broker broker = Broker.builder(service.address()).tls(SSLContext.getDefault()).build()) {
-            String message = Check.thrown(TicketingException.class, () -> broker.acquire("k", LONG)).getMessage();
+        try (Service service = new Service(SocketTest.tlsSockets(), (request, socket) -> false, "");
+                Client client = Client.builder(service.address()).tls(SSLContext.getDefault()).build()) {
+            String message = Check.thrown(TicketingException.class, () -> client.acquire("k", LONG)).getMessage();
             Check.that(message.matches("the TLS handshake failed: .*certif.*"), message);
         }
     }
 
     public void testAConnectionThatEndsInTheTlsHandshakeIsRetried() throws Exception {
         try (ServerSocket server = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
-                Broker broker =
-                        Broker.builder("127.0.0.1:" + server.getLocalPort()).tls(SSLContext.getDefault()).build()) {
+                Client client =
+                        Client.builder("127.0.0.1:" + server.getLocalPort()).tls(SSLContext.getDefault()).build()) {
             Runnable closing =
                     () -> {
                         while (!server.isClosed()) {
@@ -252,7 +252,7 @@ public class RuntimeTest {
                     };
             Threads.background("test-close", closing).start();
             AcquireOptions brief = LONG.withMaxWait(Duration.ofSeconds(1));
-            Check.fails(TicketingException.Reason.NOT_CONNECTED, () -> broker.acquire("k", brief));
+            Check.fails(TicketingException.Reason.NOT_CONNECTED, () -> client.acquire("k", brief));
         }
     }
 }

@@ -27,7 +27,7 @@ import javax.net.ssl.KeyManagerFactory;
 import javax.net.ssl.SSLContext;
 
 /** What users call, over real sockets. No test depends on how long anything takes. */
-public class BrokerTest {
+public class SocketTest {
     private static final AcquireOptions LONG = AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60));
     private static final Path RESOURCES = Path.of("src/test/resources");
     static final Path CERTIFICATE = RESOURCES.resolve("cert.pem");
@@ -37,30 +37,30 @@ public class BrokerTest {
         return new Service(ServerSocketFactory.getDefault(), answer, "secret");
     }
 
-    private static Broker broker(Service service) {
-        return Broker.builder(service.address()).authToken("secret").build();
+    private static Client client(Service service) {
+        return Client.builder(service.address()).authToken("secret").build();
     }
 
     public void testALockIsTakenHeldAndReleased() throws Exception {
-        try (Service service = new Service(); Broker broker = broker(service)) {
-            checkLock(broker);
+        try (Service service = new Service(); Client client = client(service)) {
+            checkLock(client);
         }
     }
 
-    private static void checkLock(Broker broker) throws InterruptedException {
-        Ticket ticket = broker.acquire("order-1", LONG);
+    private static void checkLock(Client client) throws InterruptedException {
+        Ticket ticket = client.acquire("order-1", LONG);
         Check.equal(ticket.token(), 1L);
         Check.that(ticket.remaining().compareTo(LONG.lease()) < 0, "the lease counts from before");
-        Check.fails(TicketingException.Reason.TIMEOUT, () -> broker.acquire("order-1", LONG));
+        Check.fails(TicketingException.Reason.TIMEOUT, () -> client.acquire("order-1", LONG));
         Check.equal(ticket.release(), ReleaseOutcome.RELEASED);
-        Check.equal(broker.release("order-1", 1), ReleaseOutcome.NOT_CURRENT);
+        Check.equal(client.release("order-1", 1), ReleaseOutcome.NOT_CURRENT);
     }
 
     public void testTlsProvesTheServer() throws Exception {
         try (Service service = new Service(tlsSockets(), AS_USUAL, "secret");
-                Broker trusting =
-                        Broker.builder(service.address()).authToken("secret").tls(Tls.trust(CERTIFICATE)).build();
-                Broker other = Broker.builder(service.address()).tls(SSLContext.getDefault()).build()) {
+                Client trusting =
+                        Client.builder(service.address()).authToken("secret").tls(Tls.trust(CERTIFICATE)).build();
+                Client other = Client.builder(service.address()).tls(SSLContext.getDefault()).build()) {
             checkLock(trusting);
             Check.fails(TicketingException.Reason.PROTOCOL, () -> other.acquire("k", LONG));
         }
@@ -85,8 +85,8 @@ public class BrokerTest {
     }
 
     public void testAWrongAuthTokenIsToldAtOnce() throws Exception {
-        try (Service service = new Service(); Broker broker = Broker.connect(service.address())) {
-            Check.fails(TicketingException.Reason.AUTH, () -> broker.acquire("k", LONG));
+        try (Service service = new Service(); Client client = Client.connect(service.address())) {
+            Check.fails(TicketingException.Reason.AUTH, () -> client.acquire("k", LONG));
         }
     }
 
@@ -100,8 +100,8 @@ public class BrokerTest {
                     isWithdrawn.join();
                     return false;
                 };
-        try (Service service = service(interrupting); Broker broker = broker(service)) {
-            Check.thrown(InterruptedException.class, () -> broker.acquire("k", LONG));
+        try (Service service = service(interrupting); Client client = client(service)) {
+            Check.thrown(InterruptedException.class, () -> client.acquire("k", LONG));
             isWithdrawn.complete(null);
             service.awaitReleased(1);
         }
@@ -114,18 +114,18 @@ public class BrokerTest {
                     if (request.op() == 'A') asked.join().cancel(true);
                     return false;
                 };
-        try (Service service = service(cancelling); Broker broker = broker(service)) {
-            asked.complete(broker.acquireAsync("k", LONG));
+        try (Service service = service(cancelling); Client client = client(service)) {
+            asked.complete(client.acquireAsync("k", LONG));
             Check.thrown(CancellationException.class, () -> asked.join().join());
             service.awaitReleased(1);
         }
     }
 
     public void testManyCallsShareOneConnection() throws Exception {
-        try (Service service = new Service(); Broker broker = broker(service)) {
+        try (Service service = new Service(); Client client = client(service)) {
             List<CompletableFuture<ReleaseOutcome>> released =
                     IntStream.range(0, 200)
-                            .mapToObj(number -> broker.acquireAsync("k" + number, LONG))
+                            .mapToObj(number -> client.acquireAsync("k" + number, LONG))
                             .map(ticket -> ticket.thenCompose(Ticket::releaseAsync))
                             .toList();
             for (CompletableFuture<ReleaseOutcome> outcome : released) {
@@ -135,12 +135,12 @@ public class BrokerTest {
     }
 
     public void testWorkUnderALockIsFollowedByTheReleaseWhateverBecomesOfIt() throws Exception {
-        try (Service service = new Service(); Broker broker = broker(service)) {
-            Check.equal(broker.withLock("k", LONG, ticket -> "done under " + ticket.token()), "done under 1");
+        try (Service service = new Service(); Client client = client(service)) {
+            Check.equal(client.withLock("k", LONG, ticket -> "done under " + ticket.token()), "done under 1");
             Check.thrown(
                     IOException.class,
                     () ->
-                            broker.withLock(
+                            client.withLock(
                                     "k",
                                     LONG,
                                     ticket -> {
@@ -156,21 +156,21 @@ public class BrokerTest {
                     LockSupport.parkNanos(300_000_000L);
                     return false;
                 };
-        try (Service service = service(slow); Broker broker = broker(service)) {
-            Broker.Work<String, RuntimeException> work =
+        try (Service service = service(slow); Client client = client(service)) {
+            Locker.Work<String, RuntimeException> work =
                     ticket -> {
                         Thread.currentThread().interrupt();
                         return "done";
                     };
-            Check.equal(List.of(broker.withLock("k", LONG, work), Thread.interrupted()), List.of("done", true));
+            Check.equal(List.of(client.withLock("k", LONG, work), Thread.interrupted()), List.of("done", true));
         }
     }
 
     public void testWorkWhoseLockWasLostBeforeItsEndIsNoSuccess() throws Exception {
-        try (Service service = new Service(); Broker broker = broker(service)) {
+        try (Service service = new Service(); Client client = client(service)) {
             Check.fails(
                     TicketingException.Reason.LOCK_LOST,
-                    () -> broker.withLock("k", LONG, ticket -> broker.release("k", ticket.token())));
+                    () -> client.withLock("k", LONG, ticket -> client.release("k", ticket.token())));
         }
     }
 
@@ -183,15 +183,15 @@ public class BrokerTest {
                     return true;
                 };
         try (Service service = service(closingOnce);
-                Broker broker = broker(service)) {
-            Check.fails(TicketingException.Reason.INDETERMINATE, () -> broker.acquire("k", LONG));
-            Check.equal(broker.acquire("k", LONG).release(), ReleaseOutcome.RELEASED);
+                Client client = client(service)) {
+            Check.fails(TicketingException.Reason.INDETERMINATE, () -> client.acquire("k", LONG));
+            Check.equal(client.acquire("k", LONG).release(), ReleaseOutcome.RELEASED);
         }
     }
 
     public void testArgumentsAreCheckedBeforeAnythingIsSent() {
         for (String address : List.of("localhost", "h:0", "h:65536", ":5225")) {
-            Check.thrown(IllegalArgumentException.class, () -> Broker.connect(address));
+            Check.thrown(IllegalArgumentException.class, () -> Client.connect(address));
         }
         AcquireOptions options = AcquireOptions.DEFAULT;
         for (Check.Step step :
