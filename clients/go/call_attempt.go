@@ -28,7 +28,7 @@ var (
 //     a call that is over, the connection is closed, which removes the request from the server's queue.
 type acquireCall struct {
 	request
-	// claim is nil if the node takes none: see legacy.go.
+	// claim is nil if the node takes none: see level1.go.
 	claim  *claim
 	sentAt reading
 	// due is the time at which the server's wait is over.

@@ -21,7 +21,7 @@ const (
 //   - A frozen client, whose acquires would each block their key for a lease. It pings, so the server can drop them.
 //   - A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a quiet
 //     connection repeats its hello as a probe. Every server from level 2 on answers that at once, without a commit and
-//     whatever the identity's rights. At level 1 the probes of legacy.go do this job.
+//     whatever the identity's rights. At level 1 the probes of level1.go do this job.
 //   - A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server
 //     with a backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
 //   - An outdated connection whose machine was reset. It would never announce that its node now leads, so it gets one

@@ -44,7 +44,7 @@ const (
 // A session is one authenticated connection, which carries the calls of many callers. All of it is guarded by
 // the client's lock.
 //
-// It sends a hello when it is first chosen for a request, and nothing else until the node has shown its level. An older
+// It sends a hello when it is first chosen for a request, and nothing else until the node has shown its level. A level-1
 // follower refuses a hello together with the connection, so sending it earlier would make the client reconnect in a loop.
 type session struct {
 	client    *connections
@@ -64,7 +64,7 @@ type session struct {
 	// answered is the time at which the newest answered release or withdrawal was sent.
 	answered reading
 	heartbeat
-	legacySession
+	level1Session
 
 	// level is 0 until the hello is answered.
 	level     uint32
@@ -230,12 +230,21 @@ func (s *session) greet() {
 	}
 }
 
+// isNegotiated reports whether requests may be sent. Only a leader's level decides what is supported, and an empty follower
+// offers level 1. So at that level the lock table must have answered: the hello if the node knows none, otherwise a probe.
+func (s *session) isNegotiated() bool {
+	return s.level >= 2 || s.hasServed && s.isGreeted
+}
+
 // offered takes an 'H': the answer to a hello, or the news of a higher level.
 func (s *session) offered(level uint32) {
 	if hello := s.takeRelease(reply{op: 'N', body: helloKey}); hello != nil {
 		hello.end(nil)
 	}
-	s.fallBack(level)
+	if s.level == 0 && level < 2 {
+		// The probe that isNegotiated waits for.
+		s.send(releaseQuestion(readyKey, 0))
+	}
 	if level > s.level {
 		s.level = level
 	}

@@ -18,7 +18,7 @@ type grant struct {
 	workBudget time.Duration
 	// since is surely not after the grant.
 	since reading
-	// claim is nil in memory, and from an old server.
+	// claim is nil in memory, and at protocol level 1.
 	claim *claim
 	limit uint16
 	slot  slot

@@ -141,7 +141,7 @@ abstract sealed class Call {
             this.session = session;
             sentAt = at;
             waitEnd = now + wait * 1_000_000_000L;
-            isClaimed = !session.legacy.put(out, this, wait);
+            isClaimed = !session.level1.put(out, this, wait);
             if (!isClaimed) return;
             if (claim == null) {
                 claim = new Claim();

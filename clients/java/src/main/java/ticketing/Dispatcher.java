@@ -130,7 +130,7 @@ final class Dispatcher implements Backend, Session.Events {
 
     @Override
     public synchronized CompletableFuture<ReleaseOutcome> release(Grant grant, boolean isLost) {
-        if (grant.claim() == null) return Legacy.release(this, grant, isLost);
+        if (grant.claim() == null) return Level1.release(this, grant, isLost);
         // The claim tells this grant from a later one with the same token, as after the restart of a single server.
         return withdraw(grant.key(), grant.token(), grant.claim())
                 .exceptionallyCompose(

@@ -6,7 +6,7 @@ import java.util.concurrent.CompletableFuture;
 /**
  * A lock that the server gave to this client. {@code since} is a moment that is surely not after the
  * grant. {@code expired} is completed, under the backend's lock, when the lease is found to have ended. {@code
- * claim} is null in memory, and from an old server. The lock counts as lost {@code margin} ns before the lease ends.
+ * claim} is null in memory, and at protocol level 1. The lock counts as lost {@code margin} ns before the lease ends.
  */
 record Grant(
         String key,

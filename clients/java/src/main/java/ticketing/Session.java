@@ -14,8 +14,8 @@ import java.util.function.Consumer;
 /**
  * One connection: what was sent on it and has no answer yet. All methods need the dispatcher's lock.
  *
- * <p>It sends a hello when it is first chosen for a call, and nothing else until the node has shown its level. An
- * older follower refuses a hello together with the connection, so sending it earlier would make the client reconnect
+ * <p>It sends a hello when it is first chosen for a call, and nothing else until the node has shown its level. A
+ * level-1 follower refuses a hello together with the connection, so sending it earlier would make the client reconnect
  * in a loop.
  */
 final class Session {
@@ -97,7 +97,7 @@ final class Session {
     Attributes attributes = Attributes.NONE;
 
     final SentQueries queries;
-    final Legacy legacy;
+    final Level1 level1;
     final Heartbeat heartbeat;
 
     /** The older attempts of acquires that have no answer, by owner. */
@@ -137,7 +137,7 @@ final class Session {
         this.events = events;
         this.acquireEvents = acquireEvents;
         queries = new SentQueries(this, time, events);
-        legacy = new Legacy(this, time);
+        level1 = new Level1(this, time);
         heartbeat = new Heartbeat(this, time, events);
     }
 
@@ -157,7 +157,7 @@ final class Session {
         // The callers of these may change the queue.
         List<Runnable> failures = new ArrayList<>();
         Iterator<Call> calls = queue.iterator();
-        while (legacy.isNegotiated() && out.remaining() > REQUEST_BYTES_MAX && calls.hasNext()) {
+        while (isNegotiated() && out.remaining() > REQUEST_BYTES_MAX && calls.hasNext()) {
             Call call = calls.next();
             if (call.level() > Math.max(1, level)) {
                 failures.add(() -> events.fail(call, new UnsupportedException(call.level())));
@@ -197,9 +197,18 @@ final class Session {
                 });
     }
 
-    /** Sends a release of token 0, which changes nothing. */
-    void check(String key) {
-        dueCheck = key;
+    /**
+     * Returns whether calls may be sent. Only a leader's level decides what is supported, and an empty follower offers
+     * level 1. So at that level the lock table must have answered: the hello if the node knows none, otherwise a probe.
+     */
+    private boolean isNegotiated() {
+        return level >= 2 || hasServed;
+    }
+
+    /** Sends a release of token 0, which changes nothing, unless a release is in flight anyway. */
+    void probe() {
+        if (queries.hasReleases()) return;
+        dueCheck = READY_KEY;
         write(List.of());
     }
 
@@ -333,7 +342,7 @@ final class Session {
         ClockReading before = answered;
         queries.take(new Reply.Released(false, 0, Frames.HELLO_KEY));
         answered = before;
-        legacy.offered();
+        if (!isNegotiated()) probe();
         events.writable(this);
     }
 
@@ -350,7 +359,7 @@ final class Session {
             OptionalInt slot = attributes.slot(call.attributes, level);
             acquireEvents.granted(call, call.request.grant(granted.token(), slot, call.sentAt.plus(waited), call.claim));
         } else {
-            acquireEvents.granted(call, legacy.grant(call, granted.token()));
+            acquireEvents.granted(call, level1.grant(call, granted.token()));
         }
         served();
     }

@@ -17,7 +17,7 @@ public class ProtocolTest {
 
     public void testRequestsHaveTheBytesThatTheProtocolSays() {
         ByteBuffer acquire = ByteBuffer.allocate(200);
-        Legacy.putAcquire(acquire, 5, 30, 0x1122334455667788L, Frames.keyBytes("order-1"));
+        Level1.putAcquire(acquire, 5, 30, 0x1122334455667788L, Frames.keyBytes("order-1"));
         Check.equal(hex(acquire), "41051e11223344556677886f726465722d310a");
         ByteBuffer release = ByteBuffer.allocate(200);
         Frames.putRelease(release, 10, Frames.keyBytes("ä"));

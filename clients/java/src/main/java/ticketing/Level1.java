@@ -13,14 +13,14 @@ import java.util.concurrent.CompletableFuture;
  * also sent before the grant. While an acquire waits and no release is in flight anyway, a probe is sent each second: a
  * release of token 0, which changes nothing.
  */
-final class Legacy {
+final class Level1 {
     private static final long PROBE_INTERVAL = 1_000_000_000L;
 
     private final Session session;
     private final Time time;
     private boolean isProbing;
 
-    Legacy(Session session, Time time) {
+    Level1(Session session, Time time) {
         this.session = session;
         this.time = time;
     }
@@ -37,19 +37,6 @@ final class Legacy {
     static CompletableFuture<ReleaseOutcome> release(Backend backend, Grant grant, boolean isLost) {
         if (isLost) return CompletableFuture.completedFuture(ReleaseOutcome.NOT_CURRENT);
         return backend.release(grant.key(), grant.token());
-    }
-
-    /**
-     * Returns whether calls may be sent. Only a leader's level decides what is supported, so at level 1 the lock table
-     * must have answered: the hello if the node is an older one, otherwise a probe.
-     */
-    boolean isNegotiated() {
-        return session.level >= 2 || session.hasServed;
-    }
-
-    /** The node has answered a hello. */
-    void offered() {
-        if (!isNegotiated()) probe();
     }
 
     /** Appends an acquire without its claim and its label, if the node needs that. Returns whether it did. */
@@ -71,11 +58,7 @@ final class Legacy {
         // A level never falls, so an acquire without a claim is among the oldest.
         isProbing = session.endReason == null && session.acquires().stream().limit(1).anyMatch(call -> !call.isClaimed);
         if (!isProbing) return;
-        probe();
+        session.probe();
         time.after(PROBE_INTERVAL, this::keepProbing);
-    }
-
-    private void probe() {
-        if (!session.queries.hasReleases()) session.check(Session.READY_KEY);
     }
 }

@@ -13,26 +13,13 @@ import (
 
 const probeInterval = time.Second
 
-// A legacySession is the part of a session that only level 1 needs.
-type legacySession struct{ probe *time.Timer }
+// A level1Session is the part of a session that only level 1 needs.
+type level1Session struct{ probe *time.Timer }
 
 func appendAcquire(out []byte, wait, lease uint8, owner uint64, key string) []byte {
 	out = append(out, 'A', wait, lease)
 	out = binary.BigEndian.AppendUint64(out, owner)
 	return append(append(out, key...), '\n')
-}
-
-// isNegotiated reports whether requests may be sent. Only a leader's level decides what is supported, so at level 1
-// the lock table must have answered: the hello if the node is an older one, otherwise a probe.
-func (s *session) isNegotiated() bool {
-	return s.level >= 2 || s.hasServed && s.isGreeted
-}
-
-// fallBack starts the probe that isNegotiated waits for.
-func (s *session) fallBack(offered uint32) {
-	if s.level == 0 && offered < 2 {
-		s.send(releaseQuestion(readyKey, 0))
-	}
 }
 
 // sendUnclaimed sends an acquire without its claim and its label, if the node needs that.
