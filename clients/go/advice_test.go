@@ -33,7 +33,6 @@ func TestRenewIsAdvisedOnlyIfItIsMissing(t *testing.T) {
 			loss = ticket.Err()
 			return nil
 		})
-		// Released programs compare with ==.
 		expect(t, loss == ErrLeaseOver && err == ErrLockLost, true)
 		expectAdvice(t, log, withCause(loss, err), "Options.Renew", isSet)
 	}

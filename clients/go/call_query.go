@@ -316,8 +316,6 @@ func (c *connections) releaseName(ctx context.Context, key, holder string, token
 		return NotCurrent, nil
 	case cause == causeHeldByName:
 		return 0, errHeldByName
-	case cause == causeForbidden:
-		// A server of release 0.2.0 wants the right to acquire for a look-up, so let it judge the release itself.
 	default:
 		return 0, c.releaseFailed(key, refusal(cause))
 	}

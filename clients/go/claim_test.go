@@ -101,11 +101,12 @@ func TestARefusalNamesItsCauseAndIsBusy(t *testing.T) {
 	}
 }
 
-func TestARefusalWithoutRetryIsErrBusyItself(t *testing.T) {
+func TestARefusalWithoutRetryNamesItsCause(t *testing.T) {
 	node, client := scripted(t)
 	result := startAcquire(context.Background(), client, options)
 	node.next('a').refuse(causeLimit)
-	if err := await(t, result).err; err != ErrBusy {
+	var busy *BusyError
+	if err := await(t, result).err; !errors.Is(err, ErrBusy) || !errors.As(err, &busy) {
 		t.Error(err)
 	}
 }

@@ -143,9 +143,6 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 		return grant{}, ErrInsufficientLease
 	case isShortened && (!r.isTry && (err == ErrTimeout || r.retries && isPassing(err)) || isUnserved(err)):
 		err = &causedError{err, context.DeadlineExceeded}
-	case isPassing(err) && !r.retries:
-		// Released programs may compare with ==.
-		err = ErrBusy
 	case err == ErrIndeterminate && !r.retries && !isClosed(c.closed):
 		// A failover fails all waiters at once.
 		c.retryWarning.Do(func() { c.log.Warn("ticketing: an acquire got no reply", "key", r.key, "remedy", retryRemedy) })

@@ -5,8 +5,7 @@ import (
 	"fmt"
 )
 
-// Programs compare errors with ==, so an error's text cannot depend on the options of its call. These remedies go to the
-// log instead, and only if the option is missing.
+// These remedies are logged only if the option is missing.
 const (
 	retryRemedy = "set Options.Retry to continue after a failover"
 	renewRemedy = "set Options.Renew for work that can outlast its lease"
@@ -17,8 +16,8 @@ var (
 	// ErrTimeout: the wait is over, and others held the lock. A server that leads said so. Once also fails with it
 	// after waiting for longer than Remember.
 	ErrTimeout = errors.New("others held the lock until the wait was over")
-	// ErrBusy: the server is at one of its limits. The lock was not acquired. With Retry, and from Holders, it
-	// is a *BusyError, which has the cause.
+	// ErrBusy: the server is at one of its limits. The lock was not acquired. If the server gave the cause, the error
+	// is a *BusyError.
 	ErrBusy = errors.New("the server is busy")
 	// ErrForbidden: the identity may not make this request, or the name of a sticky acquire holds the key in a less
 	// strict mode. It also matches ErrBusy.

@@ -16,7 +16,7 @@ const longestWait = 100 * 365 * 24 * time.Hour
 // Options say how a lock is acquired and held. Fractions of a second in Wait and Lease are rounded up.
 // A duration under a millisecond, such as Lease: 30, probably lacks its unit, and gets a warning in the log.
 //
-// Renew, Shared and more than one permit need protocol level 2. An older leader makes the call fail with ErrUnsupported.
+// Renew, Shared and more than one permit need protocol level 2. A leader at level 1 makes the call fail with ErrUnsupported.
 type Options struct {
 	// Wait is the time limit of the whole call, connecting included: up to 255 s, or any time with Retry. The server
 	// counts whole seconds, so the call can end up to a second later. 0 is one immediate try.
@@ -27,8 +27,8 @@ type Options struct {
 	// it is also the time to stop: the lock counts as lost this long before the lease ends, at most half a lease.
 	// 0 leaves no time to stop: when the work learns of the loss, another client may hold the lock already.
 	WorkBudget time.Duration
-	// Label describes the holder to those who watch the key: up to 128 bytes without a newline. An old leader
-	// does not get it.
+	// Label describes the holder to those who watch the key: up to 128 bytes without a newline. A leader at protocol
+	// level 1 does not get it.
 	Label string
 	// Renew renews the lease until the ticket is released or the client is closed.
 	Renew bool

@@ -110,6 +110,14 @@ func TestAnAcquireByNameCarriesItsLimitAndFailsAtOnceIfItIsRefused(t *testing.T)
 	expect(t, len(node.requests), 0)
 }
 
+func TestAForbiddenLookUpFailsTheRelease(t *testing.T) {
+	node, client := atLevel3(t)
+	call := startStickyRelease(background, client, 0)
+	node.next('s').refuse(causeForbidden)
+	expectError(t, await(t, call).err, ErrForbidden)
+	expect(t, len(node.requests), 0)
+}
+
 func TestAReleaseByNameLooksItsTokenUp(t *testing.T) {
 	node, client, log := logged(t, 3)
 	for _, c := range []struct {
@@ -119,7 +127,7 @@ func TestAReleaseByNameLooksItsTokenUp(t *testing.T) {
 		outcome ReleaseOutcome
 		sent    uint64
 	}{
-		{0, 0, Released, 7}, {7, 0, Released, 7}, {0, causeForbidden, Released, 0}, {6, causeForbidden, Released, 6},
+		{0, 0, Released, 7}, {7, 0, Released, 7},
 		{6, 0, NotCurrent, 0}, {0, causeEnded, NotCurrent, 0}, {0, causeHeldByName, NotCurrent, 0},
 	} {
 		call := startStickyRelease(background, client, c.given)

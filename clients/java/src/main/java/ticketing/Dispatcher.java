@@ -171,7 +171,7 @@ final class Dispatcher implements Backend, Session.Events {
         return ask(query, RELEASE_TIMEOUT, result -> ((Reply.Stuck) result.answer()).token());
     }
 
-    /** Ends a name's grant if it has this token, or with token 0 whichever grant the name has when the frame arrives. */
+    /** Ends a name's grant if it has this token. */
     CompletableFuture<ReleaseOutcome> endNamedGrant(String key, String holder, long token) {
         ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putReleaseName(out, owner, token, key, holder);
         Call.Query query = new Call.Query(Call.Query.Kind.NAME_RELEASE, key, Session.RELEASE_ANSWER_TIMEOUT, frame);

@@ -48,8 +48,6 @@ final class NameRelease {
 
     private CompletableFuture<ReleaseOutcome> notFound(Throwable failure) {
         if (lookUp.isCancelled()) return CompletableFuture.failedFuture(failure);
-        // A server of release 0.2.0 requires the right to acquire for a look-up, but not for the release.
-        if (failure instanceof ForbiddenException) return dispatcher.endNamedGrant(key, holder, expected);
         Cause refusal = failure instanceof TicketingException exception ? exception.refusal : null;
         if (refusal == Cause.HELD_BY_NAME) {
             Threads.warn("\"" + holder + "\" holds \"" + key + "\" under another identity, so this release did nothing:"

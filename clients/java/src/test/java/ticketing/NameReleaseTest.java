@@ -68,13 +68,11 @@ public class NameReleaseTest {
         }
     }
 
-    public void testAfterAForbiddenLookUpTheReleaseIsSentAsItWasGiven() {
-        for (long given : List.of(0L, 7L)) {
-            CompletableFuture<ReleaseOutcome> outcome = release(given);
-            peer.deny(lookUp(), Cause.FORBIDDEN);
-            peer.released(releaseOf(given));
-            Check.equal(Cluster.answerOf(outcome), ReleaseOutcome.RELEASED);
-        }
+    public void testAForbiddenLookUpFailsTheRelease() {
+        CompletableFuture<ReleaseOutcome> outcome = release(0);
+        peer.deny(lookUp(), Cause.FORBIDDEN);
+        Check.equal(peer.take(), List.of());
+        Check.thrown(ForbiddenException.class, () -> Answers.await(outcome));
     }
 
     public void testALookUpWithoutAnAnswerHasReleasedNothing() {
