@@ -136,31 +136,29 @@ func TestNamingIsRetriedAndCountsTowardsTheWait(t *testing.T) {
 	for started := time.Now(); time.Since(started) <= time.Second; {
 		naming().refuse(causeLimit)
 	}
-	naming().with("id tick", "unknown", "remember 1", "due 99").noRecord()
+	naming().with("id tick", "unknown", "remember 1", "due 99", "tick 5", "next 8").noRecord()
 	acquire := node.next('a')
 	expect(t, acquire.header[0] > 0 && acquire.header[0] < 60, true)
 	acquire.grant(7)
-	// It has outwaited the record, so it gives no due time, not even to a server that knows no peek.
-	node.nextWith('u', "peek").with("cause unknown_attribute").refuse(causeForbidden)
-	node.nextWith('u', "details").noRecord()
+	// It has outwaited the record, so it gives no due time.
+	node.nextWith('u', "peek").noRecord()
 	node.next('w').released()
 	expectError(t, await(t, call).err, ErrTimeout)
 }
 
-func TestTheTicksArePassedOnUnlessTheServerDoesNotKnowThem(t *testing.T) {
+func TestABeginThatIsRefusedWithACauseFailsWithTheServersMessage(t *testing.T) {
 	node, client, _ := logged(t, 4)
-	for _, causes := range [][]string{{"unknown_attribute", "unknown_attribute"}, {"new"}} {
+	for _, cause := range []string{"unknown_attribute", "new"} {
 		options := minutely
 		options.Wait = time.Minute
 		call := startOnce(client, options, nil)
 		node.nextWith('u', "schedule", "tz", "now").with("id x", "remember 300", "due 900", "tick 5", "next 8", "late 3").noRecord()
 		node.next('a').grant(7)
-		sent := [][]string{{"due 8", "tick 5", "next 8", "late 3", "now "}, {"due 900"}}
-		for try, cause := range causes {
-			node.nextWith('u', sent[try]...).with("cause " + cause).refuse(causeForbidden)
-		}
+		node.nextWith('u', "due 8", "tick 5", "next 8", "late 3", "now ").with("cause "+cause, "message why").refuse(causeForbidden)
 		node.next('w').released()
-		expectError(t, await(t, call).err, ErrUnsupported)
+		got := await(t, call)
+		expectError(t, got.err, ErrUnsupported)
+		expect(t, !got.value.Ran && strings.HasSuffix(got.err.Error(), ": why"), true)
 	}
 }
 

@@ -18,8 +18,6 @@ const (
 	peek attributes = "+peek\n"
 )
 
-var errUnknownAttribute error = &subError{ErrUnsupported, "the leader does not know an attribute"}
-
 // attributes are those of one request or reply at level 4, as they are sent: "+name value\n" for each.
 type attributes string
 
@@ -48,16 +46,13 @@ func (a attributes) number(name string) (value int64, found bool) {
 func (a attributes) refusal() error {
 	cause, isNamed := a.get("cause")
 	message, _ := a.get("message")
-	general := ErrUnsupported
 	switch {
 	case !isNamed:
 		return nil
 	case cause == "bad_attribute":
 		return invalid("%s", message)
-	case cause == "unknown_attribute":
-		general = errUnknownAttribute
 	}
-	return &subError{general, fmt.Sprintf("the server refused the request (%s): %s", cause, message)}
+	return &subError{ErrUnsupported, fmt.Sprintf("the server refused the request (%s): %s", cause, message)}
 }
 
 // A slot is the number of a permit. The zero value is none.

@@ -59,5 +59,6 @@ func nameMinute(asked attributes) attributes {
 		at = now
 	}
 	return attribute("id", tick(at).UTC().Format("2006-01-02T15:04Z")) +
+		attribute("tick", tick(at).Unix()) + attribute("next", tick(at).Add(time.Minute).Unix()) +
 		attribute("remember", int64(rememberMin/time.Second)) + attribute("due", tick(now).Add(time.Minute).Unix())
 }

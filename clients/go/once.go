@@ -2,7 +2,6 @@ package ticketing
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -68,7 +67,7 @@ func (c *Client) Once(
 		return OnceResult{}, err
 	}
 	ticket.startRenewing(options.MaxHold)
-	begin, newer := options.begin(name, lock.Label)
+	begin := options.begin(name, lock.Label)
 	hasBegun, isFinished, isReleased := false, false, false
 	// The work may panic.
 	defer func() {
@@ -84,9 +83,9 @@ func (c *Client) Once(
 	isTooLate := func() bool { return readClocks().since(calledAt) >= name.early+begin.lasts }
 	if begin.grant = ticket.grant; isTooLate() {
 		// This call will not work, so it must not record a start, or set the due time back.
-		begin.kind, begin.label, begin.attributes, newer = stepBegin, "", details, peek
+		begin.kind, begin.label, begin.attributes = stepBegin, "", peek
 	}
-	begun, err := c.sendBegin(ctx, time.Now().Add(ticket.Remaining()), begin, newer)
+	begun, err := c.step(ctx, time.Now().Add(ticket.Remaining()), begin)
 	if err != nil {
 		return OnceResult{}, err
 	}
@@ -137,18 +136,6 @@ func (c *Client) Once(
 	}
 	isFinished, isReleased = true, true
 	return OnceResult{Ran: true, Label: finish.label}, err
-}
-
-// sendBegin sends the step with the newer attributes, and again with its own if the cluster is before format version 5.
-func (c *Client) sendBegin(ctx context.Context, deadline time.Time, begin step, newer attributes) (stepAnswer, error) {
-	if newer != "" {
-		first := begin
-		first.attributes = newer
-		if begun, err := c.step(ctx, deadline, first); !errors.Is(err, errUnknownAttribute) {
-			return begun, err
-		}
-	}
-	return c.step(ctx, deadline, begin)
 }
 
 // acquireJob names the run and acquires the job's key, both within one wait. A call that is early for its tick or period

@@ -97,21 +97,19 @@ func readName(named attributes, now time.Time) (runName, error) {
 	id, _ := named.get("id")
 	remember, _ := named.number("remember")
 	due, _ := named.number("due")
-	if id == "" || due == 0 || remember == 0 || remember > int64(stickyLeaseMax/time.Second) {
+	tick, hasTick := named.number("tick")
+	next, hasNext := named.number("next")
+	if id == "" || !hasTick || !hasNext || due == 0 || remember == 0 || remember > int64(stickyLeaseMax/time.Second) {
 		return runName{}, fmt.Errorf("%w: the reply does not name the run", ErrProtocol)
 	}
 	name := runName{id: id, due: time.Unix(due, 0), remember: time.Duration(remember) * time.Second}
-	if tick, _ := named.number("not_before"); tick > now.Unix() {
-		name.early = time.Unix(tick, 0).Sub(now)
+	if start, _ := named.number("not_before"); start > now.Unix() {
+		name.early = time.Unix(start, 0).Sub(now)
 	}
 	name.wait = name.due.Sub(now) - name.early
-	// Version 0.3.0 sends no ticks.
-	tick, hasTick := named.number("tick")
-	if next, hasNext := named.number("next"); hasTick && hasNext {
-		name.ticks = tickAttributes(tick, next, next)
-		if late, isLate := named.number("late"); isLate {
-			name.ticks += attribute("late", late)
-		}
+	name.ticks = tickAttributes(tick, next, next)
+	if late, isLate := named.number("late"); isLate {
+		name.ticks += attribute("late", late)
 	}
 	return name, nil
 }

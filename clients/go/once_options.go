@@ -93,25 +93,19 @@ func fitsAttribute(text string) bool {
 	return len(text) <= scheduleBytesMax && utf8.ValidString(text) && !strings.Contains(text, "\n")
 }
 
-// begin returns the first step of a run, without its grant. From format version 5 on it has the attributes newer, if there
-// are any, in place of its own.
-func (o OnceOptions) begin(name runName, who string) (begin step, newer attributes) {
-	begin = step{kind: stepBegin, name: name.id, lasts: wholeSeconds(orDefault(o.Remember, name.remember)), attributes: details}
+// begin returns the first step of a run, without its grant.
+func (o OnceOptions) begin(name runName, who string) step {
+	begin := step{kind: stepBegin, name: name.id, lasts: wholeSeconds(orDefault(o.Remember, name.remember)), attributes: details}
 	if o.AtMostOnce {
 		begin.kind, begin.label = stepBeginAtMostOnce, recordLabel(who, RunStarted)
 	}
-	if !name.due.IsZero() {
-		begin.attributes = attribute("due", name.due.Unix())
-	}
-	var grace attributes
-	if o.Grace != 0 {
-		grace = attribute("grace", int64(wholeSeconds(orDefault(o.Grace, 0))/time.Second))
-	}
 	if name.ticks != "" {
-		newer = name.ticks + attribute("now", time.Now().Unix()) + grace
+		begin.attributes = name.ticks + attribute("now", time.Now().Unix())
 	}
-	begin.attributes += grace
-	return begin, newer
+	if o.Grace != 0 {
+		begin.attributes += attribute("grace", int64(wholeSeconds(orDefault(o.Grace, 0))/time.Second))
+	}
+	return begin
 }
 
 // orDefault reads an option in which 0 selects the default, and a negative value means none.

@@ -53,7 +53,7 @@ func TestAnEarlyCallSleepsUntilItsTickUnlessItIsEnded(t *testing.T) {
 	node, client, _ := logged(t, 4)
 	name := func(tick int64) {
 		naming := node.nextWith('u', "schedule", "tz", "now")
-		naming.with("id x", "remember 300", fmt.Sprint("due ", tick+60), fmt.Sprint("not_before ", tick)).noRecord()
+		naming.with("id x", "remember 300", "tick 5", "next 8", fmt.Sprint("due ", tick+60), fmt.Sprint("not_before ", tick)).noRecord()
 	}
 	ctx, cancel := context.WithCancel(background)
 	cancelled := make(chan error)
@@ -70,7 +70,7 @@ func TestAnEarlyCallSleepsUntilItsTickUnlessItIsEnded(t *testing.T) {
 	name(tick)
 	node.next('a').grant(7)
 	expect(t, time.Now().Unix() >= tick, true)
-	node.nextWith('u', "due").noRecord()
+	node.nextWith('u', "due", "tick", "next", "now").noRecord()
 	node.nextWith('u', "outcome ok").noRecord()
 	expectError(t, await(t, call).err, nil)
 

@@ -40,9 +40,10 @@ final class MemoryJobs {
             throw new UnsupportedException("bad_attribute", "schedule: expected " + expected);
         }
         long now = asked.number("now", Long.MAX_VALUE);
-        Instant named = Instant.ofEpochSecond(tick(Objects.requireNonNullElse(asked.number("at", Long.MAX_VALUE), now)));
-        Attributes id = Attributes.NONE.with("id", named.toString().replace(":00Z", "Z"));
-        return id.with("remember", RunNaming.REMEMBER_SECONDS_MIN).with("due", tick(now) + 60);
+        long named = tick(Objects.requireNonNullElse(asked.number("at", Long.MAX_VALUE), now));
+        Attributes id = Attributes.NONE.with("id", Instant.ofEpochSecond(named).toString().replace(":00Z", "Z"));
+        Attributes ticks = id.with("tick", named).with("next", named + 60);
+        return ticks.with("remember", RunNaming.REMEMBER_SECONDS_MIN).with("due", tick(now) + 60);
     }
 
     private static long tick(long seconds) {

@@ -112,11 +112,14 @@ final class RunCall {
         // A call that is too late will not work, so it must not record a start, or set the due time back.
         boolean isInTime = !isTooLate();
         boolean recordsStart = options.policy == OnceOptions.Policy.AT_MOST_ONCE && isInTime;
-        Attributes due = Attributes.DETAILS;
-        if (isInTime && name.due() != null) due = Attributes.NONE.with("due", name.due()).with("grace", options.graceSeconds);
+        Attributes attributes = isInTime ? beginAttributes() : Attributes.PEEK;
+        Step step =
+                recordsStart
+                        ? step(Step.Kind.BEGIN_AT_MOST_ONCE, label("started"), ticket, attributes)
+                        : step(Step.Kind.BEGIN, "", ticket, attributes);
         Step.Result begun;
         try {
-            begun = sendBegin(ticket, recordsStart, isInTime ? tickAttributes() : Attributes.PEEK, due);
+            begun = Sticky.await(backend, step, ticket.remaining().toNanos());
         } catch (UnsupportedException refused) {
             throw refused.forCaller();
         }
@@ -134,26 +137,9 @@ final class RunCall {
         return null;
     }
 
-    /** Returns null if the run has no tick. */
-    private Attributes tickAttributes() {
-        if (name.ticks() == null) return null;
+    private Attributes beginAttributes() {
+        if (name.ticks() == null) return Attributes.DETAILS;
         return name.ticks().with("now", Instant.now().getEpochSecond()).with("grace", options.graceSeconds);
-    }
-
-    /** Sends {@code older} if {@code newer} is null, or if a cluster before format version 5 refuses that. */
-    private Step.Result sendBegin(Ticket ticket, boolean recordsStart, Attributes newer, Attributes older)
-            throws InterruptedException {
-        Attributes attributes = Objects.requireNonNullElse(newer, older);
-        Step step =
-                recordsStart
-                        ? step(Step.Kind.BEGIN_AT_MOST_ONCE, label("started"), ticket, attributes)
-                        : step(Step.Kind.BEGIN, "", ticket, attributes);
-        try {
-            return Sticky.await(backend, step, ticket.remaining().toNanos());
-        } catch (UnsupportedException refused) {
-            if (newer == null || !refused.isUnknownAttribute) throw refused;
-            return sendBegin(ticket, recordsStart, null, older);
-        }
     }
 
     /** Returns whether another runner's record may have been written and have expired while this call waited. */

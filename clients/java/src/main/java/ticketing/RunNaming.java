@@ -73,14 +73,13 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
         String id = named.get("id");
         Long remember = named.number("remember", Step.LEASE_MAX.getSeconds());
         Long due = named.number("due", Attributes.TIME_MAX);
-        if (id == null || id.isEmpty() || remember == null || remember == 0 || due == null) {
+        Long tick = named.number("tick", Attributes.TIME_MAX);
+        Long next = named.number("next", Attributes.TIME_MAX);
+        if (id == null || id.isEmpty() || remember == null || remember == 0 || due == null || tick == null || next == null) {
             throw new TicketingException(TicketingException.Reason.PROTOCOL, "the reply does not name the run");
         }
         Duration early = until(Objects.requireNonNullElse(named.number("not_before", due), 0L), now);
-        // Version 0.3.0 sends no ticks.
-        Long tick = named.number("tick", Attributes.TIME_MAX);
-        Long next = named.number("next", Attributes.TIME_MAX);
-        Attributes ticks = tick == null || next == null ? null : ticks(tick, next, next).with("late", named.get("late"));
+        Attributes ticks = ticks(tick, next, next).with("late", named.get("late"));
         return new Name(id, remember, Duration.between(now, Instant.ofEpochSecond(due)).minus(early), due, early, ticks);
     }
 

@@ -10,18 +10,14 @@ public final class UnsupportedException extends TicketingException {
     /** True if the server knows the feature, and refuses the value. */
     private final boolean isBadValue;
 
-    final boolean isUnknownAttribute;
-
     UnsupportedException(int level) {
         super(Reason.PROTOCOL, "the leader does not offer protocol level " + level + ", which this call needs", null);
         isBadValue = false;
-        isUnknownAttribute = false;
     }
 
     UnsupportedException(String cause, String message) {
         super(Reason.PROTOCOL, "the server refused the request (" + cause + ")", message);
         isBadValue = cause.equals("bad_attribute");
-        isUnknownAttribute = cause.equals("unknown_attribute");
     }
 
     /** Returns what a call throws whose arguments were sent as attributes. */

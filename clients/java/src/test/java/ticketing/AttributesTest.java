@@ -96,6 +96,7 @@ public class AttributesTest {
     private static Consumer<Request> refuse(Node node, String cause) {
         return request -> {
             node.peer.say('+', "cause " + cause);
+            node.peer.say('+', "message why");
             node.peer.deny(request, Cause.FORBIDDEN);
         };
     }
@@ -104,16 +105,15 @@ public class AttributesTest {
         return begin.attributes().replaceAll("now \\d{10}\n", "now\n");
     }
 
-    public void testTheTicksArePassedOnUnlessTheServerDoesNotKnowThem() throws Exception {
+    public void testABeginThatIsRefusedWithACauseFailsWithTheServersMessage() throws Exception {
         for (String cause : List.of("unknown_attribute", "new")) {
             Node node = new Node(4);
             var call = Started.of(() -> node.client.once("k", MINUTELY.withMaxWait(HOUR), Ticket::key));
             node.answer('u', proceed(node, "id x", "remember 300", "due 900", "tick 5", "next 8", "late 3"));
             node.answer('a', request -> node.peer.grant(7, request));
             Check.equal(withoutClock(node.answer('u', refuse(node, cause))), "+due 8\n+tick 5\n+next 8\n+late 3\n+now\n");
-            if (!cause.equals("new")) Check.equal(node.answer('u', refuse(node, cause)).attributes(), "+due 900\n");
             node.answer('w', node.peer::released);
-            Check.thrown(UnsupportedException.class, call::get);
+            Check.that(Check.thrown(UnsupportedException.class, call::get).getMessage().endsWith(": why"), "it has the message");
         }
     }
 
@@ -182,12 +182,11 @@ public class AttributesTest {
             OnceTest.pass(node, 5000);
             node.peer.deny(request, Cause.LIMIT);
         });
-        Request last = node.answer('u', proceed(node, "id tick", "unknown", "remember 5", "due 99"));
+        Request last = node.answer('u', proceed(node, "id tick", "unknown", "remember 5", "due 99", "tick 5", "next 8"));
         Check.equal(last.attributes(), first.attributes());
         Request acquire = node.answer('a', request -> node.peer.grant(7, request));
         Check.equal(acquire.waitSeconds() + acquire.attributes(), "55");
-        Check.equal(node.answer('u', refuse(node, "unknown_attribute")).attributes(), "+peek\n", "it has outwaited the record");
-        Check.equal(node.answer('u', proceed(node)).attributes(), "+details\n");
+        Check.equal(node.answer('u', proceed(node)).attributes(), "+peek\n", "it has outwaited the record");
         Check.fails(TicketingException.Reason.TIMEOUT, call::get);
     }
 
@@ -197,7 +196,7 @@ public class AttributesTest {
         Request naming = node.next('u');
         long tick = Instant.now().getEpochSecond() + 2;
         synchronized (node.cluster.dispatcher) {
-            proceed(node, "id x", "remember 300", "due " + (tick + 60), "not_before " + tick).accept(naming);
+            proceed(node, "id x", "remember 300", "tick 5", "next 8", "due " + (tick + 60), "not_before " + tick).accept(naming);
         }
         Check.equal(node.next('a').waitSeconds() + " " + (Instant.now().getEpochSecond() >= tick), "60 true");
         call.thread().interrupt();
@@ -208,7 +207,7 @@ public class AttributesTest {
         Node node = new Node(4);
         var call = Started.of(() -> node.client.once("k", MINUTELY, Ticket::key));
         long tick = Instant.now().getEpochSecond() + 3600;
-        node.answer('u', proceed(node, "id x", "remember 300", "due " + (tick + 60), "not_before " + tick));
+        node.answer('u', proceed(node, "id x", "remember 300", "tick 5", "next 8", "due " + (tick + 60), "not_before " + tick));
         node.client.close();
         Check.fails(TicketingException.Reason.CLOSED, call::get);
     }
