@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -65,13 +66,16 @@ func TestTheSharedExamplesOfInput(t *testing.T) {
 	checkExamples(t, string(examples))
 }
 
-func TestInputThatReleasedLibrariesAcceptStillWorks(t *testing.T) {
+func TestAVariableThatIsNoTextOrOnlyQuotesStaysAsItIs(t *testing.T) {
 	checkExamples(t, `
-		token-file #Secret%0A #Secret
-		token-file #Secret%0A#Older%0A #Secret
-		token-file %FF%01%FE%0D%0A %FF%01%FE
 		token %20%FF %20%FF
 		token "" ""`)
+}
+
+func TestAnAmbiguousLineIsNamedButNotQuoted(t *testing.T) {
+	_, err := parseTokenFile([]byte("# rotated\r\nfirst\r\n#s3cret\r\n"))
+	message := fmt.Sprint(err)
+	expect(t, strings.HasPrefix(message, "line 3 ") && !strings.Contains(message, "s3cret"), true)
 }
 
 func TestAListWithoutAnAddressIsRefused(t *testing.T) {
@@ -101,7 +105,7 @@ func TestACAFileMayHaveAnyUsualEncoding(t *testing.T) {
 		"carriage returns":        strings.ReplaceAll(both, "\n", "\r"),
 		"a comment in Latin-1":    "ge\xe4ndert\n" + both,
 		"UTF-16 with a mark":      inUTF16(binary.LittleEndian, "\ufeff"+strings.ReplaceAll(both, "\n", "\r\n")),
-		"UTF-16 without one":      inUTF16(binary.BigEndian, both),
+		"big-endian UTF-16":       inUTF16(binary.BigEndian, "\ufeff"+both),
 	} {
 		file := writeFile(t, filepath.Join(t.TempDir(), "ca"), text)
 		config, err := Config{Addresses: []string{"a:1"}, CAFile: file}.checked()

@@ -19,7 +19,7 @@ import javax.net.ssl.TrustManagerFactory;
 public final class Tls {
     private Tls() {}
 
-    /** Trusts the certificate authorities in this PEM file, and no others. It may be UTF-8 or UTF-16. */
+    /** Trusts the certificate authorities in this PEM file, and no others. It may be UTF-16 with a byte order mark. */
     public static SSLContext trust(Path pemFile) throws IOException, GeneralSecurityException {
         KeyStore trusted = KeyStore.getInstance(KeyStore.getDefaultType());
         trusted.load(null, null);

@@ -60,12 +60,14 @@ public class InputTest {
         checkExamples(Files.readAllLines(EXAMPLES).stream().filter(line -> !line.isEmpty() && !line.startsWith("#")).toList());
     }
 
-    public void testInputThatOnlyTheCommandLineRefusesStillWorks() throws Exception {
-        checkExamples(List.of(
-                "token-file #Secret%0A #Secret a short word",
-                "token-file #Secret%0A#Next%0A #Secret two short words, in a rotation",
-                "token-file s3cret%0A%1B[0m s3cret colour codes after the token",
-                "token %20 %20 only a space"));
+    public void testAVariableOfOnlyASpaceStaysAsItIs() throws Exception {
+        checkExamples(List.of("token %20 %20 only a space"));
+    }
+
+    public void testAnAmbiguousLineIsNamedButNotQuoted() {
+        byte[] file = "# rotated\r\nfirst\r\n#s3cret\r\n".getBytes(StandardCharsets.UTF_8);
+        String message = Check.thrown(IllegalArgumentException.class, () -> Input.firstToken(file)).getMessage();
+        Check.that(message.startsWith("line 3 ") && !message.contains("s3cret"), message);
     }
 
     public void testARereadTokenFileFollowsTheSameRules() throws Exception {
@@ -86,8 +88,8 @@ public class InputTest {
         List<byte[]> files = new ArrayList<>();
         for (Charset encoding : List.of(StandardCharsets.UTF_8, StandardCharsets.UTF_16LE, StandardCharsets.UTF_16BE)) {
             files.add(("\ufeff" + pem.replace("\n", "\r\n")).getBytes(encoding));
-            files.add(pem.replace("\n", "\r").getBytes(encoding));
         }
+        files.add(pem.replace("\n", "\r").getBytes(StandardCharsets.UTF_8));
         files.add(("# ge\u00e4ndert\n" + pem).getBytes(StandardCharsets.ISO_8859_1));
         try (var in = Files.newInputStream(SocketTest.CERTIFICATE)) {
             files.add(CertificateFactory.getInstance("X.509").generateCertificate(in).getEncoded());
