@@ -10,10 +10,9 @@ from .test_once import fail, succeed
 
 #: Replies: the attributes and the op, and the header after the owner.
 DONE = b"+new 1\nU", b"\0\1"
-NAMED = b"+id x\n+remember 300\n+due 60\nU", b"\0\1"
-TICKED = b"+id x\n+remember 300\n+due 60\n+tick 0\n+next 5\n+late 7\nU", b"\0\1"
+NAMED = b"+id x\n+remember 300\n+due 60\n+tick 0\n+next 5\n+late 7\nU", b"\0\1"
 WARNED = b"+warning why\nU", b"\0\1"
-OLDER = b"+cause unknown_attribute\nb", b"\4"
+FORMAT_4 = b"+cause unknown_attribute\n+message why\nb", b"\4"
 BUSY, ENDED = (b"b", b"\1"), (b"b", b"\7")
 UNKNOWN = b"+cause new\n+message why\nb", b"\4"
 
@@ -33,7 +32,7 @@ class Runs(unittest.IsolatedAsyncioTestCase):
     async def test_the_steps_of_a_run_that_fails(self):
         daily, naming = {"schedule": "@daily", "tz": "UTC"}, ["schedule @daily", "tz UTC", "now 7"]
         retried, failed = {"per": 60, "grace": 1.5, "retry_failed": True}, "outcome failed"
-        begin = ["due 120", "grace 2", "tick 0", "next 60", "now 7"]
+        begin = ["due 120", "tick 0", "next 60", "grace 2", "now 7"]
         ticked = [*naming, "due 5", "tick 0", "next 5", "late 7", "now 7"]
         backlog, later = {"per": 2, "at": 3}, ["due 6", "tick 2", "next 4", "now 7"]
         capped = [f"{name} 253402300799" for name in ("due", "tick", "next")]
@@ -43,12 +42,10 @@ class Runs(unittest.IsolatedAsyncioTestCase):
             (4, retried, [DONE, ENDED], KeyError, "auu", [*begin, failed, "retry"]),
             (4, retried, [DONE, UNKNOWN], KeyError, "auuw", [*begin, failed, "retry"]),
             (4, {"per": 10**12}, [DONE, DONE], KeyError, "auu", ["details", failed]),
-            (4, daily, [BUSY, NAMED, DONE, DONE], KeyError, "uuauu", [*naming, *naming, "due 60", failed]),
-            (4, daily, [TICKED, DONE, DONE], KeyError, "uauu", [*ticked, failed]),
-            (4, daily, [TICKED, OLDER, DONE, DONE], KeyError, "uauuu", [*ticked, "due 60", failed]),
-            (4, backlog, [OLDER, OLDER], ticketing.Unsupported, "auuw", [*later, "due 10"]),
+            (4, daily, [BUSY, NAMED, DONE, DONE], KeyError, "uuauu", [*naming, *ticked, failed]),
+            (4, daily, [NAMED, DONE, DONE], KeyError, "uauu", [*ticked, failed]),
+            (4, backlog, [FORMAT_4], ticketing.Unsupported, "auw", later),
             (4, backlog, [UNKNOWN], ticketing.Unsupported, "auw", later),
-            (4, {"id": "1"}, [OLDER], ticketing.Unsupported, "auw", ["details"]),
             (4, {"per": 60, "at": 1.8e12}, [DONE, DONE], KeyError, "auu", [*capped, "now 7", failed]),
             (4, {**daily, "wait": 0}, [BUSY], ticketing.Busy, "u", naming),
             (4, {**daily, "wait": 1}, [None], ticketing.NoLeader, "u", naming),
@@ -66,10 +63,10 @@ class Runs(unittest.IsolatedAsyncioTestCase):
     @mock.patch("ticketing._call.once.OnceCall._is_too_late", lambda _: True)
     async def test_a_call_that_outwaits_the_record_peeks(self):
         async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
-            server.replies = [OLDER, DONE]
+            server.replies = [DONE]
             with self.assertRaises(ticketing.LockTimeout):
                 await client.once("job", per=60, at=0, grace=1, at_most_once=True)(fail)()
-            self.assertEqual(server.attributes, ["details", "peek", "details"])
+            self.assertEqual(server.attributes, ["peek"])
 
     async def test_a_warning_is_not_repeated_for_the_last_64_runs(self):
         async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
@@ -80,7 +77,7 @@ class Runs(unittest.IsolatedAsyncioTestCase):
         warned = [each.args for each in log.records if "what was meant" in each.msg]
         self.assertEqual(warned, [(f"job@{run}", "why") for run in (*range(65), 0)])
 
-    async def test_an_older_server_gives_no_slot(self):
+    async def test_level_3_has_no_slots(self):
         async with Server(level=3) as server, ticketing.Client([server.address]) as client:
             slots = [(await client.acquire("a", wait=60, permits=permits)).slot for permits in (1, 2)]
             self.assertEqual((slots, server.attributes), ([None, None], []))

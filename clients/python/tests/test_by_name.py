@@ -74,14 +74,18 @@ class Releases(unittest.IsolatedAsyncioTestCase):
             (None, [HELD, (b"d", b"\0")], NOT_CURRENT, [7]),
             (8, [HELD], NOT_CURRENT, []),
             (None, [refused(Cause.ENDED)], NOT_CURRENT, []),
-            (None, [refused(Cause.FORBIDDEN), DONE], RELEASED, [0]),
-            (8, [refused(Cause.FORBIDDEN), DONE], RELEASED, [8]),
         ):
             async with scripted(*replies) as (server, client):
                 with mock.patch.object(sticky._log, "warning") as warning:
                     self.assertIs(await client.release_sticky("a", "me", token), outcome)
                 self.assertEqual(server.requests, [LOOK_UP, *(("x", each) for each in released)])
                 warning.assert_not_called()
+
+    async def test_a_forbidden_look_up_ends_the_release(self):
+        async with scripted(refused(Cause.FORBIDDEN)) as (server, client):
+            with self.assertRaises(ticketing.Forbidden):
+                await client.release_sticky("a", "me")
+            self.assertEqual(server.requests, [LOOK_UP])
 
     async def test_a_name_of_another_identity_is_reported(self):
         async with scripted(refused(Cause.HELD_BY_NAME)) as (server, client):

@@ -81,7 +81,7 @@ class Cases:
             self.assertEqual(await leaders.__anext__(), (1, "first"))
             await client.holders("e")
             await first.resign()
-            with self.assertRaisesRegex(ticketing.LeaseOver, "refused"):
+            with self.assertRaisesRegex(ticketing.LockLost, "refused"):
                 async with await second:
                     self.assertEqual(await leaders.__anext__() or await leaders.__anext__(), (2, "second"))
                     await self.force_release(client, "e")
@@ -584,7 +584,7 @@ class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
 
     async def test_several_keys_are_acquired_in_order_and_lost_together(self):
         async with MemoryClient() as client:
-            with self.assertRaises(ticketing.LeaseOver):
+            with self.assertRaises(ticketing.LockLost):
                 async with client.lock_all(["é", "z", "é"]) as tickets:
                     self.assertEqual(tickets.tokens, {"z": 1, "é": 2})
                     client.expire("é")

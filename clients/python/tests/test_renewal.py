@@ -159,7 +159,7 @@ class BlockedLoops(unittest.TestCase):
 
         cause = "event loop did not run for 3 leases"
         with clock_at(0.0) as now, self.assertLogs("ticketing", "WARNING") as log:
-            self.assertRaisesRegex(ticketing.LeaseOver, cause, asyncio.run, lead())
+            self.assertRaisesRegex(ticketing.LockLost, cause, asyncio.run, lead())
         self.assertRegex("".join(log.output), f"lost 'a'.*{cause}")
 
     def test_an_ordinary_lock_outlasts_that(self):

@@ -58,7 +58,7 @@ class Forks(unittest.IsolatedAsyncioTestCase):
     async def test_parent_and_child_both_work_after_a_fork(self):
         program = """
             import signal
-            client = ticketing.blocking.Broker(ADDRESSES)
+            client = ticketing.blocking.Client(ADDRESSES)
             for name in ("unused", "used"):
                 if os.fork() == 0:
                     signal.alarm(30)
@@ -76,7 +76,7 @@ class Forks(unittest.IsolatedAsyncioTestCase):
     async def test_a_child_does_not_release_the_lock_of_its_parent(self):
         program = """
             import signal
-            with ticketing.blocking.Broker(ADDRESSES).lock("a", wait=30):
+            with ticketing.blocking.Client(ADDRESSES).lock("a", wait=30):
                 if os.fork() == 0:
                     signal.alarm(30)
                     sys.exit()
@@ -88,7 +88,7 @@ class Forks(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_child_does_not_keep_the_session_of_its_parent_open(self):
         program = """
-            ticketing.blocking.Broker(ADDRESSES).acquire("a", wait=30)
+            ticketing.blocking.Client(ADDRESSES).acquire("a", wait=30)
             if os.fork() == 0:
                 sys.stdin.read()
             os._exit(0)
@@ -105,7 +105,7 @@ class NoLockIsLeftHeld(unittest.IsolatedAsyncioTestCase):
     async def test_by_an_exception_that_ends_the_program(self):
         program = """
             async def main():
-                async with ticketing.Broker(ADDRESSES).lock("a", wait=30):
+                async with ticketing.Client(ADDRESSES).lock("a", wait=30):
                     raise KeyError("the work failed")
             asyncio.run(main())
         """
@@ -125,7 +125,7 @@ class NoLockIsLeftHeld(unittest.IsolatedAsyncioTestCase):
                     raise KeyboardInterrupt
                 return interrupt, wake
             ticketing._threads.latch = interrupted
-            client = ticketing.blocking.Broker(ADDRESSES)
+            client = ticketing.blocking.Client(ADDRESSES)
         """
         for call in ('client.acquire("a", wait=30)', 'with client.lock("a", wait=30): pass'):
             async with Server() as server:
@@ -136,7 +136,7 @@ class NoLockIsLeftHeld(unittest.IsolatedAsyncioTestCase):
     async def test_by_closing_after_a_cancelled_acquire(self):
         async with Server() as server:
             server.granting.clear()
-            client = ticketing.Broker([server.address])
+            client = ticketing.Client([server.address])
             call = asyncio.ensure_future(client.acquire("a", wait=60))
             await until(lambda: server.asked)
             call.cancel()
@@ -152,7 +152,7 @@ class NoLockIsLeftHeld(unittest.IsolatedAsyncioTestCase):
 class Closing(unittest.IsolatedAsyncioTestCase):
     async def test_no_calling_thread_hangs(self):
         async with Server() as server:
-            client = ticketing.blocking.Broker([server.address])
+            client = ticketing.blocking.Client([server.address])
             ticket = await in_thread(lambda: client.acquire("a", wait=60, lease=250))
 
             def call_until_closed():
@@ -170,7 +170,7 @@ class Closing(unittest.IsolatedAsyncioTestCase):
 class Loops(unittest.IsolatedAsyncioTestCase):
     async def test_one_client_serves_one_loop_after_another(self):
         program = """
-            client = ticketing.Broker(ADDRESSES)
+            client = ticketing.Client(ADDRESSES)
             async def task():
                 async with client.lock("a", wait=30):
                     pass
@@ -184,13 +184,13 @@ class Loops(unittest.IsolatedAsyncioTestCase):
     @unittest.skipUnless(hasattr(asyncio, "eager_task_factory"), "it needs Python 3.12")
     async def test_tasks_may_start_eagerly(self):
         asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
-        async with Server() as server, ticketing.Broker([server.address]) as client:
+        async with Server() as server, ticketing.Client([server.address]) as client:
             async with client.lock("a", wait=60):
                 pass
             self.assertEqual(server.released, ["a"])
 
     async def test_an_unexpected_exception_of_the_loop_is_reported_and_survived(self):
-        async with Server() as server, ticketing.Broker([server.address]) as client:
+        async with Server() as server, ticketing.Client([server.address]) as client:
             broken = mock.patch.object(asyncio.get_running_loop(), "create_connection", side_effect=TypeError("odd"))
             with broken, self.assertLogs("ticketing", "ERROR"), self.assertRaisesRegex(ticketing.NotConnected, "odd"):
                 await client.acquire("a", wait=2)
@@ -199,7 +199,7 @@ class Loops(unittest.IsolatedAsyncioTestCase):
     async def test_10000_calls_at_once_need_no_thread(self):
         asyncio.get_running_loop().set_debug(False)
         threads = threading.active_count()
-        async with Server() as server, ticketing.Broker([server.address]) as client:
+        async with Server() as server, ticketing.Client([server.address]) as client:
             server.granting.clear()
             calls = asyncio.gather(*(client.acquire(f"k{number}", wait=250, lease=250) for number in range(10_000)))
             await until(lambda: len(server.asked) == 10_000)
@@ -210,7 +210,7 @@ class Loops(unittest.IsolatedAsyncioTestCase):
 
 class Causes(unittest.IsolatedAsyncioTestCase):
     async def test_a_bad_token_harms_no_other_call(self):
-        async with Server() as server, ticketing.Broker([server.address]) as client:
+        async with Server() as server, ticketing.Client([server.address]) as client:
             ticket = await client.acquire("a", wait=60)
             for token, kind in (("7", TypeError), (7.0, TypeError), (-1, ValueError), (2**64, ValueError)):
                 with self.assertRaisesRegex(kind, "a token is"):
@@ -221,9 +221,9 @@ class Causes(unittest.IsolatedAsyncioTestCase):
         # In debug mode, asyncio prints the failed handshake of the server.
         asyncio.get_running_loop().set_debug(False)
         async with Server(tls=True) as server:
-            async with ticketing.Broker([server.address], tls=ssl.create_default_context(cafile=CERTIFICATE)) as client:
+            async with ticketing.Client([server.address], tls=ssl.create_default_context(cafile=CERTIFICATE)) as client:
                 await client.acquire("a", wait=60)
-            async with ticketing.Broker([server.address], tls=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)) as client:
+            async with ticketing.Client([server.address], tls=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)) as client:
                 with self.assertRaisesRegex(ticketing.ProtocolError, "TLS with .* failed: .*certificate"):
                     await client.acquire("a", wait=60)
 
@@ -234,12 +234,12 @@ class Causes(unittest.IsolatedAsyncioTestCase):
 
         async with await asyncio.start_server(close, "127.0.0.1", 0) as server:
             address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-            async with ticketing.Broker([address], tls=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)) as client:
+            async with ticketing.Client([address], tls=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)) as client:
                 with self.assertRaises(ticketing.NotConnected):
                     await client.acquire("a", wait=1)
 
     async def test_a_follower_was_reached(self):
-        async with Server(leader="leader.invalid:5225") as server, ticketing.Broker([server.address]) as client:
+        async with Server(leader="leader.invalid:5225") as server, ticketing.Client([server.address]) as client:
             words = "leader.invalid:5225, which is not among the addresses.*follow_leader"
             with self.assertLogs("ticketing", "WARNING") as log, self.assertRaisesRegex(ticketing.NoLeader, words):
                 await client.acquire("a", wait=2)
@@ -247,11 +247,11 @@ class Causes(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_block_may_release_its_ticket(self):
         def block(address):
-            with ticketing.blocking.Broker([address]) as client, client.lock("b", wait=60) as ticket:
+            with ticketing.blocking.Client([address]) as client, client.lock("b", wait=60) as ticket:
                 ticket.release()
                 return ticket.remaining()
 
-        async with Server() as server, ticketing.Broker([server.address]) as client:
+        async with Server() as server, ticketing.Client([server.address]) as client:
             async with client.lock("a", wait=60) as ticket:
                 await ticket.release()
                 self.assertEqual(ticket.remaining(), 0)

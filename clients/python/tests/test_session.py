@@ -11,7 +11,7 @@ from ticketing._connection.session import Session
 
 
 class Owner:
-    """A broker that notes what is given back."""
+    """A client that notes what is given back."""
 
     def __init__(self):
         self.given_back = []

@@ -111,15 +111,15 @@ class Input(unittest.TestCase):
                 if kind == "token-file":
                     self.assertEqual(self.reread(value), expected or b"old")
 
-    def test_a_token_that_released_clients_accept_is_not_refused(self):
-        for kind, value, expected in (
-            ("token-file", b"#Secret\n", b"#Secret"),
-            ("token-file", b"#Secret\n#Older\n", b"#Secret"),
-            ("token-file", b"secret\n\x1b[32m# c\x1b[0m\n", b"secret"),
-            ("token", b" ", b" "),
-            ("token", b"\xff ", b"\xff "),
-        ):
-            self.assertEqual(self.read(kind, value), expected)
+    def test_a_variable_that_is_blank_or_no_text_stays_as_it_is(self):
+        for value in (b" ", b"\xff "):
+            self.assertEqual(self.read("token", value), value)
+
+    def test_the_error_for_an_ambiguous_line_has_its_number_and_not_its_text(self):
+        self.file.write_bytes(b"# new\r\nfirst\r\n#s3cret\r\n")
+        with self.assertRaisesRegex(ValueError, "line 3 .* in quotes") as refusal:
+            Settings(["a:1"], token_file=self.file)
+        self.assertNotIn("s3cret", str(refusal.exception))
 
     def test_a_token_in_code_is_taken_byte_for_byte(self):
         self.assertEqual(Settings(["a:1"], ' "a" ').credentials.auth_token, b' "a" ')
@@ -134,7 +134,7 @@ class Input(unittest.TestCase):
             for ending in ("\n", "\r\n", "\r"):
                 with self.subTest(encoding=encoding, ending=ending):
                     self.assertEqual(authorities(text.replace("\n", ending).encode(encoding)), 1)
-        self.assertEqual(authorities(CERTIFICATE.read_text().encode("utf-16-be")), 1)
+        self.assertRaisesRegex(ValueError, "ca_file", authorities, CERTIFICATE.read_text().encode("utf-16-be"))
         self.assertEqual(authorities(text.encode("latin-1")), 1)
         self.assertEqual(authorities(text.replace(" CERTIFICATE", " TRUSTED CERTIFICATE").encode()), 1)
         # None of these may fall back on the system's authorities.

@@ -2,13 +2,13 @@
 
 import unittest
 
-from ticketing import _legacy
+from ticketing import _level1
 from ticketing._connection import wire as _wire
 
 
 class Frames(unittest.TestCase):
     def test_the_documented_examples_are_encoded_as_documented(self):
-        frame = _legacy.encode_acquire(5, 30, 0x1122334455667788, b"order-1")
+        frame = _level1.encode_acquire(5, 30, 0x1122334455667788, b"order-1")
         self.assertEqual(frame.hex(" "), "41 05 1e 11 22 33 44 55 66 77 88 6f 72 64 65 72 2d 31 0a")
         proof = _wire.proof(b"secret", b"aB3dEf_g")
         self.assertEqual(proof, b"WvDLEd0VIA9cVatiwxXYXRGMDSXw0ibHllLgAMBffdg\n")

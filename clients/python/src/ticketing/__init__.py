@@ -24,7 +24,6 @@ from ._errors import (
     Forbidden,
     Indeterminate,
     InsufficientLease,
-    LeaseOver,
     LockLost,
     LockTimeout,
     NoLeader,
@@ -37,13 +36,8 @@ from ._errors import (
 )
 from ._lease.grant import Loss
 
-# Deprecated names.
-Broker = Client
-MultiTicket = TicketSet
-
 __all__ = [
     "AuthRefused",
-    "Broker",
     "Busy",
     "Client",
     "Closed",
@@ -53,11 +47,9 @@ __all__ = [
     "Indeterminate",
     "InsufficientLease",
     "Leadership",
-    "LeaseOver",
     "LockLost",
     "LockTimeout",
     "Loss",
-    "MultiTicket",
     "NoLeader",
     "NotConnected",
     "NotRecorded",

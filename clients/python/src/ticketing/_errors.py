@@ -37,10 +37,6 @@ class Unsupported(Error):
     """The leader is too old for this call, or refused it for a cause that this version does not know."""
 
 
-class UnknownAttribute(Unsupported):
-    """The leader does not know an attribute of the request."""
-
-
 class BadAttribute(Error, ValueError):
     """The server refused an argument that only it can check, such as a schedule."""
 
@@ -100,10 +96,6 @@ class LockLost(Error):
     """Another client may have held the lock before the work was done, or before it was renewed."""
 
     is_definitive = False
-
-
-class LeaseOver(LockLost):
-    """The lock was lost during a block, which was cancelled. Catch :class:`LockLost`, which covers every loss."""
 
 
 class NotRecorded(Error):

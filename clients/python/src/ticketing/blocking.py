@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
     _Params = ParamSpec("_Params")
 
-__all__ = ["Broker", "Client", "Leadership", "MultiTicket", "Ticket", "TicketSet", "current_ticket"]
+__all__ = ["Client", "Leadership", "Ticket", "TicketSet", "current_ticket"]
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 AsyncHold = TypeVar("AsyncHold", bound=_ticket.Hold)
@@ -440,11 +440,6 @@ class Leadership(Ticket):
                 self._runner.submit(self._ticket._release_in_background)
         elif not self._finish() and kind is None:
             raise self._lock_lost()
-
-
-# Deprecated names.
-Broker = Client
-MultiTicket = TicketSet
 
 
 def current_ticket() -> Ticket:

@@ -227,7 +227,8 @@ class _Table:
         now = command.attributes["now"]
         current, tick = ((int(each) + _EARLY_MAX) // 60 * 60 for each in (now, command.attributes.get("at", now)))
         run = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime(tick))
-        return {"id": run, "remember": str(REMEMBER_PERIOD_MIN), "due": str(current + 60)}
+        times = {"remember": REMEMBER_PERIOD_MIN, "due": current + 60, "tick": tick, "next": tick + 60}
+        return {"id": run, **{name: str(seconds) for name, seconds in times.items()}}
 
     async def step(self, command: Command, deadline: float) -> tuple[str | None, Attributes]:
         self._check_open()

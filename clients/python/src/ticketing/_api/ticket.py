@@ -18,7 +18,7 @@ from .. import _eager
 from .._backend import ReleaseOutcome
 from .._call.job import Run
 from .._call.request import Request
-from .._errors import Closed, Error, LeaseOver, LockLost
+from .._errors import Closed, Error, LockLost
 from .._lease.grant import Grant, Loss
 from .._lease.renewal import Renewal
 from .._lease.watchdog import Watchdog
@@ -348,7 +348,7 @@ async def holding(ticket: Hold) -> AsyncIterator[None]:
         ticket._release_in_background()
         if is_expired:
             if not _uncancel(block) and isinstance(error, asyncio.CancelledError):
-                raise LeaseOver(ticket._explain("the lease ended before the work did")) from None
+                raise LockLost(ticket._explain("the lease ended before the work did")) from None
         elif not isinstance(error, GeneratorExit):
             # The exception may end the program, and with it a release in the background.
             await ticket._finish()

@@ -96,7 +96,7 @@ class Plan(NamedTuple):
     command: wire.Command
     #: Seconds from the start of the call, or the end of its sleep, until the end of its wait.
     wait: float
-    #: When the next run is due by the caller's clock, in Unix seconds.
+    #: :attr:`Run.due`, in Unix seconds.
     due: int | None = None
     #: The attributes by which the cluster orders the run, with the ``due`` that follows from its tick.
     ticks: wire.Attributes | None = None
@@ -177,24 +177,20 @@ class Job:
     def named(self, plan: Plan, reply: wire.Attributes) -> Plan:
         """Completes a plan with the reply to its request ``naming``."""
         run, remember, due = reply.get("id"), wire.number(reply, "remember"), wire.number(reply, "due")
-        if not run or not remember or not due or remember > wire.STICKY_SECONDS_MAX or due > wire.TIME_MAX:
+        ticks = {name: reply[name] for name in ("tick", "next", "late") if name in reply}
+        has_ticks = "tick" in ticks and "next" in ticks
+        if not (run and remember and due and has_ticks) or remember > wire.STICKY_SECONDS_MAX or due > wire.TIME_MAX:
             raise ProtocolError(f"the server did not name the run: {reply}")
         command = _with_id(plan.command, run)._replace(seconds=math.ceil(self._options.get("remember", remember)))
         start = max(plan.called_at, wire.number(reply, "not_before") or 0)
         wait = plan.wait if "wait" in self._options else due - int(start)
-        return Plan(command, wait, due, _schedule_ticks(reply), early=start - plan.called_at)
+        return Plan(command, wait, due, {"due": ticks["next"], **ticks}, early=start - plan.called_at)
 
 
 def _period_ticks(number: int, per: int) -> wire.Attributes:
     # An `at` in the wrong unit is sent as the largest time, so that the cluster reports it.
     tick, following, due = (str(min((number + later) * per, wire.TIME_MAX)) for later in range(3))
     return {"due": due, "tick": tick, "next": following}
-
-
-def _schedule_ticks(named: wire.Attributes) -> wire.Attributes | None:
-    """Returns None for the reply of version 0.3.0, which has no ticks."""
-    ticks = {name: named[name] for name in ("tick", "next", "late") if name in named}
-    return {"due": ticks["next"], **ticks} if "tick" in ticks and "next" in ticks else None
 
 
 def _check_schedule(schedule: object, tz: object) -> wire.Attributes:

@@ -24,7 +24,7 @@ from .._api.binding import Binding
 from .._api.ticket import Ticket
 from .._backend import Backend, ReleaseOutcome
 from .._connection import wire
-from .._errors import Closed, Error, InsufficientLease, LockLost, LockTimeout, NotRecorded, UnknownAttribute
+from .._errors import Closed, Error, InsufficientLease, LockLost, LockTimeout, NotRecorded
 from .._lease import clock
 from . import acquiring
 from .job import Job, Plan, Run, cut_label
@@ -88,8 +88,8 @@ class OnceCall:
             writes = self._job.at_most_once and not is_peek
             step, outcome = (wire.Step.BEGIN_AT_MOST_ONCE, "started") if writes else (wire.Step.BEGIN, None)
             # Its due time is outdated too, and would replace that of a later run.
-            command = self._command(ticket, step, outcome, wire.DETAILS if is_peek else self._due_attributes())
-            label, reply = await _begin(ticket, command, {"peek": ""} if is_peek else self._tick_attributes())
+            command = self._command(ticket, step, outcome, {"peek": ""} if is_peek else self._time_attributes())
+            label, reply = await _step(ticket, command, ticket._lease_left())
             if "warning" in reply and self._record_key not in binding.warned_runs:
                 binding.warned_runs.append(self._record_key)
                 _log.warning("the run %r is probably not what was meant: %s", self._record_key, reply["warning"])
@@ -189,14 +189,11 @@ class OnceCall:
             if not isinstance(error, Closed):
                 _log.warning("the run %r is still waiting for a leader: %s", self._record_key, error)
 
-    def _due_attributes(self) -> wire.Attributes:
-        if self._plan.due is None:
+    def _time_attributes(self) -> wire.Attributes:
+        if self._plan.ticks is None:
             return wire.DETAILS
         grace = {} if self._job.grace is None else {"grace": str(math.ceil(self._job.grace))}
-        return {"due": str(self._plan.due), **grace}
-
-    def _tick_attributes(self) -> wire.Attributes:
-        return {**self._plan.ticks, "now": str(int(time.time()))} if self._plan.ticks else {}
+        return {**self._plan.ticks, **grace, "now": str(int(time.time()))}
 
     def _command(self, ticket: Ticket, step: wire.Step, outcome: str | None, added: wire.Attributes) -> wire.Command:
         shared, claim = self._plan.command, ticket._grants[0].claim.secret
@@ -216,18 +213,10 @@ async def _step(ticket: Ticket, command: wire.Command, timeout: float) -> tuple[
     return await ticket._binding.backend().step(command, asyncio.get_running_loop().time() + timeout)
 
 
-async def _begin(ticket: Ticket, begin: wire.Command, newer: wire.Attributes) -> tuple[str | None, wire.Attributes]:
-    """Sends a begin with the ``newer`` attributes, and again without them if the cluster is before format version 5."""
-    if newer:
-        with contextlib.suppress(UnknownAttribute):
-            return await _step(ticket, begin._replace(attributes={**begin.attributes, **newer}), ticket._lease_left())
-    return await _step(ticket, begin, ticket._lease_left())
-
-
 async def _report_for_retry(ticket: Ticket, finish: wire.Command) -> ReleaseOutcome:
     """Reports a failure, and leaves the run to the next caller. No error may replace that of the work."""
     try:
-        # Without its attributes this step would write a record, so an older leader gets a release instead.
+        # Without its attributes this step would write a record, so a leader at level 3 gets a release instead.
         await _step(ticket, finish._replace(attributes={**finish.attributes, "retry": ""}, level=4), TRY_TIMEOUT)
     except LockLost:
         pass  # An earlier try of this step may have ended the grant.

@@ -17,7 +17,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from .. import _eager, _legacy
+from .. import _eager, _level1
 from .._api import settings as _settings
 from .._backend import Holder, ReleaseOutcome, State, StickyGrant
 from .._connection import wire
@@ -204,7 +204,7 @@ class Remote:
         # True if an earlier try may have ended the grant.
         was_sent = False
         while True:
-            if grant is not None and not grant.claim.is_stored and _legacy.must_not_release(grant):
+            if grant is not None and not grant.claim.is_stored and _level1.must_not_release(grant):
                 return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
             try:
                 session = await self._connections.route(deadline, is_cleanup=True)
@@ -224,12 +224,12 @@ class Remote:
     async def _release_at(
         self, session: Session, key: bytes, token: int, grant: Grant | None, deadline: float
     ) -> ReleaseAnswer:
-        if grant is not None and grant.claim.is_stored and not session.legacy.is_needed:
+        if grant is not None and grant.claim.is_stored and not session.level1.is_needed:
             reply = await self._answer(session.queries.withdraw(grant.claim, token), deadline, None)
             if reply is None:
                 return session.unanswered_release()
             return ReleaseAnswer.RELEASED if reply.op == "d" and reply.numbers[1] else ReleaseAnswer.NOT_CURRENT
-        if grant is not None and _legacy.must_not_release(grant):
+        if grant is not None and _level1.must_not_release(grant):
             return ReleaseAnswer.NOT_CURRENT
         return await self._answer(session.release(key, token), deadline, ReleaseAnswer.UNANSWERED)
 
@@ -278,7 +278,7 @@ class Remote:
 
     async def renew(self, grant: Grant, deadline: float) -> None:
         if not grant.claim.is_stored:
-            raise _legacy.unsupported()
+            raise _level1.unsupported()
         grant.obstacle = self._connections.obstacle
         await self._ask(lambda at: at.queries.renew(grant), deadline, is_lasting=True)
 
@@ -318,8 +318,8 @@ class Remote:
                 if session.level < level:
                     await self._refuse_if_leading(session, level, deadline)
                     continue
-                if session.legacy.is_needed:
-                    raise _legacy.unsupported()
+                if session.level1.is_needed:
+                    raise _level1.unsupported()
                 overdue = min(deadline, self._loop.time() + due + patience)
                 reply = await self._answer(send(session), overdue, None)
                 if reply is not None:

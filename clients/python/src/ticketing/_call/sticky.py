@@ -95,9 +95,6 @@ async def release(backend: Backend, command: wire.Command) -> ReleaseOutcome:
             command.key.decode(),
         )
         return ReleaseOutcome.NOT_CURRENT
-    except Forbidden:
-        # A server of release 0.2.0 refuses the look-up of an identity that may release but not acquire.
-        token = command.token
     if token is None or command.token not in (0, token):
         return ReleaseOutcome.NOT_CURRENT
     try:

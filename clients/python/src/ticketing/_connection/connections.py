@@ -157,7 +157,7 @@ class Connections:
             if session is not None:
                 if session.level:
                     return session
-                # Only now: an older node that does not lead would refuse the hello on every new connection.
+                # Only now: a node of level 1 that does not lead would refuse the hello on every new connection.
                 session.negotiate()
             lasting = self._lasting_failure()
             may_pass = is_cleanup or (is_lasting and isinstance(lasting, (AuthRefused, TlsError)))

@@ -25,7 +25,7 @@ import socket
 from collections import deque
 from typing import Any, NamedTuple, Protocol, cast
 
-from .. import _eager, _legacy
+from .. import _eager, _level1
 from .._call.claim import Claim
 from .._call.request import Request
 from .._errors import Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
@@ -179,7 +179,7 @@ class Session(asyncio.BufferedProtocol):
         self._timers = Timers()
         self.queries = Queries(self, self._timers)
         self.heartbeat = Heartbeat(self)
-        self.legacy = _legacy.Adapter(self, owner.release_in_background)
+        self.level1 = _level1.Adapter(self, owner.release_in_background)
         #: The time at which the newest answered release was sent.
         self.answered: clock.Reading | None = None
         self._owner = owner
@@ -202,6 +202,7 @@ class Session(asyncio.BufferedProtocol):
         #: The answers in the bytes that are being read.
         self._delivered: deque[_eager.Future[Any]] = deque()
         self._has_sent_hello = False
+        self._was_offered_level_1 = False
         self._may_have_led = False
 
     # What the event loop calls.
@@ -269,7 +270,9 @@ class Session(asyncio.BufferedProtocol):
             reply, start = wire.decode(self._input, start)
             if reply is None:
                 break
-            self._take_reply(self.legacy.translate(reply))
+            if self.level < 2 and reply.op.islower():
+                raise wire.MalformedFrame("a frame of a level that was not offered")
+            self._take_reply(self.level1.translate(reply))
         del self._input[:start]
 
     def _take_reply(self, reply: wire.Reply) -> None:
@@ -334,12 +337,14 @@ class Session(asyncio.BufferedProtocol):
             raise wire.MalformedFrame("an answer to no hello")
         if (0, wire.HELLO_KEY) in self._releases:
             self._take_release(0, wire.HELLO_KEY, ReleaseAnswer.NOT_CURRENT)
-        if level >= 2:
-            self.set_level(level)
+        if level >= 2 or self.has_served:
+            self._set_level(level)
         else:
-            self.legacy.offered()
+            # A follower may lag behind the leader, whose level alone counts and which alone answers a release.
+            self._was_offered_level_1 = True
+            self.check_leader()
 
-    def set_level(self, level: int) -> None:
+    def _set_level(self, level: int) -> None:
         if level > self.level:
             self.level = level
             self._owner.notify()
@@ -373,7 +378,9 @@ class Session(asyncio.BufferedProtocol):
     def _released(self, token: int, key: bytes, answer: ReleaseAnswer) -> None:
         sent_at = self._take_release(token, key, answer)
         self.answered = sent_at if self.answered is None else max(self.answered, sent_at)
-        self.legacy.release_answered(token, key)
+        # A leader that knows only level 1 answers the hello like any release.
+        if self._was_offered_level_1 or (token, key) == (0, wire.HELLO_KEY):
+            self._set_level(1)
 
     def _take_release(self, token: int, key: bytes, answer: ReleaseAnswer) -> clock.Reading:
         """Answers the oldest such release. Returns when it was sent."""
@@ -402,8 +409,8 @@ class Session(asyncio.BufferedProtocol):
         now, sent_at, owner = self._loop.time(), clock.now(), self.new_owner()
         left = request.deadline - now
         wait_s = 0 if request.is_immediate else max(1, math.ceil(min(left, wire.WAIT_SECONDS_MAX)))
-        if self.legacy.is_needed:
-            claim, frame = self.legacy.acquire(claim, request, wait_s, owner, sent_at)
+        if self.level1.is_needed:
+            claim, frame = self.level1.acquire(claim, request, wait_s, owner, sent_at)
         else:
             claim.attempt += 1
             claim.open_attempts += 1
@@ -571,7 +578,7 @@ class Session(asyncio.BufferedProtocol):
             else:
                 self._transport.close()
         self.heartbeat.stop()
-        self.legacy.end()
+        self.level1.end()
         self._owner.session_ended(self)
         for call in self._acquires.values():
             call.stop_timer()

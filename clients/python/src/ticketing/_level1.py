@@ -31,11 +31,8 @@ class Connection(Protocol):
     """A session, as the adapter sees it."""
 
     level: int
-    has_served: bool
     #: The time at which the newest answered release was sent.
     answered: clock.Reading | None
-
-    def set_level(self, level: int) -> None: ...
 
     def check_leader(self) -> object:
         """Sends a release of token 0, unless a release is in flight."""
@@ -66,7 +63,6 @@ class Adapter:
     def __init__(self, connection: Connection, release: Release) -> None:
         self._connection = connection
         self._release = release
-        self._was_offered = False
         #: The time at which each unanswered ``A`` was sent, by its owner.
         self._sent_at: dict[int, clock.Reading] = {}
         self._timer: asyncio.TimerHandle | None = None
@@ -74,20 +70,6 @@ class Adapter:
     @property
     def is_needed(self) -> bool:
         return self._connection.level == 1
-
-    def offered(self) -> None:
-        """Handles ``H 1``. A follower may lag behind the leader, whose level alone counts and which alone answers a
-        probe."""
-        self._was_offered = True
-        if self._connection.has_served:
-            self._connection.set_level(1)
-        else:
-            self._connection.check_leader()
-
-    def release_answered(self, token: int, key: bytes) -> None:
-        """A leader that predates the hello answers it like any release."""
-        if self._was_offered or (token, key) == (0, wire.HELLO_KEY):
-            self._connection.set_level(1)
 
     def acquire(
         self, claim: Claim, request: Request, wait_s: int, owner: int, now: clock.Reading
@@ -100,10 +82,8 @@ class Adapter:
         return _Unclaimed(claim, self._release), encode_acquire(wait_s, request.lease_s, owner, claim.key)
 
     def translate(self, reply: wire.Reply) -> wire.Reply:
-        """Returns the reply as a current server would have sent it."""
+        """Returns the reply in its form of level 2."""
         op, numbers, key = reply.op, reply.numbers, reply.body
-        if self._connection.level < 2 and op.islower():
-            raise wire.MalformedFrame("a frame of a level that was not offered")
         if op not in "ABT":
             return reply
         sent_at, answered = self._sent_at.pop(numbers[-1], None), self._connection.answered
