@@ -33,13 +33,8 @@ export interface StickyGrant {
   readonly token: bigint;
   /** The time that was surely left when the call returned; `Infinity` if the lease has no end. */
   readonly remainingMs: number;
-  /** See `Ticket.slot`. It is not enumerable. */
+  /** See `Ticket.slot`. */
   readonly slot?: number | undefined;
-}
-
-/** Adds a property to a result. It is not enumerable, because released programs compare and serialize results. */
-export function withProperty<T>(result: T, name: keyof T, value: unknown): T {
-  return Object.defineProperty(result, name, { value });
 }
 
 /** The names and values that accompany a frame from level 4 on. A flag has the empty value. */

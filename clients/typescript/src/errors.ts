@@ -95,14 +95,10 @@ export class HeldByNameError extends TicketingError {}
 /** The server refused an argument that only it can check, such as a schedule. The caller gets a `RangeError`. */
 export class BadAttributeError extends TicketingError {}
 
-/** The leader does not know an attribute of the request. */
-export class UnknownAttributeError extends TicketingError {}
-
 /** Returns the error for a refusal whose cause is an attribute. That cause replaces the number. */
 export function namedRefusal({ cause, message }: { cause?: string; message?: string } = {}) {
   if (cause === undefined) return undefined;
-  const Unsupported = cause === "unknown_attribute" ? UnknownAttributeError : TicketingError;
-  const Kind = cause === "bad_attribute" ? BadAttributeError : Unsupported;
+  const Kind = cause === "bad_attribute" ? BadAttributeError : TicketingError;
   return new Kind("unsupported", message ?? cause, "the server refused the request");
 }
 

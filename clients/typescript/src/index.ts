@@ -22,8 +22,3 @@ export { MemoryClient } from "./api/memory.js";
 export type { AcquireOptions } from "./api/options.js";
 export { type ClientOptions, type TlsOptions, optionsFromEnv } from "./api/settings.js";
 export type { Leadership, Run, Ticket, TicketSet } from "./api/ticket.js";
-
-// Deprecated names.
-export { Client as Broker } from "./api/client.js";
-export type { ClientOptions as BrokerOptions } from "./api/settings.js";
-export type { TicketSet as MultiTicket } from "./api/ticket.js";

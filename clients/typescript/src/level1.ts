@@ -13,7 +13,7 @@
 
 import { type AcquireCall, type Call, QueryCall, ReleaseCall } from "./call/calls.js";
 import { Claim } from "./call/claim.js";
-import { HELLO_KEY, MalformedFrame, type Reply, type WireReply, emptyFrame } from "./connection/frames.js";
+import { type Reply, type WireReply, emptyFrame } from "./connection/frames.js";
 import type { Grant } from "./lease/grant.js";
 import type { ClockReading, Time, Timer } from "./lease/time.js";
 
@@ -25,10 +25,8 @@ type Release = (key: string, token: bigint) => void;
 /** A session, as the adapter sees it. */
 export interface Connection {
   readonly level: number;
-  readonly hasServed: boolean;
   /** The time at which the newest answered release was sent. */
   readonly answered: ClockReading | undefined;
-  setLevel(level: number): void;
   /** Sends a release of token 0, unless a release is in flight. */
   checkLeader(): void;
 }
@@ -56,7 +54,6 @@ class Unclaimed extends Claim {
 
 /** The part of one session that deals with level 1. `release` gets the grants that no caller takes. */
 export class Adapter {
-  private wasOffered = false;
   /** The time at which each unanswered `A` was sent, by its owner. */
   private readonly sentAt = new Map<bigint, ClockReading>();
   private timer: Timer | undefined;
@@ -69,18 +66,6 @@ export class Adapter {
 
   get isNeeded(): boolean {
     return this.connection.level === 1;
-  }
-
-  /** Handles `H 1`. A follower may lag behind the leader, whose level alone counts and which alone answers a probe. */
-  offered(): void {
-    this.wasOffered = true;
-    if (this.connection.hasServed) this.connection.setLevel(1);
-    else this.connection.checkLeader();
-  }
-
-  /** A leader that predates the hello answers it like any release. */
-  releaseAnswered(key: string): void {
-    if (this.wasOffered || key === HELLO_KEY) this.connection.setLevel(1);
   }
 
   /** Returns whether the call must end without being sent here. */
@@ -97,9 +82,8 @@ export class Adapter {
     return acquireFrame(wait, call.request.leaseSeconds, call.owner, call.request.key);
   }
 
-  /** Returns the reply as a current server would have sent it. */
+  /** Returns the reply in its form of level 2. */
   translate(reply: WireReply): Reply {
-    if (reply.op >= "a" && this.connection.level < 2) throw new MalformedFrame("a level that was not offered");
     if (reply.op !== "A" && reply.op !== "B" && reply.op !== "T") return reply;
     const [at, { answered }] = [this.sentAt.get(reply.owner), this.connection];
     this.sentAt.delete(reply.owner);
@@ -132,6 +116,6 @@ export function acquireFrame(wait: number, lease: number, owner: bigint, key: st
  * Returns whether a lost grant could be released only by its token. That could end a successor's grant,
  * because a single server that restarts reuses tokens.
  */
-export function mustNotRelease(grant: Grant | undefined, isOldServer = false): boolean {
-  return grant !== undefined && (isOldServer || !grant.claim.isStored) && grant.loss !== undefined;
+export function mustNotRelease(grant: Grant | undefined, isLevel1 = false): boolean {
+  return grant !== undefined && (isLevel1 || !grant.claim.isStored) && grant.loss !== undefined;
 }

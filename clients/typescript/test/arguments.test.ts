@@ -3,54 +3,65 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { planRun } from "../src/call/job.js";
-import { MemoryClient } from "../src/index.js";
+import { Client, MemoryClient } from "../src/index.js";
+import { Service } from "./loopback.js";
 
 const NUMBER = 120_000 as never;
 const FALSE = "false" as never;
 
 function work(): void {}
 
-const WARNINGS: Record<string, [(client: MemoryClient, key: string) => unknown, RegExp]> = {
-  "a number for acquire": [(client, key) => client.acquire(key, NUMBER), /a number .*{ leaseMs:/],
-  "a number for tryAcquire": [(client, key) => client.tryAcquire(key, NUMBER), /{ leaseMs:/],
-  "a number for withLock": [(client, key) => client.withLock(key, NUMBER, work), /{ leaseMs:/],
-  "a number for lockAll": [(client, key) => client.lockAll([key], NUMBER), /{ leaseMs:/],
-  "a number for withLocks": [(client, key) => client.withLocks([key], NUMBER, work), /{ leaseMs:/],
-  "a number for elect": [(client, key) => client.elect(key, "me", NUMBER), /{ leaseMs:/],
-  "a number for acquireSticky": [(client, key) => client.acquireSticky(key, "me", 1000, NUMBER), /{ waitMs:/],
-  "a number for watchLeader": [(client, key) => client.watchLeader(key, NUMBER).next(), /{ signal:/],
-  "a number for expire": [(client, key) => client.expire(key === "a" ? NUMBER : key), /a key is a string/],
-  "a callback for acquire": [(client, key) => client.acquire(key, work as never), /a function/],
-  "text for shared": [(client, key) => client.acquire(key, { shared: FALSE }), /shared takes true or false/],
-  "text for atMostOnce": [(client, key) => client.once(key, { id: "1", atMostOnce: FALSE }, work), /atMostOnce takes/],
+async function client(options: object): Promise<void> {
+  const service = new Service(false);
+  try {
+    await new Client({ addresses: [await service.listen()], ...options }).close();
+  } finally {
+    service.close();
+  }
+}
+
+const REFUSED: Record<string, [(client: MemoryClient) => unknown, RegExp]> = {
+  "a number for acquire": [(client) => client.acquire("k", NUMBER), /an object with .*leaseMs.*type number/],
+  "a number for tryAcquire": [(client) => client.tryAcquire("k", NUMBER), /an object/],
+  "a number for withLock": [(client) => client.withLock("k", NUMBER, work), /an object/],
+  "a number for lockAll": [(client) => client.lockAll(["k"], NUMBER), /an object/],
+  "a number for withLocks": [(client) => client.withLocks(["k"], NUMBER, work), /an object/],
+  "a number for elect": [(client) => client.elect("k", "me", NUMBER), /an object/],
+  "a number for acquireSticky": [(client) => client.acquireSticky("k", "me", 1000, NUMBER), /an object/],
+  "a number for watchLeader": [(client) => client.watchLeader("k", NUMBER).next(), /an object/],
+  "a number for expire": [(client) => client.expire(NUMBER), /key/],
+  "a callback for acquire": [(client) => client.acquire("k", work as never), /type function/],
+  "a signal for the options": [(client) => client.acquire("k", new AbortController().signal as never), /AbortSignal/],
+  "a controller for signal": [(client) => client.acquire("k", { signal: new AbortController() as never }), /signal/],
+  "a promise for the work": [(client) => client.once("k", { perMs: 1000 }, Promise.resolve() as never), /a function/],
+  "text for shared": [(client) => client.acquire("k", { shared: FALSE }), /shared must be true or false/],
+  "text for atMostOnce": [(client) => client.once("k", { perMs: 1000, atMostOnce: FALSE }, work), /atMostOnce must/],
+  "text for perMs": [(client) => client.once("k", { perMs: "1000" as never }, work), /perMs must be a number/],
+  "text for permits": [(client) => client.acquire("k", { permits: "3" as never }), /permits .*type string/],
+  "text for a sticky lease": [(client) => client.acquireSticky("k", "me", "1000" as never), /leaseMs must be a number/],
+  "text for followLeader": [() => client({ followLeader: FALSE }), /followLeader must be true or false/],
+  "a bigint": [(client) => client.acquire("k", { workBudgetMs: 1000n as never }), /workBudgetMs .*type bigint/],
+  autoRenew: [(client) => client.acquire("k", { autoRenew: true } as never), /"autoRenew".* renew,/],
+  askAgain: [(client) => client.acquire("k", { askAgain: true } as never), /"askAgain".* retry,/],
+  "shared for elect": [(client) => client.elect("k", "me", { shared: true } as never), /"shared"/],
+  cafile: [() => client({ cafile: "ca.pem" }), /"cafile".* caFile,/],
+  "caFile inside tls": [() => client({ tls: { caFile: "ca.pem" } }), /"tls.caFile"/],
 };
 
-for (const [name, [call, expected]] of Object.entries(WARNINGS)) {
-  test(`${name} gets one warning and no error`, async () => {
-    const warnings: string[] = [];
-    const client = new MemoryClient({ logger: { debug() {}, warn: (message) => warnings.push(message) } });
-    await Promise.all([call(client, "a"), call(client, "b")]);
-    await client.close();
-    assert.equal(warnings.length, 1);
-    assert(expected.test(warnings.join()), warnings.join());
+for (const [name, [call, message]] of Object.entries(REFUSED)) {
+  test(`${name} is refused before anything is locked`, async () => {
+    const memory = new MemoryClient();
+    await assert.rejects((async () => call(memory))(), { name: "RangeError", message });
+    assert.deepEqual(await memory.holders("k"), []);
   });
 }
 
-test("perMs as text plans the same run and wait as the number", () => {
-  const [record, { request }] = planRun("k", { perMs: "3600000" as never, at: 7_200_000 }, 1.5, undefined);
-  assert.deepEqual([record.name, request.deadline], ["2", 3_600_001.5]);
-});
-
-test("a bigint does not throw when the grant arrives", async () => {
-  const client = new MemoryClient();
-  const times = { workBudgetMs: 1000n as never, maxHoldMs: 60_000n as never };
-  await client.withLock("k", { ...times, renew: true }, work);
-  await client.once("k", { ...times, id: "1" }, work);
-});
-
-test("the error for permits names the type", async () => {
-  await assert.rejects(new MemoryClient().acquire("k", { permits: "3" as never }), { message: /not the string 3/ });
+test("an option may be undefined, and the options may be an instance of a class", async () => {
+  class Options {
+    readonly shared = false;
+    readonly renew = undefined as never;
+  }
+  assert.equal(await new MemoryClient().withLock("k", new Options(), () => "done"), "done");
 });
 
 test("a lease above 250 s suggests renew", async () => {

@@ -77,15 +77,12 @@ test("a release ends at the look-up if the grant is not the caller's", async () 
   }
 });
 
-test("after a forbidden look-up the release goes out as the caller gave it", async () => {
-  for (const token of [undefined, 7n]) {
-    const [{ client }, peer] = start();
-    const call = client.releaseSticky("k", "me", token);
-    peer.refuseFor(FORBIDDEN, peer.next("s"));
-    const release = peer.next("x");
-    peer.withdraw(release, true);
-    assert.deepEqual([release.token, await call], [token ?? 0n, "released"]);
-  }
+test("a forbidden look-up ends the release", async () => {
+  const [{ client }, peer] = start();
+  const call = client.releaseSticky("k", "me");
+  peer.refuseFor(FORBIDDEN, peer.next("s"));
+  assert.deepEqual(peer.take(), []);
+  await assert.rejects(call, { busyCause: "forbidden" });
 });
 
 test("a look-up that fails has released nothing", async () => {

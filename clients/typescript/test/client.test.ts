@@ -3,22 +3,22 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { Broker, type BrokerOptions, Client, TicketingError } from "../src/index.js";
+import { Client, type ClientOptions, TicketingError } from "../src/index.js";
 import { frame } from "./cluster.js";
 import { CERT, LONG, Service } from "./loopback.js";
 
 /** Runs `body` with a service and a client of it. */
-async function withBroker(
+async function withClient(
   service: Service,
-  options: Partial<BrokerOptions>,
-  body: (broker: Broker) => Promise<void>,
+  options: Partial<ClientOptions>,
+  body: (client: Client) => Promise<void>,
 ): Promise<void> {
   const addresses = [await service.listen()];
-  const broker = new Broker({ addresses, authToken: "secret", ...options });
+  const client = new Client({ addresses, authToken: "secret", ...options });
   try {
-    await body(broker);
+    await body(client);
   } finally {
-    await broker.close();
+    await client.close();
     service.close();
   }
 }
@@ -29,14 +29,14 @@ const hasCode = (code: string) => (error: unknown) =>
 test("a lock is taken, held and released, with TLS and without", async () => {
   for (const withTls of [false, true]) {
     const service = new Service(withTls);
-    await withBroker(service, withTls ? { tls: { ca: CERT } } : {}, async (broker) => {
-      const ticket = await broker.acquire("order-1", LONG);
+    await withClient(service, withTls ? { tls: { ca: CERT } } : {}, async (client) => {
+      const ticket = await client.acquire("order-1", LONG);
       assert.equal(ticket.token, 1n);
       assert(ticket.remainingMs() > 0 && ticket.remainingMs() < 30_000);
       assert(!ticket.signal.aborted);
-      await assert.rejects(broker.acquire("order-1", LONG), hasCode("timeout"));
+      await assert.rejects(client.acquire("order-1", LONG), hasCode("timeout"));
       assert.equal(await ticket.release(), "released");
-      assert.equal(await broker.release("order-1", 1n), "not_current");
+      assert.equal(await client.release("order-1", 1n), "not_current");
     });
   }
 });
@@ -44,15 +44,15 @@ test("a lock is taken, held and released, with TLS and without", async () => {
 test("a server that can't prove itself gets no request", async () => {
   const requests: unknown[] = [];
   const service = new Service(true, (request) => requests.push(request) > 0);
-  await withBroker(service, { tls: {} }, async (broker) => {
-    await assert.rejects(broker.acquire("k", LONG), hasCode("protocol"));
+  await withClient(service, { tls: {} }, async (client) => {
+    await assert.rejects(client.acquire("k", LONG), hasCode("protocol"));
   });
   assert.deepEqual(requests, []);
 });
 
 test("a wrong auth token is told at once", async () => {
-  await withBroker(new Service(false), { authToken: "wrong" }, async (broker) => {
-    await assert.rejects(broker.acquire("k", LONG), hasCode("auth"));
+  await withClient(new Service(false), { authToken: "wrong" }, async (client) => {
+    await assert.rejects(client.acquire("k", LONG), hasCode("auth"));
   });
 });
 
@@ -62,27 +62,27 @@ test("an aborted acquire ends with the reason, and its grant is given back", asy
     if (op === "A") aborting.abort(new Error("changed my mind"));
     return false;
   });
-  await withBroker(service, {}, async (broker) => {
-    const asked = broker.acquire("k", { ...LONG, signal: aborting.signal });
+  await withClient(service, {}, async (client) => {
+    const asked = client.acquire("k", { ...LONG, signal: aborting.signal });
     await assert.rejects(asked, /changed my mind/);
     await service.allReleased();
-    await assert.rejects(broker.acquire("k", { signal: aborting.signal }), /changed my mind/);
+    await assert.rejects(client.acquire("k", { signal: aborting.signal }), /changed my mind/);
   });
 });
 
 test("work under a lock is followed by the release, whatever becomes of it", async () => {
   const service = new Service(false);
-  await withBroker(service, {}, async (broker) => {
-    assert.equal(await broker.withLock("k", LONG, ({ token }) => `done under ${token}`), "done under 1");
-    const failing = broker.withLock("k", LONG, () => Promise.reject(new Error("the work failed")));
+  await withClient(service, {}, async (client) => {
+    assert.equal(await client.withLock("k", LONG, ({ token }) => `done under ${token}`), "done under 1");
+    const failing = client.withLock("k", LONG, () => Promise.reject(new Error("the work failed")));
     await assert.rejects(failing, /the work failed/);
     await service.allReleased();
   });
 });
 
 test("work whose lock was lost before its end is no success", async () => {
-  await withBroker(new Service(false), {}, async (broker) => {
-    const lost = broker.withLock("k", LONG, ({ key, token }) => broker.release(key, token));
+  await withClient(new Service(false), {}, async (client) => {
+    const lost = client.withLock("k", LONG, ({ key, token }) => client.release(key, token));
     await assert.rejects(lost, hasCode("lock_lost"));
   });
 });
@@ -96,9 +96,9 @@ test("a client comes back to a server that was away", async () => {
     socket.destroy();
     return true;
   });
-  await withBroker(service, {}, async (broker) => {
-    await assert.rejects(broker.acquire("k", LONG), hasCode("indeterminate"));
-    const ticket = await broker.acquire("k", LONG);
+  await withClient(service, {}, async (client) => {
+    await assert.rejects(client.acquire("k", LONG), hasCode("indeterminate"));
+    const ticket = await client.acquire("k", LONG);
     assert.equal(await ticket.release(), "released");
   });
 });
@@ -127,9 +127,9 @@ test("a client that follows is ready at the leader that a node names", async () 
 
 test("arguments are checked before anything is sent", async () => {
   for (const addresses of [[], ["localhost"], ["h:0"], ["h:65536"], [":5225"]]) {
-    assert.throws(() => new Broker({ addresses }), RangeError);
+    assert.throws(() => new Client({ addresses }), RangeError);
   }
-  await withBroker(new Service(false), {}, async (broker) => {
+  await withClient(new Service(false), {}, async (client) => {
     for (const options of [
       { waitMs: -1000 },
       { waitMs: 255_001 },
@@ -138,8 +138,8 @@ test("arguments are checked before anything is sent", async () => {
       { leaseMs: NaN },
       { leaseMs: 5000, workBudgetMs: 5001 },
     ]) {
-      await assert.rejects(broker.acquire("k", options), RangeError);
+      await assert.rejects(client.acquire("k", options), RangeError);
     }
-    await assert.rejects(broker.acquire("a b"), RangeError);
+    await assert.rejects(client.acquire("a b"), RangeError);
   });
 });

@@ -48,7 +48,7 @@ interface Instruction {
 
 const tickets = new Map<string, Ticket | TicketSet>();
 const cancelling = new Map<string, AbortController>();
-const broker = Client.fromEnv();
+const client = Client.fromEnv();
 
 function report(call: string, outcome: string, details: object = {}): void {
   process.stdout.write(`${JSON.stringify({ call, outcome, ...details })}\n`);
@@ -129,18 +129,18 @@ async function follow(instruction: Instruction, signal: AbortSignal): Promise<vo
   const waiting = { waitMs: msOf(instruction.wait_s), signal, ...(label !== undefined && { label }) };
   switch (instruction.do) {
     case "acquire": {
-      const ticket = await broker.acquire(key, optionsOf(instruction, signal));
+      const ticket = await client.acquire(key, optionsOf(instruction, signal));
       return granted(call, ticket, { token: String(ticket.token), slot: ticket.slot });
     }
     case "acquire_all": {
-      const all = await broker.lockAll(instruction.keys, optionsOf(instruction, signal));
+      const all = await client.lockAll(instruction.keys, optionsOf(instruction, signal));
       const tokens = [...all.tokens].map(([name, token]) => [name, String(token)]);
       return granted(call, all, { tokens: Object.fromEntries(tokens) });
     }
     case "release":
       return reportRelease(call, await tickets.get(call)!.release(), remaining(call));
     case "release_token":
-      return reportRelease(call, await broker.release(key, BigInt(token)));
+      return reportRelease(call, await client.release(key, BigInt(token)));
     case "renew":
       return tickets.get(call)!.renew().then(
         () => report(call, "renewed", remaining(call)),
@@ -149,18 +149,18 @@ async function follow(instruction: Instruction, signal: AbortSignal): Promise<vo
     case "remaining":
       return report(call, "remaining", remaining(call));
     case "watch":
-      for await (const list of broker.watch(key, { signal })) {
+      for await (const list of client.watch(key, { signal })) {
         report(call, "holders", { holders: list.map(({ token, label }) => ({ token: String(token), label })) });
       }
       return;
     case "acquire_sticky":
-      return reportSticky(call, await broker.acquireSticky(key, holder, msOf(lease_s), waiting));
+      return reportSticky(call, await client.acquireSticky(key, holder, msOf(lease_s), waiting));
     case "renew_sticky":
-      return reportSticky(call, await broker.renewSticky(key, holder, lease_s === undefined ? lease_s : msOf(lease_s)));
+      return reportSticky(call, await client.renewSticky(key, holder, lease_s === undefined ? lease_s : msOf(lease_s)));
     case "release_sticky":
-      return reportRelease(call, await broker.releaseSticky(key, holder, token ? BigInt(token) : undefined));
+      return reportRelease(call, await client.releaseSticky(key, holder, token ? BigInt(token) : undefined));
     case "once": {
-      const outcome = await broker.once(key, onceOptionsOf(instruction, signal), async (ticket) => {
+      const outcome = await client.once(key, onceOptionsOf(instruction, signal), async (ticket) => {
         report(call, "working");
         if (instruction.until_stopped) {
           await new Promise((stop) => {
@@ -187,4 +187,4 @@ for await (const line of createInterface({ input: process.stdin })) {
     report(call, signal.aborted ? "cancelled" : outcomeOf(error, instruction.do), { reason: error.message });
   });
 }
-await broker.close();
+await client.close();

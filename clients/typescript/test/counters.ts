@@ -33,7 +33,7 @@ class Counter {
 
 const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms));
 
-const broker = Client.fromEnv();
+const client = Client.fromEnv();
 const counters = Array.from({ length: KEYS }, () => new Counter());
 let isOver = false;
 
@@ -42,7 +42,7 @@ async function work(task: number): Promise<void> {
     const index = operation % KEYS;
     const counter = counters[index]!;
     try {
-      const ticket = await broker.acquire(`counter-${index}`, OPTIONS);
+      const ticket = await client.acquire(`counter-${index}`, OPTIONS);
       const value = counter.read(ticket);
       await sleep(1);
       counter.write(ticket, value + 1);
@@ -56,7 +56,7 @@ async function work(task: number): Promise<void> {
 }
 
 const renewing = { waitMs: 60_000, leaseMs: 10_000, label: "counters", renew: true, retry: true };
-const renewed = await broker.acquire("renewed", renewing);
+const renewed = await client.acquire("renewed", renewing);
 const token = String(renewed.token);
 process.stdout.write(`${JSON.stringify({ holding: token })}\n`);
 const working = Promise.all(Array.from({ length: TASKS }, (_, task) => work(task)));
@@ -64,7 +64,7 @@ for await (const _ of createInterface({ input: process.stdin }));
 isOver = true;
 await working;
 assert.deepEqual([renewed.loss, await renewed.release()], [undefined, "released"]);
-await broker.close();
+await client.close();
 assert(counters.every(({ value, operations }) => value === operations), "every counter is exact");
 const operations = counters.reduce((sum, counter) => sum + counter.operations, 0);
 process.stdout.write(`${JSON.stringify({ operations, token })}\n`);

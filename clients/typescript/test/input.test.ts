@@ -12,13 +12,6 @@ import { CERT } from "./loopback.js";
 const EXAMPLES = new URL("../../../input-examples.txt", import.meta.url);
 const FILE = fileURLToPath(new URL("input", import.meta.url));
 
-/** Examples that only the libraries need: files that they have always accepted, and that a server refuses. */
-const LENIENT_EXAMPLES = [
-  "token-file #Secret%0A #Secret a short word as the only candidate",
-  "token-file #Secret%0A#Next%0A #Secret the first of two short words",
-  "token-file s3cret%0A%1B[32m#%20c%1B[0m%0A s3cret colour codes behind the token",
-];
-
 function written(contents: string | Uint8Array): string {
   writeFileSync(FILE, contents);
   return FILE;
@@ -37,7 +30,7 @@ const READERS: Record<string, (input: Buffer) => string | Uint8Array | undefined
 };
 
 const shared = readFileSync(EXAMPLES, "utf8").split("\n");
-for (const line of [...shared.filter((line) => /^[^#]/.test(line)), ...LENIENT_EXAMPLES]) {
+for (const line of shared.filter((line) => /^[^#]/.test(line))) {
   const [kind = "", encoded = "", result = "", ...description] = line.split(" ");
   test(`${kind}: ${description.join(" ")}`, () => {
     const [read, input] = [READERS[kind], percentDecoded(encoded)];
@@ -53,6 +46,11 @@ for (const line of [...shared.filter((line) => /^[^#]/.test(line)), ...LENIENT_E
   });
 }
 
+test("the error for an ambiguous line has its number and not its text", () => {
+  const env = { TICKETING_AUTH_TOKEN_FILE: written("# new\r\nfirst\r\n#s3cret\r\n") };
+  assert.throws(() => optionsFromEnv(env), { message: /^(?!.*s3cret).*line 3 .* in quotes/ });
+});
+
 test("a token that is passed in code stays as it is", () => {
   assert.equal(new Credentials({ addresses: [], authToken: ' "a" ' }).authToken, ' "a" ');
 });
@@ -63,7 +61,6 @@ test("a CA file may have a byte order mark, UTF-16 and any line ends", () => {
     CERT.replaceAll("\n", "\r"),
     CERT.replaceAll("\n", "\r\r\n"),
     Buffer.from(`\ufeff${CERT.replaceAll("\n", "\r\n")}`, "utf16le"),
-    Buffer.from(CERT.replace(/./gs, "\0$&")),
   ]) {
     assert.deepEqual(optionsFromEnv({ TICKETING_CA: written(contents) }).tls, { ca: CERT });
   }

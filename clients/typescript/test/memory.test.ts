@@ -218,11 +218,8 @@ both("bad options are named", async ({ client }) => {
   }
 });
 
-function unknownOptionsIn(warnings: readonly string[]): string[] {
-  return warnings.flatMap((line) => /unknown option "(\w+)"/.exec(line)?.[1] ?? []);
-}
-
-both("an unknown option is ignored, with one warning for each name", async ({ client, warnings }) => {
+test("every call refuses an unknown option", async () => {
+  const client = new MemoryClient();
   const calls: Record<string, (key: string, options: object) => Promise<unknown>> = {
     acquire: (key, options) => client.acquire(key, options).then((ticket) => ticket.release()),
     tryAcquire: (key, options) => client.tryAcquire(key, options).then((ticket) => ticket?.release()),
@@ -232,24 +229,11 @@ both("an unknown option is ignored, with one warning for each name", async ({ cl
     elect: (key, options) => client.elect(key, "me", options).then((leadership) => leadership.resign()),
     watch: (key, options) => client.watch(key, options).next(),
     watchLeader: (key, options) => client.watchLeader(key, options).next(),
+    acquireSticky: (key, options) => client.acquireSticky(key, "me", 60_000, options),
+    once: (key, options) => client.once(key, { perMs: 1000, ...options }, () => {}),
+    MemoryClient: async (_, options) => new MemoryClient(options),
   };
-  for (const [name, call] of Object.entries(calls)) await call(name, { team: "billing", [name]: true });
-  assert.deepEqual(unknownOptionsIn(warnings), ["team", ...Object.keys(calls)]);
-  await assert.rejects(client.acquireSticky("k", "me", 60_000, { team: "" } as object), /unknown option "team"/);
-});
-
-test("a constructor warns of an unknown option", async () => {
-  const service = new Service(false);
-  const warnings: string[] = [];
-  const logger = { debug() {}, warn: (line: string) => warnings.push(line) };
-  const options = { addresses: [await service.listen()], logger, team: "billing" };
-  try {
-    await new Client(options).close();
-    await new MemoryClient(options).close();
-    assert.deepEqual(unknownOptionsIn(warnings), ["team", "addresses"]);
-  } finally {
-    service.close();
-  }
+  for (const call of Object.values(calls)) await assert.rejects(call("k", { team: "" }), /unknown option "team"/);
 });
 
 both("a ticket that does not watch learns of a forced release only when it asks", async (subject) => {
@@ -353,9 +337,9 @@ both("a sticky lock is repeated, renewed and released by its name", async ({ cli
   assert(remainingMs > 7_000_000 && remainingMs <= 7_200_000, String(remainingMs));
   assert.equal((await client.acquireSticky("k", "me", 60_000, { waitMs: 0 })).token, token);
   assert((await client.renewSticky("k", "me")).remainingMs > 7_000_000);
-  assert.deepEqual(await client.renewSticky("k", "me", Infinity), { token, remainingMs: Infinity });
+  assert.deepEqual(await client.renewSticky("k", "me", Infinity), { token, remainingMs: Infinity, slot: 0 });
   assert.deepEqual(await client.holders("k"), [{ token, label: "first" }]);
-  assert.deepEqual(await client.acquireSticky("k", "me", 60_000, { label: "" }), { token, remainingMs: Infinity });
+  assert.deepEqual(await client.acquireSticky("k", "me", 60_000, { label: "" }), { token, remainingMs: Infinity, slot: 0 });
   assert.deepEqual(await client.holders("k"), [{ token, label: "" }]);
   await assert.rejects(client.acquireSticky("k", "other", 60_000, { waitMs: 0 }), { code: "timeout" });
   assert.equal(await client.releaseSticky("k", "other"), "not_current");
@@ -424,9 +408,10 @@ both("a sticky acquire that is aborted in the queue leaves nothing held", async 
 both("one caller runs a job for each id, and the others get its label", async ({ client, warnings }) => {
   const key = "k".repeat(120);
   const deploy = (id: string) => client.once(key, { id, label: "ä".repeat(64) }, () => settle(client).then(() => id));
-  const skipped = { ran: false, label: `${"ä".repeat(62)} ok` } as const;
+  const skipped = { ran: false, label: `${"ä".repeat(62)} ok`, outcome: "ok" } as const;
   const outcomes = await Promise.all(["v1", "v1", "v2", "v1"].map(deploy));
-  assert.deepEqual(outcomes, [{ ran: true, value: "v1" }, skipped, { ran: true, value: "v2" }, skipped]);
+  const ran = (value: string) => ({ ran: true, value, outcome: "ok" });
+  assert.deepEqual(outcomes, [ran("v1"), skipped, ran("v2"), skipped]);
   assert.deepEqual([await client.holders(key), warnings.filter((line) => /lost/.test(line))], [[], []]);
   await client.releaseSticky(`${key}@v1`, "once");
   assert((await deploy("v1")).ran);
@@ -436,7 +421,7 @@ both("a period is an id", async ({ client }) => {
   const perMs = 1000 * 365 * 86_400_000;
   assert((await client.once("k", { perMs }, () => {})).ran);
   const label = `${hostname()}:${process.pid} ok`;
-  assert.deepEqual(await client.once("k", { id: "0" }, () => {}), { ran: false, label });
+  assert.deepEqual(await client.once("k", { id: "0" }, () => {}), { ran: false, label, outcome: "ok" });
   assert((await client.renewSticky("k@0", "once")).remainingMs > 365 * 86_400_000);
 });
 
@@ -456,7 +441,8 @@ both("a waiter takes over from a lost or aborted runner, unless at most once", a
       await settle(client);
       await (id === "lost" ? forceRelease(key) : aborting.abort());
       await ended;
-      assert.deepEqual(await waiter, atMostOnce ? { ran: false, label: "me started" } : { ran: true, value: 7 });
+      const started = { ran: false, label: "me started", outcome: "started" };
+      assert.deepEqual<object>(await waiter, atMostOnce ? started : { ran: true, value: 7, outcome: "ok" });
     }
   }
 });
@@ -465,7 +451,8 @@ both("a failed run is recorded unless it is to be retried", async ({ client }) =
   for (const each of [{ id: "1" }, { id: "2", atMostOnce: true }, { id: "3", retryFailed: true }]) {
     const options = { ...each, label: "me" };
     await assert.rejects(client.once("k", options, () => Promise.reject(new Error("broken"))), /broken/);
-    const expected = each.retryFailed ? { ran: true, value: 7 } : { ran: false, label: "me failed" };
+    const failed = { ran: false, label: "me failed", outcome: "failed" };
+    const expected = each.retryFailed ? { ran: true, value: 7, outcome: "ok" } : failed;
     assert.deepEqual<object>(await client.once("k", options, () => 7), expected);
   }
 });
@@ -508,7 +495,7 @@ both("bad names, ids and durations are named", async ({ client }) => {
   await assert.rejects(client.releaseSticky("k", "me", 0n), /token 0/);
 });
 
-test("at an old server sticky locks and runs are unsupported, and not sent", async () => {
+test("below level 3 sticky locks and runs are unsupported, and not sent", async () => {
   for (const level of [undefined, "02"]) {
     const ops = new Set<string>();
     const service = new Service(false, ({ op, key }, socket) => {
@@ -578,7 +565,7 @@ both("a call that outwaits the record begins no run", async ({ client }) => {
   await until(() => elapsed(calledAt, systemTime.read()) > 1000);
   await holder.release();
   await assert.rejects(late, { code: "timeout" });
-  assert.deepEqual(await client.once("job", { id: "1" }, ({ run }) => run?.attempt), { ran: true, value: 1 });
+  assert.deepEqual(await client.once("job", { id: "1" }, ({ run }) => run?.attempt), { ran: true, value: 1, outcome: "ok" });
 });
 
 both("a run knows its id, attempt, last success and due time, and a skip its outcome", async ({ client }) => {

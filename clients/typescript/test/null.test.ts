@@ -1,4 +1,4 @@
-/** A `null` in each option: it is refused, or the same as leaving the option out, or gets one warning. */
+/** A `null` in each option: it is refused, or the same as leaving the option out. */
 
 import assert from "node:assert/strict";
 import test from "node:test";
@@ -9,11 +9,10 @@ import { Credentials } from "../src/api/settings.js";
 import type { Backend } from "../src/backend.js";
 import * as api from "../src/index.js";
 import { systemTime } from "../src/lease/time.js";
-import { DEFAULT_LOGGER } from "../src/logger.js";
-import { CERT, Service } from "./loopback.js";
+import { CERT, OTHER_CERT, Service } from "./loopback.js";
 
-/** What a `null` does. If it silently differs, it counts as the value `like`. */
-type Effect = "same" | "refused" | { readonly like: unknown };
+/** What a `null` does. */
+type Effect = "same" | "refused";
 
 /** Lists every option, so a new one does not compile until it has an entry. */
 type Effects<Options> = Record<keyof Options, Effect>;
@@ -24,12 +23,11 @@ type CallName = Exclude<keyof api.Locker, "renewSticky" | "releaseSticky" | "hol
 type Call = (client: BaseClient, options: object, work: () => void) => Promise<unknown>;
 
 const ACQUIRE: Effects<api.AcquireOptions> = {
-  waitMs: { like: 0 },
+  waitMs: "refused",
   leaseMs: "refused",
   workBudgetMs: "same",
   signal: "same",
   retry: "same",
-  askAgain: "same",
   label: "refused",
   renew: "same",
   maxHoldMs: "refused",
@@ -40,7 +38,7 @@ const ACQUIRE: Effects<api.AcquireOptions> = {
 const ONCE: Effects<api.OnceOptions> = {
   schedule: "refused",
   tz: "refused",
-  graceMs: { like: 0 },
+  graceMs: "refused",
   perMs: "refused",
   at: "same",
   id: "refused",
@@ -56,7 +54,7 @@ const ONCE: Effects<api.OnceOptions> = {
 };
 
 const STICKY: Effects<api.StickyOptions> = {
-  waitMs: { like: 0 },
+  waitMs: "refused",
   label: "refused",
   shared: "same",
   permits: "refused",
@@ -82,14 +80,13 @@ const CALLS: Record<CallName, Call> = {
 /** The call, its other options, and the effect of each `null` beside them. */
 const CASES: [CallName, object, Record<string, Effect>][] = [
   ["acquire", {}, ACQUIRE],
-  ["acquire", { askAgain: true, renew: true }, { ...ACQUIRE, retry: { like: false } }],
   ["tryAcquire", {}, { ...ACQUIRE, waitMs: "same" }],
   ["withLock", {}, ACQUIRE],
   ["lockAll", {}, ACQUIRE],
   ["withLocks", {}, ACQUIRE],
   ["once", { id: "1" }, { ...ONCE, graceMs: "refused" }],
   ["once", { perMs: 3_600_000 }, ONCE],
-  ["once", { schedule: "@daily", tz: "UTC" }, { ...ONCE, waitMs: { like: 300_000 } }],
+  ["once", { schedule: "@daily", tz: "UTC" }, { ...ONCE, waitMs: "refused" }],
   ["acquireSticky", {}, STICKY],
   ["elect", {}, ELECT],
   ["watch", {}, WATCH],
@@ -138,20 +135,16 @@ async function observeClient(options: api.ClientOptions): Promise<string> {
   return JSON.stringify([Boolean(logger), dispatcher.options.followedMax, authToken, Boolean(tls), tls?.ca || ""]);
 }
 
-/** `observe` returns the behaviour with a value in the option `name`, or without the option for `undefined`. */
-async function check(name: string, effect: Effect, observe: (value: unknown, logger: api.Logger) => Promise<string>) {
+/** `observe` returns the behaviour with a value in the option, or without the option for `undefined`. */
+async function check(effect: Effect, observe: (value: unknown, logger: api.Logger) => Promise<string>) {
   const warnings: string[] = [];
   const logger = { debug() {}, warn: (message: string) => warnings.push(message) };
   if (effect === "refused") {
     await assert.rejects(observe(null, logger), RangeError);
   } else {
-    const leftOut = await observe(undefined, logger);
-    const expected = effect === "same" ? leftOut : await observe(effect.like, logger);
-    assert.equal(expected === leftOut, effect === "same");
-    assert.deepEqual([await observe(null, logger), await observe(null, logger)], [expected, expected]);
+    assert.equal(await observe(null, logger), await observe(undefined, logger));
   }
-  const subjects = warnings.map((warning) => warning.split(",")[0]);
-  assert.deepEqual(subjects, typeof effect === "string" ? [] : [`ticketing: ${name} is null`]);
+  assert.deepEqual(warnings, []);
 }
 
 function withOption<T extends object>(options: T, name: string, value: unknown): T {
@@ -163,13 +156,14 @@ function withOption<T extends object>(options: T, name: string, value: unknown):
 for (const [call, others, effects] of CASES) {
   for (const [name, effect] of Object.entries(effects)) {
     test(`null for ${name} of ${call} with ${JSON.stringify(others)}`, () =>
-      check(name, effect, (value, logger) => observeCall(CALLS[call], withOption(others, name, value), logger)));
+      check(effect, (value, logger) => observeCall(CALLS[call], withOption(others, name, value), logger)));
   }
 }
 
 const CA_FILE = fileURLToPath(new URL("../../test/cert.pem", import.meta.url));
 
-const CLIENT: Effects<Omit<api.ClientOptions, "logger">> = {
+const CLIENT: Effects<api.ClientOptions> = {
+  logger: "refused",
   addresses: "refused",
   authToken: "refused",
   tokenFile: "same",
@@ -188,13 +182,13 @@ async function withService(work: (addresses: string[]) => Promise<void>): Promis
 
 for (const [title, others, effects, tlsEffects] of [
   ["without TLS", {}, CLIENT, {}],
-  ["with tls", { tls: { ca: CERT } }, { followLeader: { like: false } }, TLS],
-  ["with caFile", { caFile: CA_FILE }, { ...CLIENT, followLeader: { like: false } }, { ...TLS, ca: { like: "" } }],
+  ["with tls", { tls: { ca: CERT } }, { followLeader: "refused" }, TLS],
+  ["with caFile", { caFile: CA_FILE }, { ...CLIENT, followLeader: "refused" }, TLS],
 ] as [string, object, Record<string, Effect>, Record<string, Effect>][]) {
   const checkClient = (name: string, effect: Effect, set: (options: api.ClientOptions, value: unknown) => object) =>
     test(`null for ${name} of a client ${title}`, () =>
       withService((addresses) =>
-        check(name, effect, (value, logger) =>
+        check(effect, (value, logger) =>
           observeClient(set({ addresses, logger, ...others }, value) as api.ClientOptions),
         ),
       ));
@@ -206,36 +200,9 @@ for (const [title, others, effects, tlsEffects] of [
   }
 }
 
-test("null for logger leaves a client without one, after one warning of the process", () =>
-  withService(async (addresses) => {
-    const [warnings, { warn }] = [[] as string[], DEFAULT_LOGGER];
-    DEFAULT_LOGGER.warn = (message) => warnings.push(message);
-    try {
-      const logger = null as never;
-      assert.equal(Reflect.get(new api.MemoryClient({ logger }), "backend").logger, DEFAULT_LOGGER);
-      assert.equal(JSON.parse(await observeClient({ addresses }))[0], true);
-      assert.equal(warnings.length, 0);
-      for (const _ of [1, 2]) assert.equal(JSON.parse(await observeClient({ addresses, logger }))[0], false);
-    } finally {
-      DEFAULT_LOGGER.warn = warn;
-    }
-    assert.deepEqual(warnings.map((warning) => warning.split(",")[0]), ["ticketing: logger is null"]);
-  }));
-
-test("undefined for tls.ca discards caFile as null does, with the same warning", () =>
-  withService(async (addresses) => {
-    async function observe(options: object): Promise<[string, string[]]> {
-      const warnings: string[] = [];
-      const logger = { debug() {}, warn: (message: string) => warnings.push(message) };
-      return [await observeClient({ addresses, logger, ...options }), warnings];
-    }
-    const [withNull, [warning = ""]] = await observe({ caFile: CA_FILE, tls: { ca: null } });
-    const expected = [withNull, [warning.replace("tls.ca is null", "tls.ca is undefined")]];
-    assert.deepEqual(await observe({ caFile: CA_FILE, tls: { ca: undefined } }), expected);
-    assert.deepEqual(await observe({ tls: { ca: undefined } }), [withNull, []]);
-    const [withFile] = await observe({ caFile: CA_FILE });
-    assert.equal(withFile === withNull, false);
-    for (const tls of [undefined, {}, { cert: undefined }]) {
-      assert.deepEqual(await observe({ caFile: CA_FILE, tls }), [withFile, []]);
-    }
-  }));
+test("caFile counts unless tls.ca has authorities", () => {
+  for (const ca of [undefined, null, "", OTHER_CERT]) {
+    const { tls } = new Credentials({ addresses: [], caFile: CA_FILE, tls: { ca: ca as never } });
+    assert.equal(tls?.ca, ca || CERT);
+  }
+});

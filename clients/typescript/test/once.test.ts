@@ -49,7 +49,7 @@ test("an early call sleeps until its tick or period, and then begins to wait", a
     Date.now = () => nowMs;
     const call = cluster.client.once("k", options, nothing);
     Date.now = now;
-    const named = "+id x\n+remember 300\n+due 86460\n+not_before 86400\nU";
+    const named = "+id x\n+remember 300\n+due 86460\n+tick 86400\n+next 86460\n+not_before 86400\nU";
     if ("schedule" in options) peer.say(named, [sent("u")?.owner ?? "", "0001"], "k");
     await turn();
     if (sleepMs > 0) {
@@ -130,11 +130,11 @@ test("a call that outwaits the record fails, and writes nothing", async () => {
 test("the steps of a run that fails, at levels 3 and 4", async () => {
   const [daily, retried] = [{ schedule: "@daily", tz: "UTC" }, { perMs: 60_000, graceMs: 1500, retryFailed: true }];
   const naming = "schedule @daily,tz UTC,now 7,u";
-  const [done, named] = [["+new 1\nU", "0001"], ["+id x\n+remember 300\n+due 60\nU", "0001"]] as const;
+  const done = ["+new 1\nU", "0001"] as const;
   const [busy, ended, unknown] = [["b", "01"], ["b", "07"], ["+cause new\n+message why\nb", "04"]] as const;
-  const ticked = ["+id x\n+remember 300\n+due 60\n+tick 0\n+next 5\n+late 7\nU", "0001"] as const;
-  const older = ["+cause unknown_attribute\nb", "04"] as const;
-  const [begin, ticks] = ["a,due 120,grace 2,tick 0,next 60,now 7,u", "a,due 5,tick 0,next 5,late 7,now 7,u"];
+  const named = ["+id x\n+remember 300\n+due 60\n+tick 0\n+next 5\n+late 7\nU", "0001"] as const;
+  const format4 = ["+cause unknown_attribute\n+message why\nb", "04"] as const;
+  const [begin, ticks] = ["a,due 120,tick 0,next 60,grace 2,now 7,u", "a,due 5,tick 0,next 5,late 7,now 7,u"];
   const [backlog, later] = [{ perMs: 2000, at: 3000 }, "a,due 6,tick 2,next 4,now 7,u"];
   const capped = ["due", "tick", "next"].map((name) => `${name} 253402300799`);
   const { now } = Date;
@@ -144,12 +144,9 @@ test("the steps of a run that fails, at levels 3 and 4", async () => {
     [4, retried, [done, ended], /the work/, `${begin},outcome failed,retry,u`],
     [4, retried, [done, unknown], /the work/, `${begin},outcome failed,retry,u,w`],
     [4, { perMs: 1e15 }, [done, done], /the work/, "a,details,u,outcome failed,u"],
-    [4, daily, [busy, named, done, done], /the work/, `${naming},${naming},a,due 60,u,outcome failed,u`],
-    [4, daily, [ticked, done, done], /the work/, `${naming},${ticks},outcome failed,u`],
-    [4, daily, [ticked, older, done, done], /the work/, `${naming},${ticks},due 60,u,outcome failed,u`],
-    [4, backlog, [older, older], /^unsupported/, `${later},due 10,u,w`],
+    [4, daily, [busy, named, done, done], /the work/, `${naming},${naming},${ticks},outcome failed,u`],
+    [4, backlog, [format4], /^unsupported.*why/, `${later},w`],
     [4, backlog, [unknown], /^unsupported/, `${later},w`],
-    [4, { id: "1" }, [older], /^unsupported/, "a,details,u,w"],
     [4, { perMs: 60_000, at: 1.8e15 }, [done, done], /the work/, `a,${capped},now 7,u,outcome failed,u`],
     [4, { ...daily, waitMs: 0 }, [busy], /^busy/, naming],
     [4, { ...daily, waitMs: 1000 }, [], /^no_leader/, naming],
@@ -179,22 +176,17 @@ test("the steps of a run that fails, at levels 3 and 4", async () => {
   }
 });
 
-test("a call that outwaits the record peeks, unless the server does not know that", async () => {
+test("a call that outwaits the record peeks", async () => {
   const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   const call = cluster.client.once("k", { perMs: 60_000, at: 0, rememberMs: 1000 }, () => assert.fail());
   const acquire = peer.next("a");
   cluster.time.pass(1000);
   peer.grant(1n, acquire, 1000);
-  for (const [expected, op, header] of [
-    ["details,peek", "+cause unknown_attribute\nb", "04"],
-    ["details", "U", "0001"],
-  ] as const) {
-    await turn();
-    const sent = peer.take();
-    assert.equal(sent.flatMap((each) => (each.op === "+" ? each.key : [])).join(), expected);
-    peer.say(op, [sent.find((each) => each.op === "u")?.owner ?? "", header], "k");
-  }
+  await turn();
+  const sent = peer.take();
+  assert.equal(sent.flatMap((each) => (each.op === "+" ? each.key : [])).join(), "peek");
+  peer.say("U", [sent.find((each) => each.op === "u")?.owner ?? "", "0001"], "k");
   await turn();
   peer.withdraw(peer.next("w"), true);
   await assert.rejects(call, { code: "timeout" });

@@ -17,7 +17,7 @@ import {
   withdrawFrame,
 } from "../src/connection/frames.js";
 import { proof, readChallenge } from "../src/connection/handshake.js";
-import { acquireFrame } from "../src/legacy.js";
+import { acquireFrame } from "../src/level1.js";
 import { frame, requestOf } from "./cluster.js";
 
 function decode(...pieces: Buffer[]): WireReply[] {

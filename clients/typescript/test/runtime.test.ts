@@ -7,18 +7,18 @@ import * as net from "node:net";
 import test from "node:test";
 import { fileURLToPath } from "node:url";
 
-import { Broker, type BrokerOptions } from "../src/index.js";
+import { Client, type ClientOptions } from "../src/index.js";
 import { HELLO_KEY } from "../src/connection/frames.js";
 import { type Request, fourBytes, frame } from "./cluster.js";
 import { CERT, LONG, Service } from "./loopback.js";
 
 async function withClient(
   service: Service,
-  options: (address: string) => Partial<BrokerOptions>,
-  body: (client: Broker) => Promise<void>,
+  options: (address: string) => Partial<ClientOptions>,
+  body: (client: Client) => Promise<void>,
 ): Promise<void> {
   const address = await service.listen();
-  const client = new Broker({ addresses: [address], authToken: "secret", ...options(address) });
+  const client = new Client({ addresses: [address], authToken: "secret", ...options(address) });
   try {
     await body(client);
   } finally {
@@ -57,7 +57,7 @@ test("a bad setting is thrown by the constructor", async () => {
   const addresses = [await service.listen()];
   try {
     for (const options of [{ tls: { cert: "no PEM" } }, { tls: { ca: "no PEM" } }, { authToken: 7 }]) {
-      assert.throws(() => new Broker({ addresses, ...options } as BrokerOptions).close(), RangeError);
+      assert.throws(() => new Client({ addresses, ...options } as ClientOptions).close(), RangeError);
     }
   } finally {
     service.close();
@@ -88,7 +88,7 @@ test("an untrusted certificate is named", async () => {
 test("a connection that ends in the TLS handshake is retried", async () => {
   const server = net.createServer((socket) => socket.on("error", () => {}).on("data", () => socket.end()));
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  const client = new Broker({ addresses: [`127.0.0.1:${server.address().port}`], tls: {} });
+  const client = new Client({ addresses: [`127.0.0.1:${server.address().port}`], tls: {} });
   try {
     await assert.rejects(client.acquire("k", { waitMs: 1000 }), { code: "not_connected" });
   } finally {

@@ -19,6 +19,7 @@ import {
 import { connect } from "../connection/connections.js";
 import { ForbiddenError, TicketingError } from "../errors.js";
 import {
+  ACQUIRE_SHAPE,
   type AcquireOptions,
   checkKey,
   checkKeys,
@@ -26,9 +27,8 @@ import {
   checkToken,
   checkWork,
   plan,
-  warnOfTypes,
-  warnOfUnknown,
 } from "./options.js";
+import { checkShape } from "./shape.js";
 import { type ClientOptions, type Environment, optionsFromEnv } from "./settings.js";
 import { Leadership, Ticket, TicketSet } from "./ticket.js";
 import { type Time, systemTime } from "../lease/time.js";
@@ -88,11 +88,11 @@ export class BaseClient {
    * Asks for the lock `key`: 1 to 128 bytes of UTF-8 without space and newline.
    *
    * Is rejected with a {@link TicketingError}, with the reason of `signal`, or with a `RangeError` if
-   * an argument is invalid. An unknown option is ignored, with one warning for each name.
+   * an argument is invalid or an option is unknown.
    */
   async acquire(key: string, options: AcquireOptions = {}): Promise<Ticket> {
     const { backend, time } = this;
-    return acquire(Ticket, [checkKey(key)], plan(options, time.now(), backend.logger), backend, time);
+    return acquire(Ticket, [checkKey(key)], plan(options, time.now()), backend, time);
   }
 
   /** Acquires the lock if it is free. Returns `undefined` if others hold it. */
@@ -100,7 +100,7 @@ export class BaseClient {
     key: string,
     options: Omit<AcquireOptions, "waitMs"> = {},
   ): Promise<Ticket | undefined> {
-    warnOfTypes(options, this.backend.logger);
+    checkShape<AcquireOptions>(options, ACQUIRE_SHAPE);
     try {
       return await this.acquire(key, { ...options, waitMs: 0 });
     } catch (error) {
@@ -133,7 +133,7 @@ export class BaseClient {
    */
   async lockAll(keys: Iterable<string>, options: AcquireOptions = {}): Promise<TicketSet> {
     const { backend, time } = this;
-    return acquire(TicketSet, checkKeys(keys), plan(options, time.now(), backend.logger), backend, time);
+    return acquire(TicketSet, checkKeys(keys), plan(options, time.now()), backend, time);
   }
 
   /** Like {@link withLock}, for the locks of {@link lockAll}. */
@@ -169,7 +169,6 @@ export class BaseClient {
    * or with more permits), or if the lease would outlast the identity's maximum hold. The name keeps its lock.
    */
   async acquireSticky(key: string, holder: string, leaseMs: number, options: StickyOptions = {}): Promise<StickyGrant> {
-    warnOfTypes(options, this.backend.logger, "waitMs");
     return acquireSticky(byName("s", key, holder, leaseMs), options, this.backend, this.time);
   }
 
@@ -201,14 +200,14 @@ export class BaseClient {
    */
   async elect(key: string, label: string, options: ElectOptions = {}): Promise<Leadership> {
     const { backend, time } = this;
-    warnOfTypes(options, backend.logger);
+    checkShape(options, { leaseMs: "number", workBudgetMs: "number", signal: "signal" });
     const { leaseMs = ELECTION_LEASE_MS_DEFAULT } = options;
     const graceMs = options.workBudgetMs ?? leaseMs / 3;
     const workBudgetMs = Math.min(graceMs, leaseMs / 2);
     const all = { ...options, leaseMs, workBudgetMs, label, waitMs: Infinity, retry: true, renew: true };
     for (;;) {
       try {
-        const planned = { ...plan(all, time.now(), backend.logger), graceMs };
+        const planned = { ...plan(all, time.now()), graceMs };
         return await acquire(Leadership, [checkKey(key)], planned, backend, time);
       } catch (error) {
         // The process may have been paused as the grant arrived.
@@ -233,7 +232,7 @@ export class BaseClient {
    */
   async *watch(key: string, options: WatchOptions = {}): AsyncGenerator<Holder[], void> {
     checkKey(key);
-    warnOfUnknown(options, ["signal", "onContact"], this.backend.logger);
+    checkShape(options, { signal: "signal", onContact: "function" });
     const { signal, onContact } = options;
     const limits = { waitSeconds: WATCH_WAIT_SECONDS, contactMs: CONTACT_TIMEOUT_MS };
     const subject = `ticketing: the watch of ${JSON.stringify(key)}`;

@@ -12,21 +12,19 @@ const SEPARATOR = new RegExp(`[,;${BLANK}]`, "u");
 const QUOTES = ['""', "''", "“”", "‘’"];
 const QUOTE_ENDS = new RegExp(`^[${QUOTES.join("")}]+|[${QUOTES.join("")}]+$`, "g");
 
-/** The length of the shortest line that looks generated. */
-const GENERATED_BYTES_MIN = 16;
+/** These show UTF-16 without a byte order mark, UTF-32, colour codes and raw bytes. */
+const CONTROL = /[^\t\n -~\x80-\uffff]/;
 
-/** Hex or base64 behind a `#`. A generator that makes `#` would make other signs too. */
-const COMMENTED_OUT_TOKEN = /^#[\w+/=-]{32,}$/;
+/** A line that may be a token, or else a comment or the fence of a code block. */
+const AMBIGUOUS = /^#|^```|[ \t]#/;
 
-const WORD = /^(\p{Alphabetic}\p{Lowercase}*|\p{Uppercase}*|\p{N}*)$/u;
-
-type LineKind = "comment" | "probably_comment" | "secret";
+/** The encodings other than UTF-8, by their byte order marks. */
+const MARKED: Readonly<Record<string, string>> = { fffe: "utf-16le", feff: "utf-16be" };
 
 /** Removes blank characters, and one pair of quotes, from both ends. */
 export function clean(value: string): string {
   const text = trim(value);
-  const isQuoted = text.length >= 2 && QUOTES.includes(`${text.at(0)}${text.at(-1)}`);
-  return isQuoted ? trim(text.slice(1, -1)) : text;
+  return isQuoted(text) ? trim(text.slice(1, -1)) : text;
 }
 
 export function parseBoolean(value: string): boolean {
@@ -42,68 +40,42 @@ export function parseList(value: string): string[] {
   return entries.filter((entry) => entry !== "");
 }
 
-/** Returns a file's text without a byte order mark and with `\n` as its line end, if it is UTF-8 or UTF-16. */
+/** Returns a file's text with `\n` as its line end, if it is UTF-8, or UTF-16 with a byte order mark. */
 export function decodeText(file: Buffer): string | undefined {
-  const text = decodeUtf16(file, "utf-16le") ?? decodeUtf16(file, "utf-16be") ?? decode(file, "utf-8");
-  return text?.replace(/^\ufeff+/, "").replace(/\r\r\n|\r\n?/g, "\n");
+  const encoding = MARKED[file.toString("hex", 0, 2)] ?? "utf-8";
+  try {
+    return new TextDecoder(encoding, { fatal: true }).decode(file).replace(/\r\r\n|\r\n?/g, "\n");
+  } catch {
+    return undefined;
+  }
 }
 
-/** Returns the first secret of a token file, or throws a `RangeError`. */
-export function firstSecret(file: Buffer): Buffer {
+/** Returns the first token of a file, or throws a `RangeError`. No message quotes the file. */
+export function firstToken(file: Buffer): Buffer {
   const text = decodeText(file);
-  if (text === undefined && file.filter((byte) => byte === 0).length > file.length / 4) {
-    throw new RangeError("the file is UTF-32 or broken UTF-16: save it as UTF-8");
+  if (text === undefined) {
+    throw new RangeError("the file is neither UTF-8 nor UTF-16 with a byte order mark: save it as UTF-8");
   }
-  // The rest is random bytes, or has a comment in an old encoding. Latin-1 keeps every byte as it is.
-  const encoding = text === undefined ? "latin1" : "utf8";
-  const lines = (text ?? file.toString(encoding)).split(/\r?\n|\r$/).map((line) => Buffer.from(line, encoding));
-  const first = (kind: LineKind): Buffer | undefined => lines.find((line) => kindOf(line) === kind);
-  // Unlike a server, a client falls back to a word such as `#Secret`, which released libraries accept.
-  const line = first("secret") ?? first("probably_comment");
-  if (!line) throw new RangeError("the file has no token: put one that begins with # in quotes");
-  // They hide the `#` of a comment.
-  if (text !== undefined && line.indexOf("\x1b[") >= 0) {
-    throw new RangeError("the file has terminal colour codes: remove them");
+  if (CONTROL.test(text)) throw new RangeError("the file has a control character: save it as UTF-8, without colour codes");
+  const lines = text.split("\n").map(trim);
+  const ambiguous = lines.findIndex((line) => !isComment(line) && !isQuoted(line) && AMBIGUOUS.test(line));
+  if (ambiguous >= 0) {
+    const cure = "put a comment on its own line with a space after #, put a token in quotes, and remove any ``` fence";
+    throw new RangeError(`line ${ambiguous + 1} may be a token or a comment: ${cure}`);
   }
-  const secret = decode(line, "utf-8");
-  return secret === undefined ? line : Buffer.from(clean(secret));
+  const first = lines.find((line) => !isComment(line) && clean(line) !== "");
+  if (first === undefined) throw new RangeError("the file has no token");
+  return Buffer.from(clean(first));
 }
 
-function kindOf(bytes: Buffer): LineKind {
-  const [utf8, latin1] = [decode(bytes, "utf-8"), bytes.toString("latin1")];
-  // Text in an old encoding has no ASCII control characters, so these are random bytes.
-  if (utf8 === undefined && /[^\t -~\x80-\xff]/.test(latin1)) return "secret";
-  const line = trim(utf8 ?? latin1);
-  // The second is the fence of a code block that was pasted from a chat.
-  if (clean(line) === "" || line === "```") return "comment";
-  const isMarked = /^(#|;|\/\/)/.test(line);
-  if (isMarked && (/\p{White_Space}/u.test(line) || !/[\p{Alphabetic}\p{N}]/u.test(line))) return "comment";
-  if (!line.startsWith("#")) return "secret";
-  // People write `#` with one word behind it, and so do password generators.
-  const isWords = line.split(/[#!_.,:/=-]/).every((word) => WORD.test(word) && isShort(word));
-  return isShort(line) || isWords || COMMENTED_OUT_TOKEN.test(line) ? "probably_comment" : "secret";
+function isComment(line: string): boolean {
+  return /^(#|;|\/\/)/.test(line) && (/\p{White_Space}/u.test(line) || !/[\p{Alphabetic}\p{N}]/u.test(line));
 }
 
-function isShort(text: string): boolean {
-  return Buffer.byteLength(text) < GENERATED_BYTES_MIN;
+function isQuoted(text: string): boolean {
+  return text.length >= 2 && QUOTES.includes(`${text.at(0)}${text.at(-1)}`);
 }
 
 function trim(text: string): string {
   return text.replace(BLANK_ENDS, "");
-}
-
-/** Recognises UTF-16 by its byte order mark, or by ASCII with a zero byte beside each character. */
-function decodeUtf16(bytes: Buffer, encoding: "utf-16le" | "utf-16be"): string | undefined {
-  const text = decode(bytes, encoding);
-  // UTF-32 can begin with the same mark, and then has a zero beside each character.
-  if (text === undefined || text.includes("\0")) return undefined;
-  return /^\ufeff|^\p{ASCII}+$/u.test(text) ? text : undefined;
-}
-
-function decode(bytes: Buffer, encoding: string): string | undefined {
-  try {
-    return new TextDecoder(encoding, { fatal: true, ignoreBOM: true }).decode(bytes);
-  } catch {
-    return undefined;
-  }
 }

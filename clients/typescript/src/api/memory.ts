@@ -13,7 +13,6 @@ import {
   type StepReply,
   type StickyGrant,
   Step,
-  withProperty,
 } from "../backend.js";
 import { FOREVER } from "../connection/frames.js";
 import { BaseClient } from "./client.js";
@@ -21,7 +20,8 @@ import { Claim } from "../call/claim.js";
 import { REMEMBER_PERIOD_MS_MIN } from "../call/job.js";
 import { BadAttributeError, TicketingError, endedError, refusalError } from "../errors.js";
 import { Grant, type Loss } from "../lease/grant.js";
-import { warnOfUnknown } from "./options.js";
+import { checkKey } from "./options.js";
+import { checkShape } from "./shape.js";
 import type { ClientOptions } from "./settings.js";
 import { DEFAULT_LOGGER, type Logger } from "../logger.js";
 import { type Timer, systemTime } from "../lease/time.js";
@@ -37,7 +37,7 @@ export class MemoryClient extends BaseClient {
   private readonly table: MemoryTable;
 
   constructor(options: Pick<ClientOptions, "logger"> = {}) {
-    warnOfUnknown(options, ["logger"], options.logger);
+    checkShape(options, { logger: "logger" });
     const table = new MemoryTable(options.logger ?? DEFAULT_LOGGER);
     super(table);
     this.table = table;
@@ -213,7 +213,7 @@ class MemoryTable implements Backend {
       lock.changed();
     }
     this.serve(lock);
-    answer(withProperty<StickyGrant>({ token: entry.lease.token, remainingMs: term.ms }, "slot", entry.grant.slot));
+    answer({ token: entry.lease.token, remainingMs: term.ms, slot: entry.grant.slot });
   }
 
   unstick({ key, name, token }: Command, _timeoutMs: number, answer: Answer<ReleaseOutcome>): void {
@@ -245,8 +245,7 @@ class MemoryTable implements Backend {
   }
 
   end(key: string, loss: Loss): boolean {
-    if (typeof key !== "string") this.logger.warn(`ticketing: no lock was ended: a key is a string, not ${typeof key}`);
-    const entries = [...this.lock(key).holders];
+    const entries = [...this.lock(checkKey(key)).holders];
     if (entries.length > 0) this.free(this.lock(key), entries, loss);
     return entries.length > 0;
   }
@@ -335,8 +334,10 @@ function shapeError(schedule: string): TicketingError | undefined {
 
 function nameByMinute({ now, at }: Attributes): Attributes {
   const tick = (time?: string) => Math.floor((Number(time) + EARLY_SECONDS_MAX) / 60) * 60;
-  const id = new Date(tick(at ?? now) * 1000).toISOString().replace(":00.000", "");
-  return { id, remember: String(REMEMBER_PERIOD_MS_MIN / 1000), due: String(tick(now) + 60) };
+  const own = tick(at ?? now);
+  const id = new Date(own * 1000).toISOString().replace(":00.000", "");
+  const remember = String(REMEMBER_PERIOD_MS_MIN / 1000);
+  return { id, remember, due: String(tick(now) + 60), tick: String(own), next: String(own + 60) };
 }
 
 function refuseAsClosed(answer: (error: TicketingError) => void): Cancel {

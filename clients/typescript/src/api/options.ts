@@ -3,7 +3,7 @@
 import type { AcquireRequest } from "../backend.js";
 import { HOLDERS_MAX, WAIT_SECONDS_MAX, keyFault, labelFault } from "../connection/frames.js";
 import { TIMER_MS_MAX } from "../lease/time.js";
-import { DEFAULT_LOGGER, type Logger } from "../logger.js";
+import { type Shape, checkShape, refuseNull } from "./shape.js";
 
 export const LEASE_SECONDS_MAX = 250;
 
@@ -40,8 +40,6 @@ export interface AcquireOptions {
    * holders.
    */
   readonly retry?: boolean;
-  /** @deprecated Use `retry`. */
-  readonly askAgain?: boolean;
   /** Shown to everyone who lists or watches the holders: up to 128 bytes without a newline. */
   readonly label?: string;
   /** Renews the lease in the background until the ticket is released or the client is closed. */
@@ -54,63 +52,18 @@ export interface AcquireOptions {
   readonly permits?: number;
 }
 
-const OPTIONS = "waitMs leaseMs workBudgetMs signal retry askAgain label renew maxHoldMs shared permits".split(" ");
-
-const SWITCHES = ["retry", "askAgain", "renew", "shared", "atMostOnce", "retryFailed", "followLeader"];
-
-/** The mistakes that each logger has been warned of. */
-const warned = new WeakMap<Logger, Set<string>>();
-
-function warnOnce(logger: Logger | undefined, message: string, mistake = message): void {
-  const log = logger ?? DEFAULT_LOGGER;
-  if (warned.get(log)?.has(mistake)) return;
-  warned.set(log, (warned.get(log) ?? new Set<string>()).add(mistake));
-  log.warn(`ticketing: ${message}`);
-}
-
-/**
- * Warns once of options that are not an object, as in `acquire("stock", 120000)`, and of a switch that is text.
- * Call it before spreading the options, which hides the former. `likely` is the option that the caller probably meant.
- */
-export function warnOfTypes(options: unknown, logger: Logger | undefined, likely = "leaseMs"): void {
-  if (typeof options !== "object") {
-    warnOnce(logger, `ignoring a ${typeof options} in place of the options: pass an object like { ${likely}: ... }`);
-    return;
-  }
-  for (const name of Object.keys(options ?? {})) {
-    const value = SWITCHES.includes(name) && (options as Record<string, unknown>)[name];
-    if (typeof value !== "string" || value === "") continue;
-    warnOnce(logger, `${name} takes true or false: text counts as true, even "false"`);
-  }
-}
-
-/**
- * Warns once of each option that is not known: a misspelled `renew` would cost the lock. This is for the calls
- * to which released programs may pass objects with further fields.
- */
-export function warnOfUnknown(options: object, known: readonly string[], logger: Logger | undefined): void {
-  warnOfTypes(options, logger, known.includes("leaseMs") ? "leaseMs" : known[0]);
-  for (const name of Object.keys(options)) {
-    if (known.includes(name)) continue;
-    warnOnce(logger, `ignoring the unknown option "${name}": the options are ${known.join(", ")}`, name);
-  }
-}
-
-/** Warns once that `value` in the option `name` differs from leaving the option out. */
-export function warnOfEmpty(name: string, value: null | undefined, effect: string, logger: Logger | undefined): void {
-  warnOnce(logger, `${name} is ${value}, which ${effect}: leave it out to get the default`);
-}
-
-/** Warns once of a `null` in the option `name`. Call it only where that differs from leaving the option out. */
-export function warnOfNull(name: string, value: unknown, effect: string, logger: Logger | undefined): void {
-  if (value === null) warnOfEmpty(name, value, effect, logger);
-}
-
-/** Throws a `RangeError` for an option that is not known. */
-export function checkNames(options: object, known: readonly string[]): void {
-  const unknown = Object.keys(options).find((name) => !known.includes(name));
-  if (unknown !== undefined) throw new RangeError(`unknown option "${unknown}": the options are ${known.join(", ")}`);
-}
+export const ACQUIRE_SHAPE: Shape<AcquireOptions> = {
+  waitMs: "number",
+  leaseMs: "number",
+  workBudgetMs: "number",
+  signal: "signal",
+  retry: "boolean",
+  label: "string",
+  renew: "boolean",
+  maxHoldMs: "number",
+  shared: "boolean",
+  permits: "number",
+};
 
 /** Checked options: the request for each key, and what is done with the grants. */
 export interface Plan {
@@ -123,10 +76,11 @@ export interface Plan {
 }
 
 /** Throws a `RangeError` for an invalid option. The wait starts at `now`. */
-export function plan(options: AcquireOptions, now: number, logger: Logger | undefined): Plan {
-  warnOfUnknown(options, OPTIONS, logger);
+export function plan(options: AcquireOptions, now: number): Plan {
+  checkShape(options, ACQUIRE_SHAPE);
   const { waitMs = WAIT_MS_DEFAULT, leaseMs = LEASE_MS_DEFAULT, workBudgetMs: budgetMs = 0 } = options;
-  const { askAgain = false, retry = askAgain, label = "", renew = false, maxHoldMs, signal } = options;
+  const { retry = false, label = "", renew = false, maxHoldMs, signal } = options;
+  refuseNull("waitMs", waitMs);
   const waitSeconds = checkWait(waitMs, retry);
   if (leaseMs > LEASE_SECONDS_MAX * 1000) {
     const advice = "for longer work, set `renew: true` (once and elect always renew)";
@@ -150,11 +104,7 @@ export function plan(options: AcquireOptions, now: number, logger: Logger | unde
     limit: checkLimit(options),
     renews: renew,
   };
-  warnOfNull("waitMs", waitMs, "counts as 0 (JSON turns Infinity into null)", logger);
-  if (askAgain) warnOfNull("retry", retry, "counts as false and overrides askAgain", logger);
-  // A bigint passes the checks above, and would throw only when the grant arrives, where no caller can catch it.
-  const graceMs = Number(budgetMs);
-  return { request, budgetMs: graceMs, graceMs, maxHoldMs: Number(maxHoldMs ?? Infinity), signal };
+  return { request, budgetMs, graceMs: budgetMs, maxHoldMs: maxHoldMs ?? Infinity, signal };
 }
 
 export function checkKey(key: string): string {
@@ -175,6 +125,7 @@ export function checkKeys(keys: Iterable<string>): string[] {
 
 /** Refuses a generator function, because calling it runs none of its body. */
 export function checkWork(work: unknown): void {
+  if (typeof work !== "function") throw new RangeError(`the work must be a function, not of type ${typeof work}`);
   if (!Object.prototype.toString.call(work).endsWith("GeneratorFunction]")) return;
   throw new RangeError("the work is a generator function, whose body would run after the lock is released");
 }
@@ -185,8 +136,8 @@ export function checkToken(token: bigint): bigint {
 }
 
 export function checkTimeout(timeoutMs: number): number {
-  if (timeoutMs > 0 && timeoutMs <= TIMER_MS_MAX) return timeoutMs;
-  throw new RangeError(`timeoutMs must be 1 to ${TIMER_MS_MAX}, not ${timeoutMs}`);
+  if (typeof timeoutMs === "number" && timeoutMs > 0 && timeoutMs <= TIMER_MS_MAX) return timeoutMs;
+  throw new RangeError(`timeoutMs must be 1 to ${TIMER_MS_MAX}, not the ${typeof timeoutMs} ${timeoutMs}`);
 }
 
 function checkWait(waitMs: number, retry: boolean): number {
@@ -204,7 +155,7 @@ function checkLimit({ shared, permits }: AcquireOptions): number {
   if (permits === undefined) return shared ? HOLDERS_MAX : 1;
   if (shared) throw new RangeError("shared and permits exclude each other");
   if (Number.isInteger(permits) && permits >= 1 && permits <= HOLDERS_MAX) return permits;
-  throw new RangeError(`permits must be a whole number from 1 to ${HOLDERS_MAX}, not the ${typeof permits} ${permits}`);
+  throw new RangeError(`permits must be a whole number from 1 to ${HOLDERS_MAX}, not ${permits}`);
 }
 
 function refuse(fault: string | undefined): void {
@@ -213,6 +164,7 @@ function refuse(fault: string | undefined): void {
 
 /** Returns the duration in whole seconds, rounded up. */
 export function wholeSeconds(what: string, ms: number, min: number, max: number): number {
+  if (typeof ms !== "number") throw new RangeError(`${what} must be a number, not the ${typeof ms} ${ms}`);
   const seconds = Math.ceil(ms / 1000);
   if (ms >= 0 && seconds >= min && seconds <= max) return seconds;
   throw new RangeError(`${what} must be ${min * 1000} to ${max * 1000}, not ${ms}`);

@@ -6,8 +6,8 @@ import { resolve } from "node:path";
 import { createSecureContext } from "node:tls";
 
 import type { Logger } from "../logger.js";
-import { clean, decodeText, firstSecret, parseBoolean, parseList } from "./input.js";
-import { warnOfUnknown } from "./options.js";
+import { clean, decodeText, firstToken, parseBoolean, parseList } from "./input.js";
+import { type Shape, checkShape, refuseNull } from "./shape.js";
 
 /** The maximum number of configured addresses. */
 const ADDRESSES_MAX = 16;
@@ -32,7 +32,7 @@ export interface ClientOptions {
   /** The secret that clients and servers share, byte for byte. It is empty unless set. */
   readonly authToken?: string | Uint8Array;
   /**
-   * A file with the token, which is read again after a refusal. As on the command line, the first secret counts,
+   * A file with the token, which is read again after a refusal. As on the command line, the first token counts,
    * without comments, quotes and surrounding whitespace. An `authToken` that differs from it wins.
    */
   readonly tokenFile?: string;
@@ -52,7 +52,15 @@ export interface ClientOptions {
 /** The variables of a process, like `process.env`. */
 export type Environment = Readonly<Record<string, string | undefined>>;
 
-const OPTIONS = ["addresses", "authToken", "tokenFile", "tls", "caFile", "followLeader", "logger"];
+const SHAPE: Shape<ClientOptions> = {
+  addresses: "other",
+  authToken: "other",
+  tokenFile: "string",
+  tls: "object",
+  caFile: "string",
+  followLeader: "boolean",
+  logger: "logger",
+};
 
 /** The token and the authorities with which the next dial is made. */
 export class Credentials {
@@ -65,7 +73,7 @@ export class Credentials {
     const token = tokenFile ? naming("tokenFile", () => readToken(tokenFile)) : undefined;
     const ca = caFile ? naming("caFile", () => readAuthorities(caFile)) : undefined;
     this.authToken = authToken || (token ?? "");
-    this.tls = ca ? { ca, ...tls } : tls;
+    this.tls = ca ? { ...tls, ca: tls?.ca || ca } : tls;
     // A program may override a value of `optionsFromEnv`, and may change its directory.
     if (tokenFile && token && isEqual(token, this.authToken)) this.tokenFile = resolve(tokenFile);
     if (caFile && ca === this.tls?.ca) this.caFile = resolve(caFile);
@@ -93,7 +101,8 @@ export class Credentials {
  * caller can catch it and the process ends.
  */
 export function checkOptions(options: ClientOptions): void {
-  warnOfUnknown(options, OPTIONS, options.logger);
+  checkShape(options, SHAPE);
+  refuseNull("logger", options.logger);
   const { addresses, authToken = "", tls } = options;
   const count = typeof addresses === "string" ? 0 : new Set(addresses).size;
   if (count < 1 || count > ADDRESSES_MAX) {
@@ -103,6 +112,10 @@ export function checkOptions(options: ClientOptions): void {
   if (typeof authToken !== "string" && !ArrayBuffer.isView(authToken)) {
     throw new RangeError(`authToken must be a string or bytes, not ${typeof authToken}`);
   }
+  if (tls || options.caFile) refuseNull("followLeader", options.followLeader);
+  // Node.js takes more options than the type lists, and ignores unknown ones. It would trust its own authorities.
+  const misplaced = Object.keys(tls ?? {}).find((name) => /^ca_?file$/i.test(name));
+  if (misplaced) throw new RangeError(`unknown option "tls.${misplaced}": set caFile beside tls`);
   if (tls) naming("tls is invalid", () => checkTls(tls));
 }
 
@@ -181,7 +194,7 @@ function readAuthorities(path: string): string {
 }
 
 function readToken(path: string): Uint8Array {
-  return firstSecret(readFileSync(path));
+  return firstToken(readFileSync(path));
 }
 
 /** Runs `step`, and puts `subject` before the message of what it throws. */

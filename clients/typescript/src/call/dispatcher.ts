@@ -15,7 +15,7 @@ import { AcquireCall, type Call, type Query, QueryCall, ReleaseCall, levelOf } f
 import { type DisconnectReason, TicketingError, isDistrust, unsentError } from "../errors.js";
 import type { QueryReply } from "../connection/frames.js";
 import type { Claim } from "./claim.js";
-import { mustNotRelease } from "../legacy.js";
+import { mustNotRelease } from "../level1.js";
 import { Grant } from "../lease/grant.js";
 import { withdrawal } from "./queries.js";
 import { Routes, UNLISTED } from "../connection/routes.js";

@@ -2,15 +2,8 @@
 
 import { hostname } from "node:os";
 
-import {
-  type AcquireOptions,
-  type Plan,
-  checkNames,
-  plan,
-  warnOfNull,
-  warnOfTypes,
-  wholeSeconds,
-} from "../api/options.js";
+import { type AcquireOptions, type Plan, plan, wholeSeconds } from "../api/options.js";
+import { type Shape, checkShape, refuseNull } from "../api/shape.js";
 import { type Attributes, type Command, Step } from "../backend.js";
 import { LABEL_BYTES_MAX, STICKY_SECONDS_MAX, keyFault, numberOf } from "../connection/frames.js";
 import { TicketingError } from "../errors.js";
@@ -82,14 +75,28 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
   readonly maxHoldMs?: number;
 }
 
-const OPTIONS =
-  "schedule tz graceMs perMs at id rememberMs atMostOnce retryFailed " +
-  "waitMs leaseMs workBudgetMs maxHoldMs label signal";
+const SHAPE: Shape<OnceOptions> = {
+  schedule: "string",
+  tz: "string",
+  graceMs: "number",
+  perMs: "number",
+  at: "other",
+  id: "string",
+  rememberMs: "number",
+  atMostOnce: "boolean",
+  retryFailed: "boolean",
+  waitMs: "number",
+  leaseMs: "number",
+  workBudgetMs: "number",
+  maxHoldMs: "number",
+  label: "string",
+  signal: "signal",
+};
 
 /** The part of a `u` that all steps of a run share. */
 export interface RunRecord extends Command {
   readonly seconds: number;
-  /** When the next run is due by the caller's clock, in Unix seconds, and the seconds by which it may be late. */
+  /** `Run.due` in Unix seconds, and the seconds by which the next run may be late. */
   readonly due?: number | undefined;
   readonly grace: number | undefined;
   /** The attributes by which the cluster orders the run, with the `due` that follows from its tick. */
@@ -104,19 +111,17 @@ export interface RunRecord extends Command {
 
 /** Returns the run's record and the acquire of its key, or throws a `RangeError`. The wait starts at `now`. */
 export function planRun(key: string, options: OnceOptions, now: number, logger: Logger | undefined): [RunRecord, Plan] {
-  warnOfTypes(options, logger, "perMs");
-  checkNames(options, OPTIONS.split(" "));
+  checkShape(options, SHAPE);
   const { schedule, tz, graceMs, perMs, at, id, rememberMs, atMostOnce, retryFailed, ...holds } = options;
   if (atMostOnce && retryFailed) throw new RangeError("atMostOnce and retryFailed exclude each other");
+  if (schedule) refuseNull("waitMs", holds.waitMs);
   const record = recordOf(key, options);
   const label = holds.label || cut(`${hostname()}:${process.pid}`, "");
   const waitMs = holds.waitMs ?? (schedule ? NAMING_WAIT_MS : Infinity);
-  const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now, logger);
-  warnOfNull("graceMs", graceMs, "counts as 0", logger);
-  if (schedule) warnOfNull("waitMs", holds.waitMs, `counts as ${NAMING_WAIT_MS} with a schedule`, logger);
-  const budgetMs = Number(holds.workBudgetMs ?? Math.min((request.leaseSeconds * 1000) / 3, planned.maxHoldMs / 2));
+  const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now);
+  const budgetMs = holds.workBudgetMs ?? Math.min((request.leaseSeconds * 1000) / 3, planned.maxHoldMs / 2);
   // The default wait is one period, which may be longer than any valid `waitMs`.
-  const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + Number(perMs) : request.deadline);
+  const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + perMs : request.deadline);
   if (perMs && perMs > STICKY_SECONDS_MAX * 1000) {
     const ends = "ends before its period does, after 366 days at most";
     logger?.warn(`ticketing: the record of ${JSON.stringify(key)} ${ends}: it may run again`);
@@ -127,19 +132,16 @@ export function planRun(key: string, options: OnceOptions, now: number, logger: 
 /** Completes a record with the reply to its request `naming`. Also returns the default wait, until the next tick. */
 export function named(record: RunRecord, options: OnceOptions, reply: Attributes = {}): [RunRecord, number] {
   const [remember, due] = [numberOf(reply.remember), numberOf(reply.due)];
-  if (!reply.id || !remember || !due || remember > STICKY_SECONDS_MAX || due > TIME_SECONDS_MAX) {
+  const { id, tick, next, late } = reply;
+  if (!id || !tick || !next || !remember || !due || remember > STICKY_SECONDS_MAX || due > TIME_SECONDS_MAX) {
     throw new TicketingError("protocol", JSON.stringify(reply), "the server did not name the run");
   }
-  const [name, seconds] = [checkId(record.key, reply.id), options.rememberMs ? record.seconds : remember];
+  const [name, seconds] = [checkId(record.key, id), options.rememberMs ? record.seconds : remember];
   const startMs = Math.max(record.calledAtMs, (numberOf(reply.not_before) ?? 0) * 1000);
   const earlyMs = startMs - record.calledAtMs;
-  const complete = { ...record, name, seconds, due, ticks: scheduleTicks(reply), earlyMs, naming: undefined };
+  const ticks = { due: next, tick, next, ...(late && { late }) };
+  const complete = { ...record, name, seconds, due, ticks, earlyMs, naming: undefined };
   return [complete, (due - Math.floor(startMs / 1000)) * 1000];
-}
-
-/** Returns undefined for the reply of version 0.3.0, which has no ticks. */
-function scheduleTicks({ tick, next, late }: Attributes): Attributes | undefined {
-  return tick && next ? { due: next, tick, next, ...(late && { late }) } : undefined;
 }
 
 function periodTicks(period: number, seconds: number): Attributes {

@@ -11,9 +11,9 @@
 import { IMMEDIATE_TIMEOUT_MS, type Plan, checkKey, checkWork } from "../api/options.js";
 import { type Run, Ticket, abortWork, grantsOf, releaseBy } from "../api/ticket.js";
 import type { Attributes, Backend, Cancel, Command, ReleaseOutcome, StepReply } from "../backend.js";
-import { DETAILS, LEADER_CHECK_KEY, Step, promised, withProperty } from "../backend.js";
+import { DETAILS, LEADER_CHECK_KEY, Step, promised } from "../backend.js";
 import { numberOf } from "../connection/frames.js";
-import { LockLostError, TicketingError, UnknownAttributeError } from "../errors.js";
+import { LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { type Time, type Timer, elapsed } from "../lease/time.js";
 import { acquire, holding } from "./acquiring.js";
@@ -44,10 +44,7 @@ const OUTCOMES = ["ok", "failed", "started"] as const;
 /** How a run has ended. It is `started` if no runner has reported an end. */
 export type RunOutcome = typeof OUTCOMES[number];
 
-/**
- * The value of the work, or the label of the record that says who ran it and how it ended. `once` always sets
- * `outcome`, which is not enumerable.
- */
+/** The value of the work, or the label of the record that says who ran it and how it ended. */
 export type OnceOutcome<T> =
   | { readonly ran: true; readonly value: T; readonly outcome?: RunOutcome }
   | { readonly ran: false; readonly label: string; readonly outcome?: RunOutcome };
@@ -62,9 +59,9 @@ export async function once<T>(
   pause: (ms: number, signal: AbortSignal | undefined) => Promise<void>,
 ): Promise<OnceOutcome<T>> {
   checkWork(work);
-  const [calledAt, { logger }, { atMostOnce, retryFailed, signal }] = [time.read(), backend, options];
+  const [calledAt, { logger }] = [time.read(), backend];
   let [record, planned] = planRun(checkKey(key), options, time.now(), logger);
-  const started = time.now();
+  const [started, { atMostOnce, retryFailed, signal }] = [time.now(), options];
   if (record.naming) [record, planned] = await nameRun(record, planned, options, backend, time);
   if (record.earlyMs > 0) await pause(Math.max(0, started + record.earlyMs - time.now()) + TIMER_SLACK_MS, signal);
   const stopChecking = warnWithoutLeader(record, planned.request.deadline, backend, time);
@@ -115,15 +112,15 @@ export async function once<T>(
     const isPeek = isTooLate();
     const writes = Boolean(atMostOnce) && !isPeek;
     // Its due time is outdated too, and would replace that of a later run.
-    const [added, newer] = isPeek ? [DETAILS, { peek: "" }] : [dueAttributes(record), tickAttributes(record)];
+    const added = isPeek ? { peek: "" } : timeAttributes(record);
     const begin = writes ? step(Step.BeginAtMostOnce, "started", added) : step(Step.Begin, undefined, added);
-    const { label, attributes = {} } = await sendBegin(backend, begin, newer, grant, signal);
+    const { label, attributes = {} } = await send(backend, begin, grant.remainingMs(), signal);
     if (attributes.warning) warnOnce(backend, nameOf(record), attributes.warning);
     if (label !== undefined) {
       const outcome = OUTCOMES.find((each) => each === attributes.outcome) ?? outcomeOf(label);
       const skipped = `ticketing: skipped ${nameOf(record)}, recorded as ${JSON.stringify(label)}`;
       logger?.[outcome === "ok" ? "debug" : "warn"](`${skipped}; ${howToRepeat(record)}`);
-      return withProperty<OnceOutcome<T>>({ ran: false, label }, "outcome", outcome);
+      return { ran: false, label, outcome };
     }
     if (isTooLate()) {
       isOpen = writes;
@@ -147,7 +144,7 @@ export async function once<T>(
       // Work that notices the signal may return before it is done.
       signal?.throwIfAborted();
       await finish("ok");
-      return withProperty<OnceOutcome<T>>({ ran: true, value }, "outcome", "ok");
+      return { ran: true, value, outcome: "ok" } as const;
     });
   } finally {
     await ticket.release().catch(() => {});
@@ -159,23 +156,6 @@ export async function once<T>(
 
 function send(backend: Backend, command: Command, timeoutMs: number, signal?: AbortSignal): Promise<StepReply> {
   return promised((answer) => backend.step(command, timeoutMs, answer), signal);
-}
-
-/** Sends a begin with the `newer` attributes, and again without them if the cluster is before format version 5. */
-async function sendBegin(
-  backend: Backend,
-  begin: Command,
-  newer: Attributes | undefined,
-  grant: Grant,
-  signal: AbortSignal | undefined,
-): Promise<StepReply> {
-  try {
-    const attributes = { ...begin.attributes, ...newer };
-    return await send(backend, { ...begin, attributes }, grant.remainingMs(), signal);
-  } catch (error) {
-    if (!newer || !(error instanceof UnknownAttributeError)) throw error;
-    return send(backend, begin, grant.remainingMs(), signal);
-  }
 }
 
 function warnOnce(backend: Backend, run: string, warning: string): void {
@@ -218,7 +198,7 @@ async function sendWhileBusy(command: Command, { request, signal }: Plan, backen
 /** Reports a failure, and leaves the run to the next caller. */
 async function reportForRetry(finish: Command, grant: Grant, backend: Backend): Promise<ReleaseOutcome> {
   try {
-    // Without its attributes this step would write a record, so an older leader gets a release instead.
+    // Without its attributes this step would write a record, so a leader at level 3 gets a release instead.
     await send(backend, { ...finish, attributes: { ...finish.attributes, retry: "" }, level: 4 }, IMMEDIATE_TIMEOUT_MS);
     return "released";
   } catch (error) {
@@ -228,12 +208,9 @@ async function reportForRetry(finish: Command, grant: Grant, backend: Backend): 
   }
 }
 
-function dueAttributes({ due, grace }: RunRecord): Attributes {
-  return due === undefined ? DETAILS : { due: String(due), ...(grace !== undefined && { grace: String(grace) }) };
-}
-
-function tickAttributes({ ticks }: RunRecord): Attributes | undefined {
-  return ticks && { ...ticks, now: String(Math.floor(Date.now() / 1000)) };
+function timeAttributes({ ticks, grace }: RunRecord): Attributes {
+  if (!ticks) return DETAILS;
+  return { ...ticks, ...(grace !== undefined && { grace: String(grace) }), now: String(Math.floor(Date.now() / 1000)) };
 }
 
 function runOf({ name, due }: RunRecord, { attempt, last_success: lastSuccess }: Attributes): Run {

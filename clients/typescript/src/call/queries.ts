@@ -84,8 +84,6 @@ export function lookUp(release: Command, logger: Logger | undefined, answer: Ans
       if (reply instanceof TicketingError) return answer(reply);
       if (reply.op === "S") return answer(token === 0n || token === reply.token ? reply.token : undefined);
       const cause = reply.op === "b" ? reply.cause : undefined;
-      // A server of release 0.2.0 demands the right "acquire" for a look-up, which a release does not need.
-      if (cause === "forbidden") return answer(token);
       if (cause === "held_by_name") {
         logger?.warn(
           `ticketing: ${JSON.stringify(name)} holds ${JSON.stringify(key)} under another identity, so this release ` +

@@ -1,17 +1,16 @@
 /** The backend for real servers. It passes each call to the dispatcher. */
 
-import {
-  type AcquireRequest,
-  type Answer,
-  type Backend,
-  type Cancel,
-  type Command,
-  type Holders,
-  type PollLimits,
-  type ReleaseOutcome,
-  type StepReply,
-  type StickyGrant,
-  withProperty,
+import type {
+  AcquireRequest,
+  Answer,
+  Backend,
+  Cancel,
+  Command,
+  Holders,
+  PollLimits,
+  ReleaseOutcome,
+  StepReply,
+  StickyGrant,
 } from "../backend.js";
 import { slotOf } from "../connection/frames.js";
 import type { Dispatcher } from "./dispatcher.js";
@@ -59,8 +58,8 @@ export class Remote implements Backend {
       if (reply instanceof TicketingError) return answer(reply);
       this.noteDurability(reply);
       const passedMs = elapsed(reply.sentAt, this.dispatcher.time.read());
-      const grant: StickyGrant = { token: reply.token, remainingMs: Math.max(0, reply.leftMs - passedMs) };
-      answer(withProperty(grant, "slot", slotOf(reply, reply.level, !command.attributes)));
+      const slot = slotOf(reply, reply.level, !command.attributes);
+      answer({ token: reply.token, remainingMs: Math.max(0, reply.leftMs - passedMs), slot });
     });
     return this.dispatcher.ask(query, timeoutMs);
   }

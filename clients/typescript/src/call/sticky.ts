@@ -6,7 +6,8 @@
  * or nothing.
  */
 
-import { type AcquireOptions, IMMEDIATE_TIMEOUT_MS, checkKey, checkNames, plan, wholeSeconds } from "../api/options.js";
+import { type AcquireOptions, IMMEDIATE_TIMEOUT_MS, checkKey, plan, wholeSeconds } from "../api/options.js";
+import { checkShape } from "../api/shape.js";
 import { type AcquireRequest, type Backend, type Command, DETAILS, type StickyGrant, promised } from "../backend.js";
 import { FOREVER, STICKY_SECONDS_MAX } from "../connection/frames.js";
 import { ForbiddenError, HeldByNameError, LockLostError, TicketingError, reworded } from "../errors.js";
@@ -32,10 +33,10 @@ export function byName(op: "s" | "x", key: string, name: string, leaseMs?: numbe
 }
 
 export async function acquireSticky(named: Command, options: StickyOptions, backend: Backend, time: Time) {
-  checkNames(options, ["waitMs", "label", "shared", "permits", "signal"]);
+  checkShape(options, { waitMs: "number", label: "string", shared: "boolean", permits: "number", signal: "signal" });
   if (!named.seconds) throw new RangeError("a sticky lock needs leaseMs: Infinity has no end");
   const shortOptions = { ...options, leaseMs: SHORT_LEASE_MS, retry: true };
-  const { request: checked, signal } = plan(shortOptions, time.now(), backend.logger);
+  const { request: checked, signal } = plan(shortOptions, time.now());
   const command = { ...named, label: options.label, attributes: checked.limit > 1 ? DETAILS : undefined };
   let request: AcquireRequest = { ...checked, key: named.key, holder: named.name, level: 3 };
   const stick = (each: Command, ms: number) => promised<StickyGrant>((done) => backend.stick(each, ms, done), signal);

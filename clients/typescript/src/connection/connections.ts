@@ -6,7 +6,6 @@ import type { Backend } from "../backend.js";
 import { Connector } from "./connector.js";
 import { Dispatcher } from "../call/dispatcher.js";
 import { Remote } from "../call/remote.js";
-import { warnOfEmpty, warnOfNull } from "../api/options.js";
 import { type ClientOptions, Credentials, checkOptions } from "../api/settings.js";
 import { DEFAULT_LOGGER, type Logger } from "../logger.js";
 import { systemTime } from "../lease/time.js";
@@ -27,13 +26,6 @@ export function connect(options: ClientOptions): Backend {
   checkOptions(options);
   const credentials = new Credentials(options);
   const { followLeader = credentials.areNodesVerified, logger = DEFAULT_LOGGER } = options;
-  warnOfNull("logger", logger, "hides warnings, even of lost locks", DEFAULT_LOGGER);
-  if (credentials.areNodesVerified) warnOfNull("followLeader", followLeader, "counts as false", logger);
-  // A `tls.ca` that is present replaces the file's content, even if it is `undefined`.
-  const ca = credentials.tls?.ca;
-  if (options.caFile && (ca === null || ca === undefined)) {
-    warnOfEmpty("tls.ca", ca, "trusts the authorities of Node.js, not caFile", logger);
-  }
   const addresses = [...new Set(options.addresses)];
   const connectors = new Map<number, Connector>();
 

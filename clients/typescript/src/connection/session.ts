@@ -3,7 +3,7 @@
  *
  * A lease counts from before its request was sent, plus the time that the grant reports as waited.
  *
- * The level is negotiated when the connection gets its first call. An older node that does not lead
+ * The level is negotiated when the connection gets its first call. A node of level 1 that does not lead
  * refuses a hello, so one on every new connection would end each of them.
  */
 
@@ -24,7 +24,7 @@ import {
   withdrawFrame,
 } from "./frames.js";
 import { Heartbeat } from "./heartbeat.js";
-import { Adapter } from "../legacy.js";
+import { Adapter } from "../level1.js";
 import { Grant } from "../lease/grant.js";
 import { type ClockReading, type Time, type Timer, elapsed, later } from "../lease/time.js";
 
@@ -101,13 +101,14 @@ export class Session {
   /** The protocol level; 0 while it is unknown. */
   level = 0;
   private hasSentHello = false;
+  private wasOfferedLevel1 = false;
   /** True if a release of token 0 is to be sent, whose answer shows whether the node leads. */
   private wantsCheck = false;
   private isAskedIfLeading = false;
   readonly heartbeat: Heartbeat;
   /** The number of replies so far. */
   replies = 0;
-  private readonly legacy: Adapter;
+  private readonly level1: Adapter;
   /** The releases that were sent with a claim, by owner. They are in `releases` too. */
   private readonly claimedReleases = new Map<bigint, SentRelease>();
   /** The renewals, withdrawals and polls without an answer, by owner. */
@@ -136,7 +137,7 @@ export class Session {
     private readonly time: Time,
     private readonly events: SessionEvents,
   ) {
-    this.legacy = new Adapter(this, time, (key, token) => events.strayGrant(key, token));
+    this.level1 = new Adapter(this, time, (key, token) => events.strayGrant(key, token));
     this.heartbeat = new Heartbeat(this, time);
   }
 
@@ -165,7 +166,7 @@ export class Session {
           continue;
         }
         queue.delete(call);
-        if (isTooOld || this.legacy.refuses(call)) {
+        if (isTooOld || this.level1.refuses(call)) {
           unsupported.push(call);
           continue;
         }
@@ -226,7 +227,8 @@ export class Session {
     try {
       for (const reply of this.decoder.decode(bytes)) {
         if (this.endReason) return;
-        this.take(this.legacy.translate(reply));
+        if (reply.op >= "a" && this.level < 2) throw new MalformedFrame("a level that was not offered");
+        this.take(this.level1.translate(reply));
       }
     } catch (error) {
       if (!(error instanceof MalformedFrame)) throw error;
@@ -240,7 +242,7 @@ export class Session {
     this.endReason = reason;
     this.releaseTimer?.cancel();
     this.heartbeat.stop();
-    this.legacy.end();
+    this.level1.end();
     for (const { timers } of this.queries.values()) for (const timer of timers) timer.cancel();
     // After a plain close the kernel keeps sending. That is useful for a release, but an acquire could be granted
     // after an outage, when its call has ended.
@@ -269,8 +271,8 @@ export class Session {
     call.outlastsFrame = request.deadline - now > WAIT_SECONDS_MAX * 1000;
     this.acquires.set(owner, call);
     let frame: Buffer;
-    if (this.legacy.isNeeded) {
-      frame = this.legacy.acquire(call, wait, at);
+    if (this.level1.isNeeded) {
+      frame = this.level1.acquire(call, wait, at);
     } else {
       call.sentUnder = claim;
       claim.attempt += 1;
@@ -323,7 +325,7 @@ export class Session {
     at: ClockReading,
   ): Buffer {
     const due = now + RELEASE_ANSWER_MS_MAX;
-    const claim = call?.grant?.claim.isStored && !this.legacy.isNeeded ? call.grant.claim : undefined;
+    const claim = call?.grant?.claim.isStored && !this.level1.isNeeded ? call.grant.claim : undefined;
     const owner = claim && this.events.newOwner();
     const sent = { key, token, at, due, call, owner, wasTriedBefore: call?.wasTried ?? false };
     this.releases.add(sent);
@@ -373,11 +375,13 @@ export class Session {
     const hello = this.findRelease(0n, HELLO_KEY);
     if (hello) this.forgetRelease(hello);
     if (hello?.call) this.events.releaseAnswered(hello.call, "not_current");
-    if (level >= 2) this.setLevel(level);
-    else this.legacy.offered();
+    if (level >= 2 || this.hasServed) return this.setLevel(level);
+    // A follower may lag behind the leader, whose level alone counts and which alone answers a release.
+    this.wasOfferedLevel1 = true;
+    this.checkLeader();
   }
 
-  setLevel(level: number): void {
+  private setLevel(level: number): void {
     if (level <= this.level) return;
     this.level = level;
     this.events.writable(this);
@@ -462,7 +466,8 @@ export class Session {
       this.events.releaseAnswered(sent.call, isReleased ? "released" : ended);
     }
     this.served();
-    this.legacy.releaseAnswered(sent.key);
+    // A leader that knows only level 1 answers the hello like any release.
+    if (this.wasOfferedLevel1 || sent.key === HELLO_KEY) this.setLevel(1);
     if (this.isAskedIfLeading && !this.endReason) this.events.foundLeading(this);
     this.isAskedIfLeading = false;
   }
