@@ -1,11 +1,12 @@
 """Checks a client as its users get it: installed in an empty folder outside the checkout.
 
 Each language installs its package, and from a git URL where the ecosystem can, and looks for the licences. Then it runs
-every example of its README unchanged, and its programs in `compat`, which were written for the releases.
+every example of its README unchanged, and those of the last release's README, which must keep working.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import shutil
@@ -17,8 +18,19 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-CLIENTS = Path(__file__).resolve().parent
+from servers import BINARY, ROOT, await_that, free_port, read_metric, running
+
+CLIENTS = ROOT / "clients"
 LICENCES = ("LICENSE-APACHE", "LICENSE-MIT")
+
+#: The commit of the last release, 0.5.7.
+RELEASED = "de87f944"
+
+#: The text in its examples that no longer works, and its replacement. Each has an upgrade step in the changelog.
+DIFFERENCES = {
+    # The record of an id expired after a day, and the job then ran again. So an id now requires `remember`.
+    'OnceOptions.id("2027-03")': 'OnceOptions.id("2027-03").withRemember(java.time.Duration.ofDays(62))',
+}
 
 #: Seconds that a command, or one test of a suite, may take: the machine may be busy.
 COMMAND_TIMEOUT = 300
@@ -37,17 +49,29 @@ GIT_FORMATS = {"GIT_DEFAULT_HASH": "sha1", "GIT_DEFAULT_REF_FORMAT": "files"}
 DEBIAN_MAVEN = Path("/usr/share/maven-repo")
 
 
+def source(language: str) -> Path:
+    return ROOT / "client" if language == "rust" else CLIENTS / language
+
+
+@contextlib.contextmanager
+def follower() -> Iterator[str]:
+    """Runs `ticketing dev` on free ports, and yields the address of a node that does not lead."""
+    # Three ports each for clients, peers, the admin endpoints and HTTP.
+    first = free_port([kind + node for kind in (0, 1000, 2000, 3000) for node in range(3)])
+    ports = range(first, first + 3)
+    with running(BINARY, "dev", f"--port={first}", stderr=None):
+        leaders = await_that("a node leads", lambda: [port for port in ports if read_metric(port + 2000, "active")])
+        yield f"127.0.0.1:{ports[ports.index(leaders[0]) - 1]}"
+
+
 @dataclass
 class Project:
-    """The empty folder of a user's project, and the cluster that its programs use."""
+    """The empty folder of a user's project."""
 
     language: str
     folder: Path
     #: A folder that outlives the run.
     cache: Path
-    binary: str
-    addresses: list[str]
-    follower: str
 
     def run(self, *command: str | Path, **variables: str) -> None:
         print("==>", *command, flush=True)
@@ -79,22 +103,21 @@ class Project:
         return root.as_uri()
 
     def examples(self, fence: str) -> list[str]:
-        readme = (CLIENTS / self.language / "README.md").read_text()
-        blocks = re.findall(r"^```(\w*)\n(.*?)^```", readme, re.MULTILINE | re.DOTALL)
+        """Returns the examples of the README, and those of the last release that differ from them."""
+        readme = source(self.language) / "README.md"
+        released = subprocess.check_output(["git", "show", f"{RELEASED}:./README.md"], cwd=readme.parent, text=True)
+        for old, new in DIFFERENCES.items():
+            released = released.replace(old, new)
+        blocks = re.findall(r"(?ms)^```(\S*)\n(.*?)^```", readme.read_text() + released)
         if {name for name, _ in blocks} - {"sh"} != {fence}:
             sys.exit(f"the README must have examples in `{fence}`, and only commands in `sh` beside them")
-        return [code for name, code in blocks if name == fence]
+        return list(dict.fromkeys(code for name, code in blocks if name == fence))
 
     def run_example(self, code: str, file: str, *command: str | Path) -> None:
-        """The example gets the address of one follower, so it also shows that the client finds the leader."""
+        """Each example gets a new cluster, so that no job is skipped. It must find the leader through a follower."""
         (self.folder / file).write_text(code)
-        self.run(*command, file, TICKETING_ADDRS=self.follower, TICKETING_FOLLOW="true")
-
-    def released_programs(self, name: str) -> Iterator[str]:
-        """Copies each file of this name in `compat` into the folder in turn, and yields the name."""
-        for program in sorted((CLIENTS / "compat").rglob(name)):
-            print("==>", program.relative_to(CLIENTS), flush=True)
-            yield Path(shutil.copy(program, self.folder)).name
+        with follower() as address:
+            self.run(*command, file, TICKETING_ADDRS=address, TICKETING_FOLLOW="true")
 
 
 def require_licences(files: Iterable[str | Path]) -> None:
@@ -116,11 +139,9 @@ def check_python(project: Project) -> None:
     if "ticketing/py.typed" not in files:
         sys.exit("the wheel lacks py.typed")
     project.run(*install, "--force-reinstall", wheel)
-    pytest = [str(python), "-m", "pytest", "--quiet", f"--ticketing-binary={project.binary}"]
+    pytest = [str(python), "-m", "pytest", "--quiet", f"--ticketing-binary={BINARY}"]
     for code in project.examples("python"):
         project.run_example(code, "example.py", *(pytest if "def test_" in code else [str(python)]))
-    for program in project.released_programs("program.py"):
-        project.run(python, program, *project.addresses)
     shutil.copytree(CLIENTS / "python/tests/frameworks", project.folder / "frameworks")
     project.run_suite(*pytest, "frameworks")
 
@@ -151,14 +172,13 @@ def check_go(project: Project) -> None:
     project.folder.mkdir()
     project.run("go", "mod", "init", "program")
     project.run("go", "mod", "edit", f"-require=ticketing@v{version}", f"-replace=ticketing={module}@v{version}")
-    for program in project.released_programs("main.go"):
-        project.run("go", "mod", "tidy", **offline)
-        project.run("go", "mod", "vendor", **offline)
-        project.run("go", "run", program, *project.addresses)
-    require_licences(project.folder.glob("vendor/ticketing/*"))
     path = (CLIENTS / "go/go.mod").read_text().split()[1]
-    for example in project.examples("go"):
-        code = example.replace(f'"{path}"', '"ticketing"')
+    examples = [example.replace(f'"{path}"', '"ticketing"') for example in project.examples("go")]
+    (project.folder / "example.go").write_text(examples[0])
+    project.run("go", "mod", "tidy", **offline)
+    project.run("go", "mod", "vendor", **offline)
+    require_licences(project.folder.glob("vendor/ticketing/*"))
+    for code in examples:
         is_test = "func Test" in code
         project.run_example(code, "example_test.go" if is_test else "example.go", "go", "test" if is_test else "run")
 
@@ -193,8 +213,6 @@ def check_java(project: Project) -> None:
     require_licences(zipfile.ZipFile(jar).namelist())
     for code in project.examples("java"):
         project.run_example(code, "Example.java", "java", "-ea", "-cp", jar)
-    for program in project.released_programs("Program.java"):
-        project.run("java", "-cp", jar, program, *project.addresses)
 
 
 def check_typescript(project: Project) -> None:
@@ -202,17 +220,34 @@ def check_typescript(project: Project) -> None:
     require_licences(project.folder.glob("node_modules/ticketing-client/*"))
     for code in project.examples("js"):
         project.run_example(code, "example.cjs" if "require(" in code else "example.mjs", "node")
-    for program in project.released_programs("program.mts"):
-        project.run("tsc", "--strict", "--target", "es2022", "--module", "node16", program)
-        project.run("node", "program.mjs", *project.addresses)
 
 
-CHECKS = {"go": check_go, "java": check_java, "python": check_python, "typescript": check_typescript}
+def check_rust(project: Project) -> None:
+    """`client/check` builds the packages, so this uses the sources."""
+    (project.folder / "Cargo.toml").write_text(f"""
+        package = {{ name = "example", edition = "2024" }}
+        bin = [{{ name = "example", path = "example.rs" }}]
+        profile.dev.debug = false
+        dependencies.ticketing-client.path = "{source("rust")}"
+        dependencies.tokio = {{ version = "1", features = ["macros", "rt"] }}
+    """)
+    for name in ("Cargo.lock", "rust-toolchain.toml"):
+        shutil.copy(ROOT / name, project.folder)
+    for code in project.examples("rust,no_run"):
+        if "fn main" not in code:
+            calls = "".join(f"{name}(&client).await?;" for name in re.findall(r"(?m)^async fn (\w+)", code))
+            code += '#[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Error> {'
+            code += f"let client = ticketing_client::ClientBuilder::from_env()?.build()?; {calls} Ok(()) }}"
+        project.run_example(code, "example.rs", "cargo", "run", "--quiet", "--target-dir", project.cache, "--")
 
 
-def check(language: str, cache: Path, binary: str, addresses: list[str], follower: str) -> None:
+CHECKS = {"go": check_go, "java": check_java, "python": check_python, "rust": check_rust, "typescript": check_typescript}
+
+
+def check(language: str, cache: Path) -> None:
     for name in LICENCES:
-        if (CLIENTS / language / name).read_bytes() != (CLIENTS.parent / name).read_bytes():
-            sys.exit(f"clients/{language}/{name} differs from {name}")
+        licence = source(language) / name
+        if licence.read_bytes() != (ROOT / name).read_bytes():
+            sys.exit(f"{licence.relative_to(ROOT)} differs from {name}")
     with tempfile.TemporaryDirectory() as folder:
-        CHECKS[language](Project(language, Path(folder), cache, binary, addresses, follower))
+        CHECKS[language](Project(language, Path(folder), cache))

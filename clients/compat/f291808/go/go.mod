@@ -1,7 +1,0 @@
-module program
-
-go 1.19
-
-require ticketing v0.1.0
-
-replace ticketing => ../../../go
