@@ -129,7 +129,7 @@ class Command(Client):
 
     def acquire(self, lease_s=LEASE_S):
         flags = [f"--wait={WAIT_S}", f"--lease={lease_s}", f"--label={LABEL}"]
-        flags.append("--renew" if self.name == "lock" else "--id=1")
+        flags += ["--renew"] if self.name == "lock" else ["--id=1", "--remember=1d"]
         self.start(BINARY, self.name, *flags, self.key, "--", "sh", "-c", "echo granted; cat")
 
     def is_granted(self):

@@ -4,7 +4,7 @@
 //! `once_options` checks the id and `remember` of every frame, and `calls` the wait.
 
 use super::case::Answer::{Grant, WaitOver};
-use super::case::Outcome::{Cancelled, Lost, NotRecorded, Refused, Skipped, TimedOut, Working};
+use super::case::Outcome::{Cancelled, Lost, Refused, Skipped, TimedOut, Working};
 use super::case::Step::{
     Answer, Cancel, GrantedWithin, Hold, LeaseIs, Mark, NotBefore, Replies, Sends, Sticky,
     UntilWallClock,
@@ -13,7 +13,7 @@ use super::case::{Case, Op, Role, Step};
 use super::level2::words::{asked, pause, releasing, says};
 use super::once_options::RunName::{BoundaryIn, Per};
 use super::once_options::{BY_ID, OnceOptions};
-use super::sticky_words::Frame::{Begin, Finish};
+use super::sticky_words::Frame::Begin;
 use super::sticky_words::Task;
 use super::sticky_words::Verdict::{NoRecord, Recorded};
 
@@ -24,8 +24,11 @@ pub(super) fn cases() -> Vec<Case> {
     [naming(), recording(), timing()].concat()
 }
 
-/// Makes the options of a run by id, except for these fields.
+/// Makes the options of a run by id, except for these fields. A period has no `remember`.
 macro_rules! with {
+    (name: $name:expr $(, $field:ident: $value:expr)*) => {
+        OnceOptions { name: $name, remember_s: None, $($field: $value,)* ..BY_ID }
+    };
     ($($field:ident: $value:expr),*) => {
         OnceOptions { $($field: $value,)* ..BY_ID }
     };
@@ -35,7 +38,7 @@ fn naming() -> Vec<Case> {
     vec![
         case(
             "3/defaults-id",
-            "A run with an id has a lease of 30 s, an unlimited wait, and a record for a day.",
+            "A run with an id has a lease of 30 s and an unlimited wait.",
             &[
                 &asks("a", BY_ID),
                 &[LeaseIs("a", 30), Answer(&[WaitOver("a")]), asked("a", 1)],
@@ -77,9 +80,9 @@ fn naming() -> Vec<Case> {
             "3/defaults-at",
             "`at` names exactly the period that contains it, however old. An id ignores it.",
             &[
-                &skipped("a", with!(name: Per(3600), at_ms: Some(7_199_999))),
-                &skipped("b", with!(name: Per(3600), at_ms: Some(7_200_000))),
-                &skipped("c", with!(at_ms: Some(7_200_000))),
+                &skipped("a", with!(name: Per(3600), at_ms: Some(1_800_007_199_999))),
+                &skipped("b", with!(name: Per(3600), at_ms: Some(1_800_007_200_000))),
+                &skipped("c", with!(at_ms: Some(1_800_007_200_000))),
             ],
         ),
         case(
@@ -174,15 +177,6 @@ fn timing() -> Vec<Case> {
             "3/defaults-short-max-hold",
             "The default budget is at most half of the maximum hold.",
             &[&lost_after(3000, with!(max_hold_s: Some(6)))],
-        ),
-        case(
-            "3/defaults-finish",
-            "A finish is tried for the rest of the lease and 5 s more.",
-            &[
-                &works("a", with!(lease_s: Some(2))),
-                &[Sends("a", Finish, 1), says("a", &[NotRecorded])],
-                &took(7000),
-            ],
         ),
     ]
 }

@@ -43,11 +43,11 @@ pub(super) struct OnceOptions {
     pub(super) until_stopped: bool,
 }
 
-/// A run with an id and no other option.
+/// A run with an id, the `remember` that it requires, and no other option.
 pub(super) const BY_ID: OnceOptions = OnceOptions {
     name: RunName::Id,
     at_ms: None,
-    remember_s: None,
+    remember_s: Some(3600),
     wait_s: None,
     lease_s: None,
     work_budget_s: None,
@@ -90,12 +90,10 @@ impl OnceOptions {
         self.wait_s.or_else(|| self.per_s()?.try_into().ok())
     }
 
-    fn expected_remember_s(&self) -> u64 {
-        match (self.remember_s, self.per_s()) {
-            (Some(seconds), _) => seconds.into(),
-            (None, Some(per_s)) => (2 * per_s).clamp(300, STICKY_SECONDS_MAX.into()),
-            (None, None) => 86_400,
-        }
+    /// Returns how long the record lasts, or `None` if the call must be refused.
+    fn expected_remember_s(&self) -> Option<u64> {
+        let default = |per_s: u64| (2 * per_s).clamp(300, STICKY_SECONDS_MAX.into());
+        self.remember_s.map(u64::from).or(self.per_s().map(default))
     }
 
     /// Checks a `u`. The client read its wall clock at some Unix time within `began`.
@@ -107,7 +105,9 @@ impl OnceOptions {
         if self.until_stopped && run.step == RunStep::Finish {
             return Err("it recorded work that was cancelled or had lost its lock".into());
         }
-        let remember_s = self.expected_remember_s();
+        let remember_s = self
+            .expected_remember_s()
+            .ok_or("it accepted an id without `remember`")?;
         if run.remember.seconds().map(u64::from) != Some(remember_s) {
             return Err(format!("its record should last for {remember_s} s: {run:?}").into());
         }

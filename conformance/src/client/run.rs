@@ -80,7 +80,7 @@ pub async fn run_cases(
 
 /// Returns the verdict of a case, and all that happened in its last try.
 async fn judge(case: &'static Case, run: &Run) -> io::Result<(Verdict, Vec<String>)> {
-    // The first adapters did not know `release_token` either.
+    // An adapter of level 1 need not know `release_token`.
     let is_new = case.level() >= Level::Two || case.uses("release_token");
     if is_new && is_level_1(run).await? {
         return Ok((Verdict::NotRun("the client sends no hello"), Vec::new()));

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use wire::{
-    Cause, Claim, Key, Label, Limit, Owner, Reply, Request, RunStep, StickForm, StickyLease, Token,
+    Claim, Key, Label, Limit, Owner, Reply, Request, RunStep, StickForm, StickyLease, Token,
 };
 
 use super::event::{Failure, SessionId};
@@ -111,7 +111,6 @@ impl StickyCall {
                 is_right.then_some((frame, stick.owner))
             }
             (Request::Stick(stick), Task::Release { .. }) => {
-                // A released server applies the lease and the label, as in a renewal.
                 let is_right = StickForm::of(stick.short) == StickForm::LookUp
                     && (stick.holder.as_str(), stick.lease) == (HOLDER, Some(sticky_lease(1)))
                     && stick.label.is_none();
@@ -144,7 +143,6 @@ impl StickyCall {
         };
         match found {
             Verdict::Holds { token, .. } if given.is_none_or(|it| it == token) => Some(Some(token)),
-            Verdict::Denied(Cause::Forbidden) => Some(given),
             _ => None,
         }
     }

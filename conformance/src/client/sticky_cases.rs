@@ -27,7 +27,6 @@ const ONCE: Task = once(false, false, false);
 
 pub(super) const fn once(at_most_once: bool, retry_failed: bool, fails: bool) -> Task {
     Task::Once(OnceOptions {
-        remember_s: Some(3600),
         wait_s: Some(WAIT_S),
         at_most_once,
         retry_failed,
@@ -203,20 +202,15 @@ pub(super) const CASES: &[Case] = &[
         ],
     },
     Case {
-        name: "3/sticky-release-without-a-look-up",
-        duty: "A release by name needs only the right `release`, even if a look-up needs more.",
+        name: "3/sticky-release-forbidden",
+        duty: "A release by name that gets `b forbidden` fails as forbidden.",
         nodes: &[Single],
         steps: &[
-            Sticky("a", Task::Release { token: None }),
-            Finds("a", Denied(Cause::Forbidden)),
+            Sticky("a", Task::Release { token: Some(7) }),
+            Finds("a", holds(7)),
             Sends("a", Unstick, 1),
-            Replies("a", Unstuck(true)),
-            says("a", &[Released]),
-            Sticky("b", Task::Release { token: Some(7) }),
-            Finds("b", Denied(Cause::Forbidden)),
-            Sends("b", Unstick, 1),
-            Replies("b", Denied(Cause::Forbidden)),
-            says("b", &[Forbidden]),
+            Replies("a", Denied(Cause::Forbidden)),
+            says("a", &[Forbidden]),
         ],
     },
     Case {

@@ -75,7 +75,6 @@ pub(super) enum Bug {
     LookUpExtends,
     IgnoresFoundToken,
     ReleasesAfterEnded,
-    NeedsLookUp,
     WorksBeforeBegin,
     ReleasesBeforeFinish,
     IgnoresRecord,

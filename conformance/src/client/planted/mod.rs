@@ -124,7 +124,7 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/sticky-renewal-and-release", Bug::IgnoresFoundToken, "after its look-up"),
     ("3/sticky-release-finds-nothing", Bug::DropsToken, "do not match"),
     ("3/sticky-release-finds-nothing", Bug::ReleasesAfterEnded, "after its look-up"),
-    ("3/sticky-release-without-a-look-up", Bug::NeedsLookUp, "ended before it sent Unstick"),
+    ("3/sticky-release-forbidden", Bug::ForbiddenAsBusy, "said Busy"),
     ("3/sticky-below-level-3", Bug::IgnoresMissingLevel, "bad_op at level 2"),
     ("3/once-runs", Bug::WorksBeforeBegin, "it did the work"),
     ("3/once-runs", Bug::ReleasesBeforeFinish, "released"),
@@ -151,11 +151,10 @@ const PLANTED: &[(&str, Bug, &str)] = &[
 ];
 
 /// The bugs that only a client with look-ups can have.
-const IN_LOOK_UPS: [Bug; 4] = [
+const IN_LOOK_UPS: [Bug; 3] = [
     Bug::LookUpExtends,
     Bug::IgnoresFoundToken,
     Bug::ReleasesAfterEnded,
-    Bug::NeedsLookUp,
 ];
 
 /// Returns the cases that levels 2 to 4 add, and those about dead connections.

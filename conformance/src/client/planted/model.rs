@@ -21,7 +21,7 @@ use crate::client::event::{Event, SessionId};
 pub(super) enum Forms {
     #[default]
     All,
-    /// As in release 0.2.0: an acquire begins with a renewal, and a release with its `x`.
+    /// An acquire begins with a renewal, and a release with its `x`.
     RenewAndConvert,
 }
 

@@ -231,7 +231,7 @@ impl Model {
         true
     }
 
-    fn forbidden(&self) -> &'static str {
+    pub(super) fn forbidden(&self) -> &'static str {
         if self.has(Bug::ForbiddenAsBusy) {
             "busy"
         } else {

@@ -178,11 +178,6 @@ impl Model {
                     job.told["token"] = token.to_string().into();
                 }
             }
-            Reply::Refused { cause, .. } if *cause == Cause::Forbidden => {
-                if self.has(Bug::NeedsLookUp) {
-                    self.end(job, "forbidden", json!({}));
-                }
-            }
             _ if self.has(Bug::ReleasesAfterEnded) => {}
             _ => self.end(job, "not_current", json!({})),
         }
@@ -200,7 +195,7 @@ impl Model {
             _ => {
                 self.give_back(job);
                 let outcome = if cause == Cause::Forbidden {
-                    "forbidden"
+                    self.forbidden()
                 } else {
                     "busy"
                 };
