@@ -76,8 +76,7 @@ server_library() {
         echo "none for $*"
 }
 
-# For the parts that update a cluster: the next version, and the oldest and newest release from which a rolling
-# upgrade is promised.
+# For the parts that update a cluster: the next version, and the last release.
 part_other_versions() {
     run tests/it/next_version/build
     optional "the history of the repository" tests/it/released_version/build
@@ -504,7 +503,7 @@ part_recipes() {
     install /usr/share/zoneinfo/UTC tzdata
     python_tools django django==5.2.20 'psycopg[binary]==3.3.11'
     # Last, because the tests run in its Python.
-    python_tools boto3 boto3==1.43.11
+    python_tools boto3 boto3==1.43.11 confluent-kafka==2.16.2
     run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents
 }
 

@@ -125,7 +125,9 @@ impl Leader {
             encode_reply(&self.announcement, &mut session.output);
             self.answered.push(number);
         }
-        while let Decode::Complete(request, length) = decode_request(rest, ticketing_wire::Level::One) {
+        while let Decode::Complete(request, length) =
+            decode_request(rest, ticketing_wire::Level::One)
+        {
             self.batch.extend_from_slice(&rest[..length]);
             rest = &rest[length..];
             self.locks.decide(number, request, |number, reply| {

@@ -57,3 +57,5 @@ pub const MESSAGE: &str = "message";
 pub const UNKNOWN_ATTRIBUTE: &str = "unknown_attribute";
 /// A value of [`CAUSE`]: an attribute is invalid, or does not go with its request.
 pub const BAD_ATTRIBUTE: &str = "bad_attribute";
+/// A value of [`CAUSE`]: a caller whose clock is behind would repeat a forgotten run.
+pub const SLOW_CLOCK: &str = "slow_clock";
