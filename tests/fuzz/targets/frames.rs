@@ -9,10 +9,11 @@ mod naive2;
 
 use libfuzzer_sys::fuzz_target;
 use naive::{Frame, Read};
-use wire::{Decode, Reply, Request};
+use wire::{Decode, Level, Reply, Request};
 
 fuzz_target!(|input: &[u8]| {
-    compare(input, naive::REQUESTS, wire::decode_request, check_request);
+    let decode_request = |bytes: &[u8]| wire::decode_request(bytes, Level::One);
+    compare(input, naive::REQUESTS, decode_request, check_request);
     compare(input, naive::REPLIES, wire::decode_reply, check_reply);
     level2::compare(input);
     level3::compare(input);
@@ -29,6 +30,10 @@ fn compare<T: std::fmt::Debug>(
     loop {
         let rest = naive::after_keep_alives(input);
         let keep_alives = input.len() - rest.len();
+        // A reply is decoded at any level. The other readers compare those of the higher ones.
+        if ops == naive::REPLIES && rest.first().is_some_and(|op| b"HgbkdhSU".contains(op)) {
+            return;
+        }
         match (decode(input), naive::read(rest, ops)) {
             (Decode::Complete(value, bytes), Read::Frame(frame)) => {
                 assert_eq!(check(&value, &frame), [""; 0], "{value:?}, {frame:?}");
@@ -80,6 +85,8 @@ fn check_request(request: &Request, frame: &Frame<'_>) -> Vec<&'static str> {
             assert_eq!((frame.op, frame.number(0)), (b'R', release.token.get()));
             assert_eq!(release.key.as_bytes(), frame.body);
         }
+        Request::Hello => assert_eq!(whole(frame), b"R\0\0\0\0\0\0\0\0\0level2\n"),
+        other => panic!("{other:?} at level 1"),
     }
     frame.request_faults()
 }
@@ -97,6 +104,7 @@ fn check_reply(reply: &Reply, frame: &Frame<'_>) -> Vec<&'static str> {
         Reply::Moved(address) => (b'M', vec![], address.as_bytes()),
         Reply::Leader(address) => (b'L', vec![], address.as_bytes()),
         Reply::Error(reason) => (b'E', vec![], reason.as_str().as_bytes()),
+        other => panic!("{other:?} for an op of level 1"),
     };
     assert_eq!((op, body), (frame.op, frame.body));
     let count = frame.header.len() / 8;

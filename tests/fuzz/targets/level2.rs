@@ -1,8 +1,8 @@
-//! The decoders of level 2 against the second reader, the decoders of level 1, and the encoders.
+//! The decoders of level 2 against the second reader and the encoders.
 
 use std::fmt::Debug;
 
-use wire::{Claim, Decode, Level, Reply, Request, Key, Token};
+use wire::{Claim, Decode, Key, Level, Reply, Request, Token};
 
 use crate::naive::after_keep_alives;
 use crate::naive2::{self, Fields, Message};
@@ -21,27 +21,16 @@ pub fn compare(input: &[u8]) {
 
 /// Checks the request at the front of `input`. Returns its length, if it is complete.
 fn request(input: &[u8]) -> Option<usize> {
-    let old: Decode<Request> = wire::decode_request(input).into();
-    assert_eq!(wire::decode_request(input, Level::One), old);
     let decode = |bytes: &[u8]| wire::decode_request(bytes, Level::Two);
     if !agree(input, naive2::REQUESTS, decode, request_fields) {
-        assert_eq!(decode(input), old);
+        assert_eq!(decode(input), wire::decode_request(input, Level::One));
     }
     round_trip(input, decode, wire::encode_request)
 }
 
 /// Checks the reply at the front of `input`. Returns its length, if it is complete.
 fn reply(input: &[u8]) -> Option<usize> {
-    let decoded = wire::decode_reply(input);
-    let frame = after_keep_alives(input);
-    if let Some(error) = naive2::ERRORS.iter().find(|error| frame.starts_with(error)) {
-        let Decode::Complete(Reply::Error(reason), _) = decoded else {
-            panic!("{decoded:?}");
-        };
-        assert_eq!(format!("E{reason}\n").as_bytes(), *error);
-    } else if !agree(input, naive2::REPLIES, wire::decode_reply, reply_fields) {
-        assert_eq!(decoded, wire::decode_reply(input).into());
-    }
+    agree(input, naive2::REPLIES, wire::decode_reply, reply_fields);
     round_trip(input, wire::decode_reply, wire::encode_reply)
 }
 
@@ -66,9 +55,9 @@ fn agree<T>(
         Decode::Refused(reason) => Message::Fault(reason.as_str()),
     };
     let mut other = naive2::read_message(rest, *layout);
-    // Every level above 2 counts as 2.
+    // Every level above 4 counts as 4.
     if let (b'H', Message::Frames(frames, _)) = (layout.0, &mut other) {
-        frames[0].1[0] = frames[0].1[0].min(2);
+        frames[0].1[0] = frames[0].1[0].min(4);
     }
     assert_eq!(ours, other);
     true
@@ -150,12 +139,11 @@ fn reply_fields(reply: &Reply) -> Vec<Fields> {
             holders,
             key,
         } => {
-            let count = holders.holders.len() as u64;
-            let head = frame(b'h', &[owner.0, holders.version.0, count], key);
-            let each = holders.holders.iter().map(|holder| {
-                let label = holder.label.as_str().into();
-                (b'e', vec![holder.token.get().into()], Vec::new(), label)
-            });
+            let count = holders.len() as u64;
+            let head = frame(b'h', &[owner.0, holders.version().0, count], key);
+            let each = holders
+                .iter()
+                .map(|(token, label)| (b'e', vec![token.get().into()], Vec::new(), label.into()));
             return [head].into_iter().chain(each).collect();
         }
         other => panic!("{other:?} for an op of level 2"),

@@ -8,7 +8,7 @@ use crate::naive::after_keep_alives;
 /// Reads `input` as requests and as replies, until one is incomplete or refused.
 pub fn compare(input: &[u8]) {
     let request = |bytes: &[u8]| wire::envelope::decode_request(bytes, Level::Four);
-    let bare = |bytes: &[u8]| wire::decode_request(bytes, wire::Level::Three);
+    let bare = |bytes: &[u8]| wire::decode_request(bytes, Level::Three);
     read_all(input, request, bare, wire::envelope::encode_request);
     read_all(
         input,

@@ -15,8 +15,8 @@ pub const REPLIES: &[(u8, usize)] = &[
     (b'E', 0),
 ];
 
-/// The reasons of section 4.
-const REASONS: [&str; 8] = [
+/// The reasons of sections 4, 10 and 11.
+const REASONS: [&str; 12] = [
     "bad_op",
     "bad_request",
     "bad_lease",
@@ -25,6 +25,10 @@ const REASONS: [&str; 8] = [
     "auth_failed",
     "no_leader",
     "not_active",
+    "bad_limit",
+    "bad_claim",
+    "bad_label",
+    "bad_holder",
 ];
 
 /// The result of reading from the front of the input.

@@ -19,14 +19,6 @@ pub const REPLIES: &[(u8, &[usize])] = &[
 ];
 const HOLDER: (u8, &[usize]) = (b'e', &[8]);
 
-/// The reasons that levels 2 and 3 add, as frames.
-pub const ERRORS: [&[u8]; 4] = [
-    b"Ebad_limit\n",
-    b"Ebad_claim\n",
-    b"Ebad_label\n",
-    b"Ebad_holder\n",
-];
-
 /// A frame with valid fields: its op, the numbers in its header, its key and its label.
 pub type Fields = (u8, Vec<u128>, Vec<u8>, Vec<u8>);
 
@@ -113,7 +105,7 @@ fn first_fault((op, numbers, key, label): &Fields) -> Option<&'static str> {
         // There is no level 0, and no grant has the token 0.
         b'H' | b'g' | b'e' if numbers[0] == 0 => "bad_request",
         b'H' if !key.is_empty() => "bad_request",
-        b'b' if outside(1, 1, 7) => "bad_request",
+        b'b' if outside(1, 1, 10) => "bad_request",
         b'd' if outside(1, 0, 1) => "bad_request",
         b'h' if outside(2, 0, 1024) => "bad_request",
         _ if !b"He".contains(op) && !as_key.key_faults().is_empty() => "bad_key",

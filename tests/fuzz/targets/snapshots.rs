@@ -6,7 +6,7 @@ use std::sync::Arc;
 use engine::lock_table::{Batch, Command, Lock, LockTable, RunCommand, StickCommand};
 use libfuzzer_sys::fuzz_target;
 use support::format_version::{VERSION_MAX, VERSION_MIN};
-use wire::{Lease, Label, RunStep, StickyLease};
+use wire::{Label, Lease, RunStep, StickyLease};
 
 fuzz_target!(|input: &[u8]| {
     for version in VERSION_MIN..=VERSION_MAX {
