@@ -27,6 +27,7 @@ mod renewal;
 mod schedules;
 mod sharing;
 mod shell_lines;
+mod shutdown;
 mod signals;
 mod skewed_hosts;
 mod slips;

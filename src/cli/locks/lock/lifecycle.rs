@@ -9,6 +9,7 @@
 //!   the shell of `-c` dies at once. Waiting is safe, because the end of the lease cuts it short;
 //! - when the lease is about to end the command gets TERM, and KILL when its time for an end is
 //!   over; its own exit code is replaced by [`EXIT_LEASE_OVER`];
+//! - halfway to any KILL, no member is [shielded](super::shield) from its TERM any more;
 //! - a renewal moves those times, but only until the command has got that TERM, or has ended
 //!   with nothing deferred;
 //! - when the process that holds the lock is gone, everything is killed at once: no process is left
@@ -90,6 +91,8 @@ pub(super) struct Lifecycle {
     phase: CommandPhase,
     /// True if the command got TERM because the lease was about to end.
     was_stopped: bool,
+    /// Halfway to the first KILL that was scheduled.
+    shields_until: Duration,
 }
 
 impl Lifecycle {
@@ -100,6 +103,7 @@ impl Lifecycle {
             policy: *policy,
             phase: CommandPhase::Runs,
             was_stopped: false,
+            shields_until: Duration::MAX,
         }
     }
 
@@ -117,6 +121,11 @@ impl Lifecycle {
             self.phase,
             CommandPhase::ShutsDown | CommandPhase::SessionFinishes { .. }
         )
+    }
+
+    /// True while a program may shield its descendants from TERM.
+    pub(super) fn allows_shields(&self, now: Duration) -> bool {
+        now < self.shields_until
     }
 
     /// True if the command did not end by itself, but because of its lease.
@@ -144,10 +153,13 @@ impl Lifecycle {
                 Some(CommandEffect::PassOn(signal))
             }
             (CommandEvent::Ended(code), CommandPhase::Runs) => {
-                self.others_finish(code, self.kill_time(now))
+                let until = self.kill_time(now);
+                self.limit_shields(now, until);
+                self.others_finish(code, until)
             }
             (CommandEvent::Ended(code), CommandPhase::ShutsDown) => {
                 let until = self.kill_time(now);
+                self.limit_shields(now, until);
                 self.phase = CommandPhase::SessionFinishes { code, until };
                 None
             }
@@ -190,6 +202,10 @@ impl Lifecycle {
         (self.schedule).map_or(until, |schedule| until.min(schedule.kill))
     }
 
+    fn limit_shields(&mut self, now: Duration, kill: Duration) {
+        self.shields_until = self.shields_until.min((now + kill) / 2);
+    }
+
     fn others_finish(&mut self, code: u8, until: Duration) -> Option<CommandEffect> {
         self.phase = CommandPhase::OthersFinish { code, until };
         None
@@ -203,6 +219,7 @@ impl Lifecycle {
         (now >= schedule.term).then(|| {
             self.phase = CommandPhase::Terminating;
             self.was_stopped = true;
+            self.limit_shields(now, schedule.kill);
             CommandEffect::Terminate
         })
     }
@@ -266,6 +283,24 @@ mod tests {
             ),
         ];
         check(lifecycle(OnLeaseEnd::Term), &story);
+    }
+
+    #[test]
+    fn shields_end_halfway_to_kill_and_last_while_none_is_scheduled() {
+        let term = (1_000, CommandEvent::Signal(Signal::TERM));
+        for (story, end) in [
+            (&[term][..], None),
+            (&[term, (2_000, CommandEvent::Ended(143))], Some(4_500)),
+            (&[(2_000, CommandEvent::Ended(0)), term], Some(4_500)),
+            (&[term, (24_500, CommandEvent::Tick)], Some(27_000)),
+        ] {
+            let mut lifecycle = lifecycle(OnLeaseEnd::Term);
+            for &(at, event) in story {
+                lifecycle.step(ms(at), event);
+            }
+            let found = (0..30_000).find(|&at| !lifecycle.allows_shields(ms(at)));
+            assert_eq!(found, end, "{story:?}");
+        }
     }
 
     #[test]

@@ -31,6 +31,7 @@ mod process_table;
 mod process_tree;
 mod sessions;
 mod shell;
+mod shield;
 mod stop_signal;
 mod supervised;
 pub(in crate::cli) mod supervisor;

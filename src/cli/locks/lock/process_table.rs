@@ -44,6 +44,8 @@ pub(super) struct Process {
     pub(super) name: String,
     /// True if it ignores INT and QUIT, as it does if a script started it with `&`.
     pub(super) ignores_keys: bool,
+    /// True if it has a handler for TERM.
+    pub(super) catches_term: bool,
     /// True if it is the supervisor of a `lock` or `once`.
     pub(super) is_supervisor: bool,
 }
@@ -152,6 +154,7 @@ fn read_child(parent: &Process, pid: Pid) -> Option<Process> {
             has_terminal: false,
             name: HIDDEN_NAME.to_owned(),
             ignores_keys: false,
+            catches_term: false,
             is_supervisor: false,
         })
     })
@@ -171,6 +174,12 @@ pub(super) fn read_process(pid: Pid) -> Option<Process> {
     parse(&fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?)
 }
 
+/// Returns the file name of a process's executable, if this process may see it.
+pub(super) fn executable(pid: Pid) -> Option<String> {
+    let path = fs::read_link(format!("/proc/{}/exe", pid.as_raw_nonzero())).ok()?;
+    Some(path.file_name()?.to_string_lossy().into_owned())
+}
+
 /// Reads `/proc/PID/stat`: the id, the name in brackets, the state, then numbers.
 fn parse(stat: &[u8]) -> Option<Process> {
     // The name may contain anything, brackets as well.
@@ -187,10 +196,12 @@ fn parse(stat: &[u8]) -> Option<Process> {
     let [state, parent, group, session, ..] = fields[..] else {
         return None;
     };
-    // In proc(5), the state is field 3, the terminal 7, the threads 20, and the ignored signals 33.
+    // In proc(5), the state is field 3, the terminal 7, the threads 20, the ignored signals 33, and
+    // the caught ones 34.
     let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-    let [terminal, threads, ignored] = [7, 20, 33].map(|field| number(field).unwrap_or_default());
-    let is_ignored = |signal: Signal| (ignored >> (signal.as_raw() - 1)) & 1 == 1;
+    let [terminal, threads, ignored, caught] =
+        [7, 20, 33, 34].map(|field| number(field).unwrap_or_default());
+    let has = |mask: u64, signal: Signal| (mask >> (signal.as_raw() - 1)) & 1 == 1;
     Some(Process {
         pid: pid(std::str::from_utf8(&stat[..id_end]).ok()?)?,
         parent: pid(parent),
@@ -200,7 +211,8 @@ fn parse(stat: &[u8]) -> Option<Process> {
         is_busy: matches!(state, "R" | "D"),
         has_terminal: terminal != 0,
         name: String::from_utf8_lossy(name).into_owned(),
-        ignores_keys: is_ignored(Signal::INT) && is_ignored(Signal::QUIT),
+        ignores_keys: has(ignored, Signal::INT) && has(ignored, Signal::QUIT),
+        catches_term: has(caught, Signal::TERM),
         is_supervisor: name == SUPERVISOR_NAME.to_bytes(),
     })
 }
@@ -247,7 +259,7 @@ mod tests {
         for name in ["sh", "a b", ") R 1 (", "(", "a\nb"] {
             let line = format!(
                 "42 ({name}) S 7 40 30 34817 42 4194304 100 0 0 0 0 0 0 0 20 0 1 0 555 \
-                 0 0 0 0 0 0 0 0 0 0 6 0\n"
+                 0 0 0 0 0 0 0 0 0 0 6 16384\n"
             );
             let expected = Process {
                 pid: pid(42),
@@ -259,6 +271,7 @@ mod tests {
                 has_terminal: true,
                 name: name.to_owned(),
                 ignores_keys: true,
+                catches_term: true,
                 is_supervisor: false,
             };
             assert_eq!(parse(line.as_bytes()), Some(expected), "{name:?}");

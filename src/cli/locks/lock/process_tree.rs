@@ -13,6 +13,7 @@
 //! report an end that has not come.
 //!
 //! [`sessions`](super::sessions) decides which descendants are *members*, and which are daemons.
+//! [`shield`] decides which members get their TERM later.
 //!
 //! Limits: a process that changed its user (sudo) can't be signalled by ours unless we
 //! are root; it is reported, and has to end by itself. One that is stuck in the kernel (a dead
@@ -34,6 +35,7 @@ use super::clock::SharedInstant;
 use super::leftovers::Leftovers;
 use super::process_table::{self, Poller, Process};
 use super::sessions::Sessions;
+use super::shield::{self, Delayed};
 use super::wrappers;
 use crate::cli::exit::{EXIT_FAILURE, signal_code};
 
@@ -85,6 +87,7 @@ pub(super) struct ProcessTree {
     sessions: Sessions,
     /// The sessions of its wrappers, which stay its own when a wrapper has exited.
     wrapped: Vec<Pid>,
+    delayed: Delayed,
 }
 
 impl ProcessTree {
@@ -112,6 +115,7 @@ impl ProcessTree {
             table,
             sessions: Sessions::new(own, !leads_group),
             wrapped: Vec::new(),
+            delayed: Delayed::default(),
         })
     }
 
@@ -181,16 +185,30 @@ impl ProcessTree {
         let now = self.started.elapsed();
         if self.sessions.has_abandoned_work(now, self.code != Some(0)) {
             let work = self.sessions.stop(now);
-            self.send(&work, scope, None, signal);
+            self.send_unless_shielded(work.clone(), scope, None, signal);
             self.send(&work, scope, None, Signal::CONT);
         }
     }
 
     /// Sends a signal to the members of the last reading: to the command's group in one step, so
     /// that no process that is just being started escapes, and to the others one by one.
-    pub(super) fn signal(&self, scope: Scope, signal: Signal) {
+    pub(super) fn signal(&mut self, scope: Scope, signal: Signal) {
         let group = self.own_group().filter(|_| scope != Scope::OtherSessions);
-        self.send(&self.sessions.members(), scope, group, signal);
+        self.send_unless_shielded(self.sessions.members(), scope, group, signal);
+    }
+
+    /// Sends the delayed TERM to the members that are no longer [shielded](shield), or to all of
+    /// them unless shields `are_allowed`.
+    pub(super) fn send_delayed_term(&mut self, are_allowed: bool) {
+        (self.delayed).retain(|id| test_kill_process(id) != Err(Errno::SRCH));
+        if self.delayed.is_empty() {
+            return;
+        }
+        self.read();
+        let mut shielded = self.shielded();
+        shielded.retain(|_| are_allowed);
+        let due = self.delayed.take_due(&self.sessions.members(), &shielded);
+        self.send(&due, Scope::All, None, Signal::TERM);
     }
 
     /// True if the last reading has a member in this scope.
@@ -249,6 +267,32 @@ impl ProcessTree {
             Scope::OwnSession => is_own,
             Scope::OtherSessions => !is_own,
         }
+    }
+
+    fn shielded(&self) -> Vec<Pid> {
+        shield::shielded(&self.sessions.members(), |member| {
+            shield::shields(member, || process_table::executable(member.pid))
+        })
+    }
+
+    /// Delays TERM for the shielded. Programs expect every other signal to reach all processes.
+    fn send_unless_shielded(
+        &mut self,
+        mut processes: Vec<Process>,
+        scope: Scope,
+        mut group: Option<Pid>,
+        signal: Signal,
+    ) {
+        if signal == Signal::TERM {
+            let shielded = self.shielded();
+            for process in processes.extract_if(.., |it| shielded.contains(&it.pid)) {
+                group = group.filter(|&id| process.group != Some(id));
+                if self.is_in(scope, &process) {
+                    self.delayed.add(process.pid);
+                }
+            }
+        }
+        self.send(&processes, scope, group, signal);
     }
 
     /// Signals each parent before its children. Otherwise a script could see its child die, and run

@@ -243,6 +243,8 @@ impl Supervisor {
             self.handle(CommandEvent::Ended(code));
         }
         self.processes.poll();
+        let allows_shields = self.lifecycle.allows_shields(self.started.elapsed());
+        self.processes.send_delayed_term(allows_shields);
         if self.lifecycle.has_ended() {
             self.processes
                 .stop_abandoned_work(self.scope(), self.stop_signal);

@@ -1,0 +1,92 @@
+//! A program that catches TERM leads its own shutdown, and its children get TERM later.
+
+use std::process::{Command, Stdio};
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::{A_MOMENT, Running, code, lock};
+use crate::harness::Server;
+use crate::harness::process::is_alive;
+
+/// Its trap waits for a foreground command, so it runs only if both get the signal.
+const CHILD: &str = r#"trap 'echo; echo cleaned; exit' TERM INT
+    sh -c 'echo child $$; exec sleep 600'; exec sleep 600"#;
+
+/// After TERM it reads a line, and then runs `$THEN`.
+const PARENT: &str = r#"trap 'echo; echo stopping; read line; eval "$THEN"' TERM
+    sh -c "$CHILD" & wait; wait"#;
+
+/// Times that no test reaches.
+const PATIENT: &str = "--renew --lease=250 --kill-after=100";
+
+/// Under another file name, bash stands in for a program that is no shell.
+const PROGRAM: &str = r#"./program -c "$PARENT""#;
+
+fn start(server: &Server, flags: &str, line: &str, then: &str) -> Running {
+    let dir = TempDir::new().unwrap();
+    // In a process of its own, or another test's fork could keep the file open for writing.
+    let mut copy = Command::new("sh");
+    copy.args(["-c", r#"cp "$(command -v bash)" program"#]);
+    assert!(copy.current_dir(&dir).status().unwrap().success());
+    let mut command = lock(&server.address, &Vec::from_iter(flags.split(' ')));
+    command.args(["job", "--", "sh", "-c", line]);
+    command.envs([("CHILD", CHILD), ("PARENT", PARENT), ("THEN", then)]);
+    command.current_dir(&dir).stdin(Stdio::piped());
+    let running = Running::start_in(dir, command);
+    running.said("child ");
+    running
+}
+
+#[test]
+fn the_children_get_term_when_the_program_has_exited_or_no_longer_catches_it() {
+    let server = Server::single(&[]);
+    let (first, below_shell) = (format!("exec {PROGRAM}"), format!("{PROGRAM}; exit"));
+    for (line, then, exit) in [
+        (&first, "exit 3", 3),
+        (&below_shell, "exit 3", 143),
+        (&first, "exec sh -c 'read line'", 0),
+    ] {
+        let mut running = start(&server, PATIENT, line, then);
+        running.process.signal(Signal::TERM);
+        running.said("stopping");
+        std::thread::sleep(2 * A_MOMENT);
+        assert!(is_alive(running.pid("child ")), "{line}: {then}");
+        running.process.type_in("\n");
+        running.said("cleaned");
+        if exit == 0 {
+            running.process.type_in("\n");
+        }
+        assert_eq!((running.code(), running.count("cleaned")), (exit, 1));
+    }
+}
+
+#[test]
+fn halfway_to_kill_the_children_get_term_although_the_program_waits() {
+    let server = Server::single(&[]);
+    let flags = "--renew --lease=250 --max-hold=12 --kill-after=6";
+    let mut running = start(&server, flags, &format!("exec {PROGRAM}"), "");
+    assert_eq!(running.code(), code::LEASE_OVER);
+    let log = running.process.log();
+    let lines = log
+        .lines()
+        .filter(|it| ["stopping", "cleaned"].contains(it));
+    assert_eq!(Vec::from_iter(lines), ["stopping", "cleaned"]);
+}
+
+#[test]
+fn a_shell_shields_nothing_and_no_other_signal_is_delayed() {
+    let server = Server::single(&[]);
+    let foreground = r#"exec ./program -c 'trap : TERM INT; sh -c "$CHILD"; read line'"#;
+    for (flags, line, signal) in [
+        ("", r#"exec bash -c "$PARENT""#, Signal::TERM),
+        ("", foreground, Signal::INT),
+        (" --signal=INT", foreground, Signal::TERM),
+    ] {
+        let mut running = start(&server, &format!("{PATIENT}{flags}"), line, "exit");
+        running.process.signal(signal);
+        running.said("cleaned");
+        running.process.type_in("\n");
+        assert_eq!(running.code(), 0, "{line}");
+    }
+}
