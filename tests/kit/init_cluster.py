@@ -22,7 +22,7 @@ def sourced(script: Path) -> dict[str, str]:
 
 
 class InitCluster(Single):
-    """Three nodes, each with only its folder and a data directory. The flags are those of `init`."""
+    """Three nodes, each with only its folder and a data directory, which bootstrap by themselves. The flags are those of `init`."""
 
     def __init__(self, *flags: str) -> None:
         super().__init__(count=3)
@@ -44,5 +44,6 @@ class InitCluster(Single):
 
     def command(self, index: int) -> list[str]:
         # Read at each start, as systemd does, so that a test can edit the file.
-        settings = {"DATA_DIR": str(self.data(index))} | variables((self.node(index) / "ticketing.env").read_text())
+        settings = {"DATA_DIR": str(self.data(index)), "CLUSTER_BOOTSTRAP": "auto"}
+        settings |= variables((self.node(index) / "ticketing.env").read_text())
         return ["env", f"--chdir={self.node(index)}", *map("=".join, settings.items()), str(self.binary()), "serve"]

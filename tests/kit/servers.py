@@ -197,7 +197,7 @@ class Single(Servers):
 
 
 class Cluster(Single):
-    """Nodes with default settings but for the flags. They dial each other at `peer_host`."""
+    """Nodes that bootstrap by themselves, with default settings but for the flags. They dial each other at `peer_host`."""
 
     def __init__(self, *flags: str, count: int = 3, http: bool = False, peer_host: str = "127.0.0.1") -> None:
         super().__init__(*flags, count=count, http=http)
@@ -205,4 +205,4 @@ class Cluster(Single):
 
     def command(self, index: int) -> list[str]:
         own = [f"--cluster-self={self.addresses[index]}", f"--data-dir={index}"]
-        return [*super().command(index), f"--cluster-peers={self.peers}", *own]
+        return [*super().command(index), f"--cluster-peers={self.peers}", "--cluster-bootstrap=auto", *own]

@@ -89,6 +89,7 @@ impl Node {
             .arg(self.disk.data_dir())
             .env("AUTH_TOKEN_FILE", &settings.tokens.of_nodes)
             .env("CLUSTER_SECRET", CLUSTER_SECRET)
+            .env("CLUSTER_BOOTSTRAP", "auto")
             .env("CLUSTER_REPLACE_AFTER", "0")
             // A node that rebuilt itself would hide that a crash had damaged its data.
             .env("CLUSTER_REBUILD", "never")

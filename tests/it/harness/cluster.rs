@@ -254,8 +254,8 @@ pub(crate) fn steady_timers() -> [(String, String); 2] {
     timers.map(|(name, time)| (name.to_owned(), time.as_millis().to_string()))
 }
 
-/// A cluster of server processes with default settings, except that replacements do not wait, and
-/// that the election timeout is [`STEADY`] unless a flag sets it.
+/// A cluster of server processes with default settings, except that it bootstraps by itself, that
+/// replacements do not wait, and that the election timeout is [`STEADY`] unless a flag sets it.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     /// Its nodes, in the order of the peer list.
@@ -313,6 +313,7 @@ impl Cluster {
             if !flags.contains(&DEFAULT_TIMERS[0]) {
                 environment.extend(steady_timers());
             }
+            environment.push(("CLUSTER_BOOTSTRAP".to_owned(), "auto".to_owned()));
             environment.push(("CLUSTER_REPLACE_AFTER".to_owned(), "0".to_owned()));
             // A node that rebuilt itself would hide that a crash had damaged its data.
             environment.push(("CLUSTER_REBUILD".to_owned(), "never".to_owned()));

@@ -269,6 +269,7 @@ fn start_node(
             "--cluster-self",
             &addresses[number],
         ])
+        .arg("--cluster-bootstrap=auto")
         .args(http.map(|address| format!("--http-bind={address}")))
         .arg("--data-dir")
         .arg(data)
