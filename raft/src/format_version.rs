@@ -24,6 +24,8 @@
 //! A new cluster has no earlier build to roll back to. Its first leader proposes the switch before
 //! its activation, so the first client already gets the newest protocol level.
 //!
+//! The switch to [`ORDERED_RUNS`] waits for no rollback either, because `once` fails until then.
+//!
 //! # Why no build misreads anything
 //!
 //! The switch is an entry that every build can read, and it comes first everywhere. Nothing below
@@ -86,6 +88,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use support::format_version::ORDERED_RUNS;
 use tokio::time::Instant;
 
 /// Most nodes whose announcements are remembered. A cluster has a handful of members.
@@ -182,9 +185,13 @@ impl Upgrade {
             _ => now,
         };
         self.read_by_all = Some((version, since));
-        let is_time = now.duration_since(since) >= self.downgrade_period;
-        let all_are_there = members.iter().all(|member| member.is_there);
-        (is_time && all_are_there).then_some(version)
+        if !members.iter().all(|member| member.is_there) {
+            None
+        } else if now.duration_since(since) >= self.downgrade_period {
+            Some(version)
+        } else {
+            (written < ORDERED_RUNS && version >= ORDERED_RUNS).then_some(ORDERED_RUNS)
+        }
     }
 
     /// Begins anew: this node does not lead.
@@ -244,6 +251,25 @@ mod tests {
         assert_eq!(upgrade.look(start + PERIOD, 1, &new), None);
         assert_eq!(upgrade.look(start + PERIOD * 2, 1, &new), Some(2));
         assert_eq!(upgrade.look(start + PERIOD * 2, 2, &new), None, "done");
+    }
+
+    #[test]
+    fn only_the_switch_that_once_needs_has_no_rollback_window() {
+        let down = MemberVersion {
+            is_there: false,
+            ..member(5)
+        };
+        for (written, members, expected) in [
+            (1, [member(5), member(5)], Some(5)),
+            (4, [member(5), member(6)], Some(5)),
+            (4, [member(6), member(6)], Some(5)),
+            (5, [member(6), member(6)], None),
+            (3, [member(5), member(4)], None),
+            (4, [member(5), down], None),
+        ] {
+            let found = Upgrade::new(PERIOD).look(Instant::now(), written, &members);
+            assert_eq!(found, expected, "{written} {members:?}");
+        }
     }
 
     #[test]

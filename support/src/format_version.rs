@@ -16,6 +16,18 @@ pub const VERSION_MAX: u8 = 5;
 /// node can join any cluster.
 pub const VERSION_MIN: u8 = 1;
 
+/// Adds claims, renewal, labels, shared locks and tunnels between nodes: protocol level 2.
+pub const CLAIMS: u8 = 2;
+
+/// Adds sticky grants and the records of runs, which are protocol level 3, and fillers in the log.
+pub const STICKY: u8 = 3;
+
+/// Adds the state of jobs, slots and the reserve of places: protocol level 4.
+pub const JOBS: u8 = 4;
+
+/// Adds the order of runs, peeks and the reasons of failures. `once` needs it.
+pub const ORDERED_RUNS: u8 = 5;
+
 /// The version in which a node writes. It never goes back. Handles share it.
 #[derive(Clone, Debug)]
 pub struct WrittenVersion(Arc<AtomicU8>);

@@ -28,9 +28,6 @@ use super::segment::Segment;
 /// The length of a padding record.
 pub(crate) const RECORD_BYTES: usize = HEADER_BYTES + 8;
 
-/// The first format version that has fillers.
-const FILLER_VERSION: u8 = 3;
-
 /// The end of the whole records in a segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct End {
@@ -66,7 +63,10 @@ pub(crate) fn fill_in_version(
     version: u8,
 ) -> End {
     let gap = next_block(segment, end.offset, block_bytes) - end.offset as usize;
-    if version < FILLER_VERSION || gap < RECORD_BYTES || !gap.is_multiple_of(ALIGNMENT) {
+    if version < support::format_version::STICKY
+        || gap < RECORD_BYTES
+        || !gap.is_multiple_of(ALIGNMENT)
+    {
         return fill(out, segment, end, block_bytes);
     }
     let header = RecordHeader {

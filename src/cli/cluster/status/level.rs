@@ -1,6 +1,6 @@
 //! The lines about the protocol level, and about what delays the next format version.
 
-use support::format_version::VERSION_MAX;
+use support::format_version::{ORDERED_RUNS, VERSION_MAX};
 
 use super::silence::is_silent;
 use crate::admin::{MemberStatus, NodeStatus};
@@ -12,7 +12,6 @@ const ROLLBACK_WINDOW: [&str; 2] = [
 
 /// Returns the lines for the node that serves. Only it knows what every member can read.
 pub(super) fn lines(serving: &NodeStatus) -> Vec<String> {
-    // Older servers do not report a level.
     let level = format!("protocol level {}", serving.protocol_level.unwrap_or(1));
     let (Some(written), Some(members)) = (serving.format_version_written, &serving.members) else {
         return vec![level];
@@ -25,7 +24,7 @@ pub(super) fn lines(serving: &NodeStatus) -> Vec<String> {
     };
     let obstacles = members.iter().flat_map(|it| obstacle(it, serving, next));
     let mut reasons = Vec::from_iter(obstacles);
-    if reasons.is_empty() {
+    if reasons.is_empty() && written >= ORDERED_RUNS {
         reasons = ROLLBACK_WINDOW.map(str::to_owned).into();
     }
     let heading = format!("{level}, format version {written}: not switched to {next} yet");
