@@ -7,6 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use support::format_version::{CLAIMS, JOBS, STICKY};
 use wire::Level;
 
 use crate::lock_table::{Applied, Lock, Stamp};
@@ -41,10 +42,10 @@ pub enum Feed {
 /// Returns the level of the protocol whose requests a log of this format version takes.
 pub fn level_of(format_version: u8) -> Level {
     match format_version {
-        ..2 => Level::One,
-        2 => Level::Two,
-        3 => Level::Three,
-        4.. => Level::Four,
+        ..CLAIMS => Level::One,
+        CLAIMS => Level::Two,
+        STICKY => Level::Three,
+        JOBS.. => Level::Four,
     }
 }
 

@@ -1,5 +1,5 @@
-//! The coordinator's part in the state of jobs. The lock table keeps that state, and no decision
-//! depends on it, so there is no mirror: this module translates between attributes and commands.
+//! The coordinator's part in the state of jobs. The lock table keeps that state, and there is no
+//! mirror of it: this module translates between attributes and commands.
 
 use wire::{Attributes, GRACE_SECONDS_DEFAULT, Key, Level, TIME_MAX, name};
 

@@ -85,6 +85,7 @@ mod replacements;
 mod run_warnings;
 mod serving;
 mod sessions;
+mod slow_clock;
 mod step;
 mod sticky;
 #[cfg(test)]
@@ -96,6 +97,7 @@ mod watches;
 use std::iter::repeat_n;
 use std::sync::Arc;
 
+use support::format_version::ORDERED_RUNS;
 use wire::{Envelope, Key, Level, Reason, Reply, Request, Token};
 
 use crate::feed::{Activation, LeaderEpoch, Status};
@@ -201,7 +203,7 @@ impl Coordinator {
                 step.named(session, reply);
             }
             Event::FormatVersion(version) => {
-                self.takes_extras |= version >= 5;
+                self.takes_extras |= version >= ORDERED_RUNS;
                 self.raise_level(crate::level_of(version), effects);
             }
             Event::InputEnded { session, last } => self.input_ended(now, session, last, effects),

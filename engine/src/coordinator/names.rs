@@ -144,7 +144,7 @@ impl Serving {
         } else {
             return None;
         };
-        // Released clients expect no other refusal of a convert. They start over, as all do.
+        // Clients expect no other refusal of a convert. They start over, as all do.
         Some(demand.short.map_or(cause, |_| Cause::Ended))
     }
 

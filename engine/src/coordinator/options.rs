@@ -4,7 +4,8 @@
 //! the attributes that it uses, and whatever is left over refuses the request.
 //!
 //! Handles: *a finished run that is repeated because its finish was refused.* So `reason` and
-//! `retry` are ignored after a success, and a reason is cleaned instead of checked.
+//! `retry` are ignored after a success, and a reason is cleaned instead of checked, and dropped
+//! if the log cannot hold it yet.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -22,6 +23,10 @@ use crate::lock_table::{RunExtras, Tick, WallTime};
 
 /// The maximum length of a refusal's message, which may quote the client's text.
 const MESSAGE_BYTES_MAX: usize = 400;
+
+const NOT_SWITCHED: &str = "this run needs format version 5, and the cluster cannot switch to it \
+    while a member is down or runs an older release. `ticketing status` names that member: start, \
+    upgrade or remove it";
 
 /// The flags of a request. All are false if it has no attribute.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,19 +67,19 @@ pub struct ScheduledCall {
     pub at: Option<u64>,
 }
 
-/// The `cause` and `message` with which an attribute is refused.
+/// The `cause` and `message` with which a request is refused for its attributes.
 #[derive(Debug)]
 pub struct AttributeRefusal(Attributes);
 
 impl AttributeRefusal {
     /// Refuses the attribute `name` as invalid.
     pub fn bad(name: &str, problem: impl Display) -> Self {
-        Self::new(BAD_ATTRIBUTE, name, problem)
+        Self::new(BAD_ATTRIBUTE, &format!("{name}: {problem}"))
     }
 
-    fn new(cause: &str, name: &str, problem: impl Display) -> Self {
+    pub(super) fn new(cause: &str, message: &str) -> Self {
         // Clients print the message.
-        let message = format!("{name}: {problem}").replace(char::is_control, " ");
+        let message = message.replace(char::is_control, " ");
         let message = &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)];
         let attributes = Attributes::default().with(CAUSE, cause);
         Self(attributes.with(MESSAGE, message))
@@ -95,7 +100,10 @@ impl AttributeRefusal {
             NOW => "a schedule or tick",
             SCHEDULE => "step 1 of a run",
             TZ | AT => "a schedule",
-            _ => return Self::new(UNKNOWN_ATTRIBUTE, name, "this server has no such attribute"),
+            _ => {
+                let message = format!("{name}: this server has no such attribute");
+                return Self::new(UNKNOWN_ATTRIBUTE, &message);
+            }
         };
         Self::bad(name, format_args!("it goes only with {place}"))
     }
@@ -132,14 +140,11 @@ impl Options {
         if !request.attributes.is_empty() {
             options.read(request)?;
         }
-        // A server before 0.4.0 refuses them alike, so clients need one fallback for both.
-        if !takes_extras && options.extras != *RunExtras::NONE {
-            let problem = "they need format version 5, which this cluster has not switched to yet";
-            return Err(AttributeRefusal::new(
-                UNKNOWN_ATTRIBUTE,
-                "tick, peek and reason",
-                problem,
-            ));
+        if !takes_extras {
+            options.extras.reason = None;
+            if options.extras != *RunExtras::NONE {
+                return Err(AttributeRefusal::new(UNKNOWN_ATTRIBUTE, NOT_SWITCHED));
+            }
         }
         Ok(options)
     }

@@ -179,8 +179,15 @@ impl Serving {
                 self.end_grant(&key, token, step);
                 return;
             }
-            (RequestKind::Sticky(request), outcome) => {
+            (RequestKind::Sticky(mut request), outcome) => {
+                if request.passes_clock_check(&outcome) {
+                    let kind = RequestKind::Sticky(request);
+                    return self.pending.push_back(TableRequest { key, kind });
+                }
+                let refusal = request.slow_clock_refusal(&outcome);
+                let refusal = refusal.map(|refusal| refusal.reply(request.owner, &key));
                 let reply = self.sticky_decided(key, &request, outcome, stamp, step);
+                let reply = refusal.unwrap_or(reply);
                 return self.leave_lane(request.session, reply, step);
             }
             (RequestKind::Retire, Outcome::Retired(_)) => {

@@ -21,7 +21,7 @@ pub(super) struct CallTiming {
     /// How far the caller's clock is ahead of the leader's, if that is too far.
     clock_ahead: Option<u64>,
     /// How far it is behind, if that is too far.
-    clock_behind: Option<u64>,
+    pub(super) clock_behind: Option<u64>,
     /// How far the run's tick is ahead of the leader's clock, if that is too far.
     tick_ahead: Option<u64>,
     /// How long after its tick the call came, if that is more than the grace.
@@ -96,7 +96,7 @@ impl CallTiming {
 }
 
 /// Formats a duration in one unit, rounded to the nearest.
-fn span(seconds: u64) -> String {
+pub(super) fn span(seconds: u64) -> String {
     let (unit, name) = match seconds {
         0..120 => (1, "seconds"),
         120..7_200 => (60, "minutes"),

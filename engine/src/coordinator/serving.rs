@@ -144,6 +144,8 @@ pub(super) enum Purpose {
     /// Nothing: a renewal or a release.
     Plain,
     Step(CallTiming),
+    /// A begin that is proposed as a peek first, by the rules of [`slow_clock`](super::slow_clock).
+    ClockCheck(CallTiming),
     Acquire(Demand),
     LookUp(HolderName),
 }

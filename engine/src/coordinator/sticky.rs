@@ -177,21 +177,18 @@ impl Serving {
             hold_seconds_max: None,
         });
         let details = || Box::new(run_details(options, unix_ms));
-        let command = if options.extras != *RunExtras::NONE {
-            Command::RunWithExtras(command, details(), Box::new(options.extras.clone()))
+        let (mut extras, mut purpose) = (options.extras.clone(), Purpose::Step(timing));
+        if timing.clock_behind.is_some() {
+            (extras.is_peek, purpose) = (true, Purpose::ClockCheck(timing));
+        }
+        let command = if extras != *RunExtras::NONE {
+            Command::RunWithExtras(command, details(), Box::new(extras))
         } else if self.level >= Level::Four {
             Command::RunWith(command, details())
         } else {
             Command::Run(command)
         };
-        self.submit(
-            id,
-            run.owner,
-            command,
-            Purpose::Step(timing),
-            options.flags,
-            step,
-        );
+        self.submit(id, run.owner, command, purpose, options.flags, step);
     }
 
     pub(super) fn grants(&self, key: &Key) -> impl Iterator<Item = &MirroredGrant> {
@@ -247,7 +244,8 @@ impl Serving {
         {
             held.unsettled -= 1;
         }
-        if let (Some((run, ..)), Purpose::Step(timing)) = (request.command.step(), &request.purpose)
+        if let (Some((run, ..)), Purpose::Step(timing) | Purpose::ClockCheck(timing)) =
+            (request.command.step(), &request.purpose)
         {
             of_run = request
                 .wants_details
@@ -296,7 +294,7 @@ impl Serving {
         // Also without a release: a repeated claim may have waited for this outcome.
         self.end_grant(&key, released, step);
         let reply = match &request.purpose {
-            Purpose::Plain | Purpose::Step(_) => reply,
+            Purpose::Plain | Purpose::Step(_) | Purpose::ClockCheck(_) => reply,
             Purpose::Acquire(demand) => self
                 .grant_of_name(&key, &demand.holder, &request.identity.name)
                 .and_then(|held| self.objection(held, demand, &request.identity, now))

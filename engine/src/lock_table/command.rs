@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use support::format_version::{CLAIMS, JOBS, ORDERED_RUNS, STICKY, VERSION_MIN};
 use wire::{Claim, HolderName, Key, Lease, Limit, RunOutcome, Token};
 
 use super::applicant::Applicant;
@@ -64,7 +65,7 @@ pub enum Command {
         key: Key,
         /// Which grant to end.
         token: Token,
-        /// The first waiter's lease. Only released versions write it: a hand-over is now a release
+        /// The first waiter's lease. Only older entries have it: a hand-over is now a release
         /// and the acquires behind it in one batch.
         next: Option<Lease>,
     },
@@ -138,11 +139,11 @@ impl Command {
     /// Returns the oldest format version that has this command.
     pub(crate) fn version(&self) -> u8 {
         match self {
-            Self::Acquire { .. } | Self::Release { .. } => 1,
-            Self::AcquireAs { .. } | Self::Renew { .. } | Self::Withdraw { .. } => 2,
-            Self::Stick(_) | Self::Unstick { .. } | Self::Run(_) | Self::Force { .. } => 3,
-            Self::RunWith(..) | Self::Retire { .. } => 4,
-            Self::RunWithExtras(..) => 5,
+            Self::Acquire { .. } | Self::Release { .. } => VERSION_MIN,
+            Self::AcquireAs { .. } | Self::Renew { .. } | Self::Withdraw { .. } => CLAIMS,
+            Self::Stick(_) | Self::Unstick { .. } | Self::Run(_) | Self::Force { .. } => STICKY,
+            Self::RunWith(..) | Self::Retire { .. } => JOBS,
+            Self::RunWithExtras(..) => ORDERED_RUNS,
         }
     }
 
@@ -306,6 +307,8 @@ pub struct Change {
     pub verdict: Option<Verdict>,
     /// For a begin: the id of the job's newest run, if the caller's schedule cannot have made it.
     pub misfit: Option<String>,
+    /// For a peek with a tick: the job's last success has that tick, or a later one.
+    pub is_overtaken: bool,
 }
 
 /// A lock that is held, or that has just ended.

@@ -11,7 +11,8 @@
 //! - **The state only moves forward,** by the rules of `ordering`. Before format version 5 a job
 //!   has no order, and the run that arrives last counts as the newest.
 //! - **An entry decides nothing.** Only the record skips a run or limits its attempts, so a job
-//!   that was evicted or retired, or that found no room, runs as before.
+//!   that was evicted or retired, or that found no room, runs as before. Only the leader's check
+//!   for a slow clock reads its last success.
 
 use std::sync::Arc;
 
@@ -90,6 +91,12 @@ impl LockTable {
     /// Returns the id of the job's newest run, if the step's schedule cannot have made it.
     pub(super) fn misfit(&self, key: &Key, step: &OrderedStep) -> Option<String> {
         Some(self.job(key)?.order.as_ref()?.misfit(step)?.to_owned())
+    }
+
+    /// Returns true if the job's last success has the step's tick, or a later one.
+    pub(super) fn is_overtaken(&self, key: &Key, step: &OrderedStep) -> bool {
+        let order = self.job(key).and_then(|job| job.order.as_ref());
+        order.is_some_and(|order| order.has_succeeded_since(step))
     }
 
     /// Returns the order of a job that gets its first entry.

@@ -67,6 +67,7 @@ mod tests;
 use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
+use support::format_version::{JOBS, ORDERED_RUNS};
 use wire::{Claim, Key, LEASE_SECONDS_MAX, Lease, Limit, Token};
 
 pub use applicant::Applicant;
@@ -138,11 +139,11 @@ impl LockTable {
 
     /// Applies the switch to a format version. Applying it again changes nothing.
     pub fn switch_to(&mut self, version: u8) {
-        if version >= 4 && !self.has_switched() {
+        if version >= JOBS && !self.has_switched() {
             self.jobs = Some(JobTable::default());
             self.grants.assign_slots();
         }
-        if let Some(jobs) = self.jobs.as_mut().filter(|_| version >= 5) {
+        if let Some(jobs) = self.jobs.as_mut().filter(|_| version >= ORDERED_RUNS) {
             jobs.order();
         }
     }

@@ -15,7 +15,8 @@
 //! leader sees it in the future, so the next run repairs the job. If no run comes, readers
 //! report it as a failure.
 //!
-//! None of this refuses or skips a run: a leader with a wrong clock raises alerts, but stops none.
+//! None of this refuses or skips a run. A leader whose clock is wrong raises alerts, and stops no run
+//! that is newer than the job's last success.
 
 use serde::{Deserialize, Serialize};
 use wire::RunOutcome;
@@ -124,8 +125,8 @@ pub(super) struct OrderedStep<'a> {
 }
 
 impl OrderedStep<'_> {
-    /// Returns true if the step's due time follows from its tick. A released caller of a schedule
-    /// counts it from its own clock.
+    /// Returns true if the step's due time follows from its tick. A caller of a schedule that
+    /// sends no tick counts it from its own clock.
     pub(super) fn has_due_of_its_tick(&self) -> bool {
         self.tick.is_some() || tick_in_id(self.id).is_none()
     }
@@ -295,6 +296,12 @@ impl Order {
         let (at, next) = newest.tick.zip(newest.next)?;
         let overlaps = own.at < next && at < own.next;
         (overlaps && own != Tick { at, next }).then_some(&newest.id)
+    }
+
+    /// Returns true if the last success has the step's tick, or a later one that has come.
+    pub(super) fn has_succeeded_since(&self, step: &OrderedStep) -> bool {
+        let ticks = step.tick.zip(self.success_tick);
+        ticks.is_some_and(|(own, success)| own.at <= success && !step.is_ahead(success))
     }
 
     /// Returns a failure if the run that has set the due time is far ahead of a reader's `now`.

@@ -14,12 +14,10 @@
 //! The reserve only adds room, so no request is refused that an earlier format version granted.
 //! Replicas apply these numbers, so other values need a new format version.
 
+use support::format_version::JOBS;
 use wire::{Key, STICKY_GRANTS_MAX};
 
 use super::grants::Grants;
-
-/// The first format version whose entries may fill the reserve.
-const RESERVE_VERSION: u8 = 4;
 
 const STEP: usize = 1_024;
 
@@ -32,7 +30,7 @@ const MANY_RECORDS: usize = 32;
 /// Returns the limit for a sticky lock in an entry of this format version. No table of that version
 /// has more.
 pub(super) fn for_lock(version: u8) -> usize {
-    if version < RESERVE_VERSION {
+    if version < JOBS {
         STICKY_GRANTS_MAX
     } else {
         PLACES_MAX
@@ -42,7 +40,7 @@ pub(super) fn for_lock(version: u8) -> usize {
 /// Returns the limit for a run of `job` in an entry of this format version.
 pub(super) fn for_run(version: u8, job: &Key, grants: &Grants) -> usize {
     // A step adds at most two, so the records need no counting until the reserve is that near.
-    if version < RESERVE_VERSION || grants.tenures() + 2 <= STICKY_GRANTS_MAX {
+    if version < JOBS || grants.tenures() + 2 <= STICKY_GRANTS_MAX {
         return STICKY_GRANTS_MAX;
     }
     let prefix = format!("{}@", job.as_str());

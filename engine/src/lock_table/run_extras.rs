@@ -48,7 +48,7 @@ fn exit_status(label: &str) -> Option<&str> {
     (is_status && number.parse::<u8>().is_ok()).then(|| &label[head.len() - word.len()..])
 }
 
-/// Returns the tick in the id of a schedule's run, such as `2027-03-28T23:30Z`. Released callers
+/// Returns the tick in the id of a schedule's run, such as `2027-03-28T23:30Z`, for callers that
 /// send no other.
 pub(super) fn tick_in_id(id: &str) -> Option<WallTime> {
     const SHAPE: &[u8] = b"0000-00-00T00:00Z";

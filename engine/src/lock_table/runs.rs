@@ -67,6 +67,7 @@ impl LockTable {
             return Ok(change);
         }
         if extras.is_peek {
+            change.is_overtaken = self.is_overtaken(&run.job, step);
             return Ok(change);
         }
         if !(is_finish && details.retry) {

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use support::format_version::{JOBS, ORDERED_RUNS, STICKY};
 use wire::{KEY_BYTES_MAX, Key, LABEL_BYTES_MAX, Lease, REASON_BYTES_MAX, Token};
 
 use super::applicant::Applicant;
@@ -111,16 +112,16 @@ impl Image {
     /// into it, and they follow the switch.
     pub fn encode(&self, version: u8) -> Vec<u8> {
         assert!(
-            version >= 3 || self.tenures.is_empty(),
+            version >= STICKY || self.tenures.is_empty(),
             "format version {version} has no room for sticky grants"
         );
         assert!(
-            version >= 4 || self.switched.is_none(),
+            version >= JOBS || self.switched.is_none(),
             "format version {version} has no room for slots and jobs"
         );
         let orders = self.orders();
         assert!(
-            version >= 5 || orders.is_none(),
+            version >= ORDERED_RUNS || orders.is_none(),
             "format version {version} has no room for the order of runs"
         );
         let mut bytes = match version {
