@@ -38,8 +38,19 @@ const EARLY_MAX: SignedDuration = SignedDuration::from_secs(30);
 /// How early a call may come for its period, if that is at most a tenth of the period.
 const PERIOD_EARLY_MAX: Duration = Duration::from_secs(5);
 
-/// The default time for which a run with an id of the caller's is remembered.
-const REMEMBER_ID: Duration = Duration::from_secs(24 * 3600);
+/// The zones that are named like a winter time and stay in it all year, and why each is refused.
+const AMBIGUOUS_ZONES: [(&str, &str); 2] = [
+    (
+        "EST",
+        "EST is ambiguous: write America/New_York for Eastern Time with its summer time, or \
+         Etc/GMT+5 for UTC-5 all year",
+    ),
+    (
+        "MST",
+        "MST is ambiguous: write America/Denver for Mountain Time with its summer time, or \
+         America/Phoenix for UTC-7 all year",
+    ),
+];
 
 const MACROS: [&str; 7] = [
     "@hourly",
@@ -168,6 +179,10 @@ pub fn zone(name: &str) -> Result<TimeZone, &'static str> {
     if name.starts_with('/') || name.contains('.') || name.eq_ignore_ascii_case("localtime") {
         return Err(unknown);
     }
+    let mut ambiguous = AMBIGUOUS_ZONES.iter();
+    if let Some((_, error)) = ambiguous.find(|(zone, _)| zone.eq_ignore_ascii_case(name)) {
+        return Err(error);
+    }
     let zone = HOST.get(name);
     let zone = zone.or_else(|_| TimeZoneDatabase::bundled().get(name));
     zone.ok().filter(|zone| !zone.is_unknown()).ok_or(unknown)
@@ -185,7 +200,7 @@ pub struct NamedRun {
     /// The default wait for the job's key, which follows that sleep; `None` has no end.
     pub wait: Option<Duration>,
     /// When the next run is due, in seconds from 1970. With `at` it still follows the caller's
-    /// clock, because released libraries wait until then.
+    /// clock, because libraries wait until then.
     pub due: Option<u64>,
     /// The run's tick and the following one, in seconds from 1970.
     pub ticks: Option<(u64, u64)>,
@@ -251,11 +266,16 @@ impl NamedRun {
         }
     }
 
-    /// Returns the run with an id that the caller has chosen.
+    /// Returns the run with an id that is remembered for a day.
     pub fn of_id(id: String) -> Self {
+        Self::with_id(id, Duration::from_secs(86_400))
+    }
+
+    /// Returns the run with an id that the caller has chosen. No lifetime suits every such record.
+    pub fn with_id(id: String, remember: Duration) -> Self {
         Self {
             id,
-            remember: REMEMBER_ID,
+            remember,
             early: Duration::ZERO,
             wait: None,
             due: None,

@@ -89,8 +89,15 @@ pub(super) fn hosts(reader: &Reader<'_>) -> Result<Vec<String>, ConfigError> {
         .collect())
 }
 
+/// Names the setting if it lets others in from beyond loopback.
+pub(super) fn exposure(address: SocketAddr) -> Option<String> {
+    (!address.ip().is_loopback()).then(|| format!("--admin-bind {address}"))
+}
+
 fn tokens(reader: &Reader<'_>, address: SocketAddr) -> Result<Vec<Secret>, ConfigError> {
-    let (setting, mut tokens) = reader.secrets(ADMIN_TOKEN, ADMIN_TOKEN_FILE)?;
+    let exposure = exposure(address);
+    let (setting, mut tokens) =
+        reader.secrets(ADMIN_TOKEN, ADMIN_TOKEN_FILE, exposure.as_deref())?;
     tokens.retain(|token| !token.0.is_empty());
     if !address.ip().is_loopback() && !tokens.is_empty() && shortest(&tokens) < SECRET_BYTES_MIN {
         let allowed = format_args!(

@@ -204,7 +204,8 @@ fn peer_bind(reader: &Reader<'_>) -> Result<Option<IpAddr>, ConfigError> {
 }
 
 fn cluster_secrets(reader: &Reader<'_>, is_local: bool) -> Result<Vec<Secret>, ConfigError> {
-    let (setting, secrets) = reader.secrets(CLUSTER_SECRET, CLUSTER_SECRET_FILE)?;
+    let exposure = (!is_local).then_some("the cluster");
+    let (setting, secrets) = reader.secrets(CLUSTER_SECRET, CLUSTER_SECRET_FILE, exposure)?;
     if !is_local && shortest(&secrets) < SECRET_BYTES_MIN {
         return Err(reader.refuse(
             setting,

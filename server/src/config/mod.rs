@@ -1,8 +1,8 @@
 //! The configuration of a server, checked as a whole.
 //!
 //! `settings` has one row for each setting, `reader` reads one. Here and in `cluster` and `admin`
-//! stands what settings must have in common. `variables` finds misspelt ones, `description` shows
-//! them to people. To add a setting, add its row, read it, and hand it on in `server/src/start.rs`.
+//! stands what settings must have in common. `variables` and `near_misses` find misspelt ones,
+//! `description` shows them to people. To add a setting, add its row, read it, and hand it on in `server/src/start.rs`.
 //! The row for docs/reference/SETTINGS.md is printed by the test that misses it. A value that comes
 //! from files is read inside `Reader::reloadable`, and then follows them.
 
@@ -12,6 +12,7 @@ mod cluster;
 mod description;
 mod history;
 mod http;
+mod near_misses;
 mod peers;
 mod pem;
 mod reader;
@@ -32,6 +33,7 @@ pub use cluster::Cluster;
 pub use description::ShownSetting;
 pub use history::History;
 pub use http::{HTTP_PORT_OFFSET, Http};
+pub use near_misses::{check_near_misses, is_near_miss};
 pub use peers::{PEER_PORT_OFFSET, PeerAddress, check_peer_count, parse_peers};
 pub(crate) use pem::RENEW_AUTHORITY;
 pub use pem::RENEW_CERTIFICATE;
@@ -137,11 +139,13 @@ impl Config {
             true => public_http.map(|address| format!("--http-bind {address}")),
             false => Some(format!("--bind {bind}")),
         };
+        let admin = admin::admin(&reader, port)?;
+        let admin_exposure = admin.as_ref().and_then(|it| admin::exposure(it.address));
         Ok(Self {
             bind,
             port,
             identities: reader.reloadable(&[AUTH_TOKEN_FILE, IDENTITIES_FILE], move |reader| {
-                identities(reader, exposure.as_deref())
+                identities(reader, exposure.as_deref(), admin_exposure.as_deref())
             })?,
             tls,
             cluster: cluster::cluster(&reader, bind)?,
@@ -151,7 +155,7 @@ impl Config {
                 connections: reader.number(MAX_CONNECTIONS)?,
             },
             http,
-            admin: admin::admin(&reader, port)?,
+            admin,
             history: history::history(&reader)?,
             log_format: match reader.choice(LOG_FORMAT)? {
                 "json" => LogFormat::Json,
@@ -163,8 +167,13 @@ impl Config {
     }
 }
 
-/// `exposure` is the setting that lets clients in from beyond loopback, if there is one.
-fn identities(reader: &Reader<'_>, exposure: Option<&str>) -> Result<Identities, ConfigError> {
+/// `exposure` is the setting that lets clients in from beyond loopback, if there is one. The
+/// admin endpoint takes the tokens of named identities too.
+fn identities(
+    reader: &Reader<'_>,
+    exposure: Option<&str>,
+    admin_exposure: Option<&str>,
+) -> Result<Identities, ConfigError> {
     let Some(path) = reader.secret_path(IDENTITIES_FILE)? else {
         return tokens(reader, exposure).map(Identities::unnamed);
     };
@@ -176,6 +185,9 @@ fn identities(reader: &Reader<'_>, exposure: Option<&str>) -> Result<Identities,
     };
     let identities = read.and_then(|bytes| Identities::parse(&bytes));
     let identities = identities.map_err(|error| reader.refuse(IDENTITIES_FILE, error))?;
+    if let Some((fault, exposure)) = identities.placeholder().zip(exposure.or(admin_exposure)) {
+        return Err(reader.refuse_placeholder(IDENTITIES_FILE, fault, exposure));
+    }
     for warning in identities.warnings() {
         reader.warn(IDENTITIES_FILE, warning);
     }
@@ -183,7 +195,7 @@ fn identities(reader: &Reader<'_>, exposure: Option<&str>) -> Result<Identities,
 }
 
 fn tokens(reader: &Reader<'_>, exposure: Option<&str>) -> Result<Vec<AuthToken>, ConfigError> {
-    let (setting, tokens) = reader.secrets(AUTH_TOKEN, AUTH_TOKEN_FILE)?;
+    let (setting, tokens) = reader.secrets(AUTH_TOKEN, AUTH_TOKEN_FILE, exposure)?;
     if shortest(&tokens) < SECRET_BYTES_MIN
         && let Some(exposure) = exposure
         && !reader.switch(ALLOW_NO_AUTH)?

@@ -16,7 +16,7 @@ use support::secret::Secret;
 use super::settings::{ALLOW_READABLE_SECRETS, PREFIX, SETTINGS, Setting, SettingValue};
 use crate::input::duration::{self, Unit};
 use crate::input::secrets::{self, WrittenSecret};
-use crate::input::{text, value};
+use crate::input::{placeholder, text, value};
 use crate::reload::{CertificateFile, Loaded, WatchedFiles};
 
 /// Shortest token, or secret of a cluster, that is accepted beyond loopback, in bytes.
@@ -179,13 +179,27 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// The error about a secret that anyone can guess, and that `exposure` lets others try.
+    pub(super) fn refuse_placeholder(
+        &self,
+        setting: &Setting,
+        fault: &str,
+        exposure: &str,
+    ) -> ConfigError {
+        let allowed = format_args!(
+            "{fault}, and {exposure} is beyond loopback: use a random value, such as from `openssl \
+             rand -hex 16`"
+        );
+        self.refuse(setting, allowed)
+    }
+
     /// A number within the bounds of its row, which must fit the type.
     pub(super) fn number<T: TryFrom<u64>>(&self, setting: &Setting) -> Result<T, ConfigError> {
-        let SettingValue::Number(placeholder, bounds) = &setting.value else {
+        let SettingValue::Number(unit, bounds) = &setting.value else {
             panic!("{} is no number", setting.flag);
         };
         let text = self.text(setting);
-        let number = match Unit::of_placeholder(placeholder) {
+        let number = match Unit::of_placeholder(unit) {
             Some(unit) if text.parse::<u64>().is_err() => {
                 let count = duration::count(&text, unit, bounds);
                 Some(count.map_err(|fault| self.refuse(setting, format_args!("{fault}")))?)
@@ -220,13 +234,15 @@ impl<'a> Reader<'a> {
         value::switch(&self.text(setting)).map_err(|allowed| self.refuse(setting, allowed))
     }
 
-    /// Returns all spellings of the secret that is given directly or in a file, and which of the
-    /// two settings it came from. A file may hold a second secret, for the time in which the first
-    /// is introduced. An empty one when neither setting is there.
+    /// Returns the secret that is given directly or in a file, and which of the two settings it
+    /// came from. A file may hold a second secret, for the time in which the first is introduced.
+    /// An empty one when neither setting is there. `exposure` names what lets others try it from
+    /// beyond loopback, if anything does.
     pub(super) fn secrets<'s>(
         &self,
         direct: &'s Setting,
         file: &'s Setting,
+        exposure: Option<&str>,
     ) -> Result<(&'s Setting, Vec<Secret>), ConfigError> {
         let flag = format!("--{}", direct.flag);
         let literal = self.literal(direct);
@@ -246,8 +262,11 @@ impl<'a> Reader<'a> {
         for warning in read.warnings {
             self.warn(setting, warning);
         }
-        let spellings = read.found.into_iter().flat_map(WrittenSecret::spellings);
-        let mut secrets: Vec<Secret> = spellings.collect();
+        let mut secrets = Vec::from_iter(read.found.into_iter().map(|secret| secret.clean));
+        let mut texts = secrets.iter().flat_map(|secret| str::from_utf8(&secret.0));
+        if let Some((fault, exposure)) = texts.find_map(placeholder::fault).zip(exposure) {
+            return Err(self.refuse_placeholder(setting, &format!("the secret {fault}"), exposure));
+        }
         if secrets.is_empty() {
             secrets.push(Secret::default());
         }

@@ -97,7 +97,7 @@ fn answer(naming: &Naming) -> Answer {
     if run.late > 0 {
         named = named.with(name::LATE, run.late);
     }
-    // The reply is not delayed instead: released clients would take that for an outage.
+    // The reply is not delayed instead: clients would take that for an outage.
     Ok(match run.early.as_secs() {
         0 => named,
         early => named.with(name::NOT_BEFORE, call.now + early),

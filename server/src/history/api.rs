@@ -123,7 +123,7 @@ impl KeyHistory {
     /// Adds what another node knows, and keeps the first `limit` grants. This node's word counts
     /// for the current holders.
     pub fn merge(&mut self, other: Self, limit: usize) {
-        // An older node ignores a range, and a restarted one lists grants that may lie outside it.
+        // A restarted node lists grants that may lie outside the range.
         match other.certain.cmp(&self.certain) {
             Ordering::Greater => return *self = other,
             Ordering::Less => return,

@@ -302,8 +302,6 @@ fn a_time_finds_its_holder_on_a_busy_key_or_is_reported_as_uncertain() {
     assert_eq!(found(unsure.clone()), (vec![1], false));
     for (mut first, second) in [(sure.clone(), unsure.clone()), (unsure, sure.clone())] {
         first.merge(second, 9);
-        // An older node ignores the time.
-        first.merge(restarted.of("busy"), 9);
         assert_eq!(first, sure);
     }
 }

@@ -22,7 +22,7 @@ use crate::input::text;
 const NAME_CHARS_MAX: usize = 24;
 
 /// The lease of a request that names none.
-pub(super) const LEASE_SECONDS_DEFAULT: u8 = 30;
+const LEASE_SECONDS_DEFAULT: u8 = 30;
 
 /// The fields of one request.
 pub(super) struct Fields {
@@ -219,6 +219,9 @@ impl Fields {
     where
         T: TryFrom<u64> + PartialOrd + Display,
     {
+        if let Some(Value::String(_)) = self.values.get(name) {
+            self.text(name, duration::check_unambiguous)?;
+        }
         let parse = |text: &str| duration::count(text, Unit::Seconds, &(0..=u64::MAX)).ok();
         self.whole(name, bounds, " of seconds", parse)
     }
@@ -343,7 +346,7 @@ mod tests {
 
     #[test]
     fn a_body_is_read_as_windows_saves_it() {
-        for typed in ["{\"n\":\r\n\"a\"}\r\n", "\u{feff}{\"n\":\"a\"}\r\n"] {
+        for typed in ["\u{feff}{\"n\":\r\n\"a\"}", "\u{feff}{\"n\":\"a\"}\r\n"] {
             let little = typed.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big = typed.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for body in [little, big, typed.as_bytes().to_vec()] {

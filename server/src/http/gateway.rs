@@ -247,7 +247,8 @@ impl Gateway {
                     TunnelError::OldFormat => Failure::NotUpgraded,
                     TunnelError::Unreachable => Failure::NoLeader,
                 })?;
-                // A leader of an earlier release would close the tunnel, which others wait in.
+                // Before the switch, the leader may not know the frame. It would close the tunnel,
+                // which others wait in.
                 if request.level() > self.local.level().max(Level::Two) {
                     return Err(Failure::NotUpgraded);
                 }

@@ -1,8 +1,8 @@
 //! Names the holders in the response to an acquire that found its key held.
 //!
-//! The list comes from a watch in the caller's name. So the leader decides who may read the key,
-//! and a leader of an earlier release answers too. A watch has only tokens and labels; the rest is
-//! added from this node's own lock table, for the grants that it has applied.
+//! The list comes from a watch in the caller's name. So the leader decides who may read the key.
+//! A watch has only tokens and labels; the rest is added from this node's own lock table, for the
+//! grants that it has applied.
 //!
 //! Handles: *a crowd that tries a key with a thousand holders.* Requests that are refused at the
 //! same time share one lookup, a response names only the first few holders, and one lookup at a

@@ -8,6 +8,8 @@
 //! | its response is lost | the grant ends with its lease, and the run counts as interrupted |
 //! | the leader dies during the wait | a higher attempt replaces whatever the last one got |
 //! | the wait outlasts `remember` | a missing record proves nothing, so the caller gets no handle |
+//! | this node's clock is slow | the leader refuses a run whose record may have expired |
+//! | a finish comes after an outage | it counts unless the grant has ended, which only the table decides |
 //! | a finish is sent twice | the record knows the claim that wrote it, and keeps its outcome |
 //! | a finish has an unfit `reason` | it is cleaned, as a refusal would repeat the job |
 
@@ -23,7 +25,7 @@ use wire::{
 };
 
 use super::fields::{Fields, bad, draw_claim};
-use super::gateway::{Failure, Gateway, OWNER, Outcome, Undelivered, sure_millis, wait_after};
+use super::gateway::{Failure, Gateway, OWNER, Undelivered, sure_millis, wait_after};
 use super::handle::{Handle, RunTerms};
 use super::outcomes::{problem, run_problem};
 use super::problem::{Code, Problem};
@@ -109,7 +111,7 @@ pub(super) async fn begin(
     let request = Envelope::new(request, attributes);
     // An election may take the rest of the wait, but the grant is of no use after its lease.
     let patience = Wait(wait_after(wait, started.elapsed()).0.min(lease.seconds()));
-    let (outcome, details) = send_step(gateway, caller, request, patience).await;
+    let (outcome, details) = gateway.call_with(caller, request, patience).await;
     let Ok(Reply::Run {
         recorded,
         durable,
@@ -210,7 +212,7 @@ pub(super) async fn finish(
         }
     }
     let request = Envelope::new(step(&handle, &terms, RunStep::Finish, outcome), attributes);
-    match send_step(gateway, caller, request, Wait(0)).await {
+    match gateway.call_with(caller, request, Wait(0)).await {
         (Ok(Reply::Run { .. }), record) => {
             Ok(json!({ "outcome": record.get(name::OUTCOME).unwrap_or(outcome.as_str()) }))
         }
@@ -218,22 +220,7 @@ pub(super) async fn finish(
     }
 }
 
-/// Sends a step of a run. A leader before format version 5 gets it again without what it refuses.
-async fn send_step(
-    gateway: &Gateway,
-    caller: &Caller,
-    request: Envelope<Request>,
-    wait: Wait,
-) -> (Outcome, Attributes) {
-    let answer = gateway.call_with(caller, request.clone(), wait).await;
-    if answer.1.get(name::CAUSE) != Some(name::UNKNOWN_ATTRIBUTE) {
-        return answer;
-    }
-    let older = Envelope::new(request.message, request.attributes.before_format_5());
-    gateway.call_with(caller, older, wait).await
-}
-
-/// Returns a step of a run. Its label ends with `outcome`, where released programs read it.
+/// Returns a step of a run. Its label ends with `outcome`, where clients of level 3 read it.
 fn step(handle: &Handle, terms: &RunTerms, step: RunStep, outcome: RunOutcome) -> Request {
     let mut ends = (0..LABEL_BYTES_MAX - outcome.as_str().len()).rev();
     let runner = ends.find_map(|end| terms.runner.as_str().get(..end));

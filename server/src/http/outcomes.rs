@@ -8,6 +8,10 @@ use super::problem::{Code, Problem};
 pub(super) const ENDED: &str =
     "the grant has ended: it was released or replaced, or its lease expired";
 
+const NOT_UPGRADED: &str = "this request needs a newer format version, and the cluster cannot \
+    switch to it while a member is down or runs an older release. `ticketing status` names that \
+    member: start, upgrade or remove it";
+
 /// Words an outcome that is no success.
 pub(super) fn problem(outcome: Outcome) -> Problem {
     match outcome {
@@ -16,7 +20,7 @@ pub(super) fn problem(outcome: Outcome) -> Problem {
         Err(Failure::NoLeader) => {
             Code::NoLeader.because("this node cannot reach a leader; nothing was changed")
         }
-        Err(Failure::NotUpgraded) => not_upgraded(2),
+        Err(Failure::NotUpgraded) => Code::NotUpgraded.because(NOT_UPGRADED),
         Err(Failure::Unauthorized) => {
             Code::Unauthorized.because("the leader does not accept this bearer token")
         }
@@ -29,11 +33,15 @@ pub(super) fn problem(outcome: Outcome) -> Problem {
 /// Like [`problem`], for a step of a run and the attributes of its reply.
 pub(super) fn run_problem((outcome, attributes): (Outcome, Attributes)) -> Problem {
     if let Some(message) = attributes.get(name::MESSAGE) {
-        return Code::BadRequest.because(message.to_owned());
+        let code = match attributes.get(name::CAUSE) {
+            Some(name::UNKNOWN_ATTRIBUTE) => Code::NotUpgraded,
+            Some(name::SLOW_CLOCK) => Code::Forbidden,
+            _ => Code::BadRequest,
+        };
+        return code.because(message.to_owned());
     }
     let problem = problem(outcome);
     match problem.code {
-        Code::NotUpgraded => not_upgraded(4),
         Code::Forbidden => problem.and(". A `remember` above 250 s needs the right `sticky`"),
         _ => problem,
     }
@@ -76,12 +84,4 @@ fn refusal(cause: Cause) -> Problem {
         Cause::Ended => (Code::Ended, ENDED),
     };
     code.because(detail)
-}
-
-/// Returns the error for a request that needs this format version.
-pub(super) fn not_upgraded(version: u8) -> Problem {
-    Code::NotUpgraded.because(format!(
-        "the cluster has not switched to format version {version}; it does so when all members \
-         have run this release for CLUSTER_DOWNGRADE_MINUTES"
-    ))
 }

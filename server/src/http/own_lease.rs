@@ -1,7 +1,7 @@
 //! Finds the lease of a grant, for a renewal that names none.
 //!
 //! It is read from this node's own lock table, which a follower has too. So neither the handle nor
-//! the request to the leader changes, and both still work with nodes of an earlier release.
+//! the request to the leader has to carry it.
 //!
 //! A follower may not have applied a grant that was made a moment ago. That is harmless: a renewal
 //! never shortens a lease, and one that does not extend it leaves the stored lease as it is.

@@ -19,13 +19,13 @@ use wire::{
 use super::fields::{Fields, draw_claim, parse_claim, refuse_query};
 use super::gateway::{Failure, Gateway, OWNER};
 use super::handle::Handle;
-use super::outcomes::{ENDED, not_upgraded, problem};
+use super::outcomes::{ENDED, problem};
 use super::own_lease::own_lease;
 use super::problem::{Code, Problem};
 use super::relay::Caller;
 use super::shared::Shared;
 use super::{once, sticky};
-use crate::input::key::check_visible;
+use crate::input::key::check_name;
 
 const DESCRIPTION: &str = include_str!("openapi.json");
 
@@ -143,8 +143,8 @@ async fn acquire(shared: &Shared, caller: &Arc<Caller>, body: &[u8]) -> Result<V
         "key", "lease", "wait", "label", "limit", "claim", "attempt", "holder", "urgent",
     ];
     let fields = Fields::of_body(body, &known)?;
-    fields.required("key", check_visible)?;
-    fields.text("holder", check_visible)?;
+    fields.required("key", check_name)?;
+    fields.text("holder", check_name)?;
     let is_urgent = fields.flag("urgent")? == Some(true);
     let gateway = &shared.gateway;
     let outcome = match fields.has("holder") {
@@ -157,11 +157,9 @@ async fn acquire(shared: &Shared, caller: &Arc<Caller>, body: &[u8]) -> Result<V
             let named = Box::pin(shared.lookups.refusal(gateway, caller, key, limit));
             Err(named.await.unwrap_or(held))
         }
-        Err(problem) if is_urgent => Err(match problem.code {
-            Code::NotUpgraded => not_upgraded(4).and(". `urgent` needs that version"),
-            Code::Forbidden => problem.and(". `urgent` needs the right `urgent`"),
-            _ => problem,
-        }),
+        Err(problem) if is_urgent && problem.code == Code::Forbidden => {
+            Err(problem.and(". `urgent` needs the right `urgent`"))
+        }
         outcome => outcome,
     }
 }

@@ -16,8 +16,11 @@ use super::outcomes::{problem, run_problem};
 use super::problem::{Code, Problem};
 use super::relay::Caller;
 use crate::input::duration::has_calendar_unit;
-use crate::input::key::check_visible;
+use crate::input::key::check_name;
 use crate::schedule::NamedRun;
+
+const NEEDS_REMEMBER: &str = "`id` needs `remember`, because the same id runs again once its record \
+                              has expired: add how long to keep it, such as \"remember\": \"30d\"";
 
 /// The run that a request names with `id`, `per` or `schedule`.
 struct Naming {
@@ -48,7 +51,7 @@ impl RunPlan {
         fields: &Fields,
         now: SystemTime,
     ) -> Result<Self, Problem> {
-        fields.required("key", check_visible)?;
+        fields.required("key", check_name)?;
         fields.exclude("id", &["per", "schedule", "tz", "grace"])?;
         fields.exclude("per", &["schedule", "tz"])?;
         let key = fields.required("key", str::parse::<Key>)?;
@@ -61,7 +64,7 @@ impl RunPlan {
         let naming = if fields.has("schedule") {
             by_schedule(gateway, caller, fields, key.clone(), now).await?
         } else {
-            by_id_or_period(fields, now)?
+            by_id_or_period(fields, remember, now)?
         };
         let mut attributes = Attributes::default().with(name::DETAILS, "");
         for (name, value) in [
@@ -90,17 +93,24 @@ impl RunPlan {
     }
 }
 
-fn by_id_or_period(fields: &Fields, now: SystemTime) -> Result<Naming, Problem> {
+fn by_id_or_period(
+    fields: &Fields,
+    remember: Option<u64>,
+    now: SystemTime,
+) -> Result<Naming, Problem> {
     if fields.text("per", |text| Ok::<_, &str>(has_calendar_unit(text))) == Ok(Some(true)) {
         return Err(bad(
             "months and years vary in length: use `schedule` instead of `per`",
         ));
     }
-    let id = fields.text("id", |id| check_visible(id).map(|()| id.to_owned()))?;
+    let id = fields.text("id", |id| check_name(id).map(|()| id.to_owned()))?;
     // A longer period would outlast its record, and run twice.
     let period = fields.seconds("per", 1..=u64::from(STICKY_SECONDS_MAX))?;
     let run = match (id, period) {
-        (Some(id), _) => NamedRun::of_id(id),
+        (Some(id), _) => {
+            let remember = remember.ok_or_else(|| bad(NEEDS_REMEMBER))?;
+            NamedRun::with_id(id, Duration::from_secs(remember))
+        }
         (_, Some(seconds)) => NamedRun::of_period(Duration::from_secs(seconds), now),
         _ => return Err(bad("one of `id`, `per` and `schedule` is required")),
     };

@@ -26,7 +26,7 @@ use wire::{
     Withdraw, name,
 };
 
-use super::fields::{Fields, LEASE_SECONDS_DEFAULT, draw_claim};
+use super::fields::{Fields, bad, draw_claim};
 use super::gateway::{Failure, Gateway, OWNER, Outcome, Undelivered, sure_millis, wait_after};
 use super::outcomes;
 use super::problem::{Code, Problem};
@@ -38,6 +38,9 @@ const SHORT_LEASE_SECONDS: u8 = 10;
 /// The most times that an acquire starts: again after each lost leader, and after each race with
 /// another request of the same name.
 const ROUNDS_MAX: usize = 16;
+
+const NEEDS_LEASE: &str = "`holder` needs `lease`, because nothing renews such a lock: add how long \
+                           it must last, such as \"lease\": \"2h\", or \"lease\": \"forever\"";
 
 const NOT_HELD: &str = "this holder does not hold the key: it was released, or its lease expired";
 
@@ -54,8 +57,7 @@ pub(super) async fn acquire(
 ) -> Result<Value, Problem> {
     fields.exclude("holder", &["claim"])?;
     fields.attempt()?;
-    let default = StickyLease::from_seconds(LEASE_SECONDS_DEFAULT.into());
-    let lease = lease(fields)?.unwrap_or(default.expect("it is within the bounds"));
+    let lease = lease(fields)?.ok_or_else(|| bad(NEEDS_LEASE))?;
     let by_name = by_name(fields, Some(lease))?;
     let (wait, limit, started) = (fields.wait()?, fields.limit()?, Instant::now());
     let wait_left = || wait_after(wait, started.elapsed());
@@ -147,18 +149,16 @@ pub(super) async fn release(
         })
     };
     let token = match gateway.call(caller, Request::Stick(look_up)).await {
-        Ok(Reply::Sticky { token, .. }) => given.or(Some(token)),
+        Ok(Reply::Sticky { token, .. }) => given.unwrap_or(token),
         outcome if is_refused(&outcome, Cause::Ended) => return Err(not_held()),
         outcome if is_refused(&outcome, Cause::HeldByName) => {
             return Err(Code::Ended.because(OTHER_IDENTITY));
         }
-        // A leader of release 0.2.0 asks for the right to acquire.
-        outcome if is_refused(&outcome, Cause::Forbidden) => given,
         other => return Err(problem(other)),
     };
     let request = Request::Unstick(Box::new(Unstick {
         owner: OWNER,
-        token,
+        token: Some(token),
         key,
         holder,
     }));
@@ -239,7 +239,6 @@ fn granted(
 
 fn problem(outcome: Outcome) -> Problem {
     match outcome {
-        Err(Failure::NotUpgraded) => outcomes::not_upgraded(3).and(". `holder` needs that version"),
         _ if is_refused(&outcome, Cause::Ended) => Code::Ended.because(NOT_HELD),
         _ if is_refused(&outcome, Cause::Forbidden) => outcomes::problem(outcome).and(&format!(
             ", which counts from the holder's grant. \

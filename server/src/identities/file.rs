@@ -11,7 +11,7 @@ use serde::de::IntoDeserializer as _;
 use serde::{Deserialize, Deserializer};
 use wire::Key;
 
-use crate::input::{secrets, text};
+use crate::input::text;
 
 /// The name under which the admin token acts.
 pub const ADMIN_NAME: &str = "admin";
@@ -208,12 +208,6 @@ impl FileEntry {
                      only keys that begin with exactly that text{advice}"
                 ));
             }
-        }
-        if self.tokens.iter().any(|token| secrets::is_example(token)) {
-            warnings.push(format!(
-                "identity {name}: its token is an example from the manual, which anyone can read: \
-                 use a random one, such as from `openssl rand -hex 16`"
-            ));
         }
         if self.tokens.iter().any(|token| text::clean(token) != token) {
             warnings.push(format!(

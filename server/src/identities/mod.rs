@@ -13,6 +13,8 @@ use wire::{AuthToken, Nonce};
 
 pub use file::ADMIN_NAME;
 
+use crate::input::placeholder;
+
 /// The bytes of the file's SHA-256 that are shown.
 const HASH_BYTES: usize = 8;
 
@@ -34,6 +36,8 @@ enum IdentitySource {
         connections_max: Vec<usize>,
         hash: String,
         warnings: Vec<String>,
+        /// Half a sentence about the first token that is only a placeholder.
+        placeholder: Option<String>,
     },
 }
 
@@ -50,7 +54,12 @@ impl Identities {
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let (mut tokens, mut by_token) = (Vec::new(), Vec::new());
         let (mut connections_max, mut warnings) = (Vec::new(), Vec::new());
-        for entry in file::parse(bytes)? {
+        let entries = file::parse(bytes)?;
+        let placeholder = entries.iter().find_map(|entry| {
+            let fault = entry.tokens.iter().find_map(|it| placeholder::fault(it))?;
+            Some(format!("identity {}: a token {fault}", entry.identity.name))
+        });
+        for entry in entries {
             warnings.extend(entry.warnings());
             tokens.extend(entry.tokens.into_iter().map(AuthToken::new));
             by_token.resize(tokens.len(), Arc::new(entry.identity));
@@ -65,6 +74,7 @@ impl Identities {
                 connections_max,
                 hash,
                 warnings,
+                placeholder,
             },
         })
     }
@@ -74,6 +84,14 @@ impl Identities {
         match &self.source {
             IdentitySource::Default(_) => &[],
             IdentitySource::File { warnings, .. } => warnings,
+        }
+    }
+
+    /// Returns half a sentence if a token of the file is an example, or was not expanded.
+    pub(crate) fn placeholder(&self) -> Option<&str> {
+        match &self.source {
+            IdentitySource::Default(_) => None,
+            IdentitySource::File { placeholder, .. } => placeholder.as_deref(),
         }
     }
 

@@ -48,15 +48,43 @@ impl Unit {
 /// Parses a duration of any length and precision.
 pub fn parse(value: &str, unit: Unit) -> Result<Duration, String> {
     let value = text::clean(value);
+    check_unambiguous(value)?;
     let duration = match (value.parse::<u64>(), value.parse::<f64>()) {
         // Exactly, which a float is not for large numbers.
         (Ok(count), _) if unit == Unit::Seconds => Some(Duration::from_secs(count)),
         (Ok(count), _) if unit == Unit::Milliseconds => Some(Duration::from_millis(count)),
         (_, Ok(count)) => Duration::try_from_secs_f64(count * unit.length().as_secs_f64()).ok(),
-        _ => humantime::parse_duration(value).ok(),
+        _ => sum_of_terms(value),
     };
     let unit = unit.name();
     duration.ok_or_else(|| format!("expected {unit}, or a duration such as 30s, 2m or 1h"))
+}
+
+/// Adds up terms such as `1h 30m`. humantime would do that too, but panics if the sum is too large.
+fn sum_of_terms(text: &str) -> Option<Duration> {
+    let (mut sum, mut rest) = (Duration::ZERO, text);
+    loop {
+        let unit = rest.find(char::is_alphabetic).unwrap_or(rest.len());
+        let digit = rest[unit..].find(|it: char| it.is_ascii_digit());
+        let (term, others) = rest.split_at(digit.map_or(rest.len(), |digit| unit + digit));
+        sum = sum.checked_add(humantime::parse_duration(term).ok()?)?;
+        if others.is_empty() {
+            return Some(sum);
+        }
+        rest = others;
+    }
+}
+
+/// Refuses a duration with the unit `M`, and shows how to write each of its meanings.
+pub fn check_unambiguous(value: &str) -> Result<(), String> {
+    let value = text::clean(value);
+    if !has_capital_m(value) || sum_of_terms(value).is_none() {
+        return Ok(());
+    }
+    let [minutes, months] = ["m", "months"].map(|unit| value.replace('M', unit));
+    Err(format!(
+        "M could mean minutes or months: write {minutes} or {months}"
+    ))
 }
 
 /// Parses a duration that is a whole number of `unit` within `bounds`, and returns that number.
@@ -77,7 +105,7 @@ pub fn has_calendar_unit(value: &str) -> bool {
     units.any(|unit| unit.starts_with(['M', 'y']) || unit.starts_with("mon"))
 }
 
-/// Returns true if `value` has the unit `M`, which looks like minutes and means months.
+/// Returns true if `value` has the unit `M`, which could mean minutes or months.
 pub fn has_capital_m(value: &str) -> bool {
     let mut units = value.split(|letter: char| !letter.is_ascii_alphabetic());
     units.any(|unit| unit == "M")
@@ -116,6 +144,15 @@ mod tests {
         }
         for wrong in ["", "soon", "-1", "-1s", "inf", "NaN", "1e300", "5x"] {
             assert!(parse(wrong, Seconds).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn a_sum_beyond_the_largest_duration_is_an_error() {
+        let largest = format!("{}s", u64::MAX);
+        assert_eq!(parse(&largest, Seconds), Ok(Duration::from_secs(u64::MAX)));
+        for more in ["1000ms", "1s", "0.5s 0.5s", "999999999ns1ns"] {
+            assert!(parse(&format!("{largest} {more}"), Seconds).is_err());
         }
     }
 

@@ -4,11 +4,42 @@
 //! spreadsheet, makes a second lock, and two jobs that should exclude each other both run. Such a
 //! key is never repaired: a client library would still send it as it is, and hold a different lock.
 //!
+//! Handles: *a variable that nothing has expanded.* With the id `$(RELEASE)` the next release is
+//! skipped, and with the holder `$(POD_NAME)` two pods both hold the lock.
+//!
 //! Only acquires are checked. The wire protocol allows these keys, so a lock with one can exist,
 //! and it must stay possible to inspect, renew and release it.
 
 const ZERO_WIDTH_NON_JOINER: char = '\u{200c}';
 const ZERO_WIDTH_JOINER: char = '\u{200d}';
+
+/// Checks a key, an id or a holder name with [`check_visible`] and [`check_expanded`].
+pub fn check_name(text: &str) -> Result<(), String> {
+    check_visible(text)?;
+    check_expanded(text)
+}
+
+/// Refuses a name that has a variable of a shell or a template, or that is enclosed in quotes. The
+/// error does not quote the text.
+pub fn check_expanded(name: &str) -> Result<(), String> {
+    let is_quote = |it| matches!(it, '"' | '\'' | '\u{2018}'..='\u{201f}');
+    // `"public"."users"` begins and ends with a quote, but is not enclosed.
+    let is_quoted = (name.strip_prefix(is_quote)).is_some_and(|rest| rest.ends_with(is_quote))
+        && !name.trim_matches(is_quote).contains('"');
+    let mut parts = name.split(|it: char| !it.is_alphanumeric() && it != '$');
+    let is_variable = |part: &str| {
+        (part.strip_prefix('$')).is_some_and(|rest| rest.starts_with(char::is_alphabetic))
+    };
+    let fault = if ["${", "$(", "{{"].iter().any(|it| name.contains(it)) || parts.any(is_variable) {
+        "it has a variable that was not expanded: write the value, or define the variable where it \
+         is expanded"
+    } else if is_quoted {
+        "it is in quotes, which would be part of the name: write it without them on all hosts"
+    } else {
+        return Ok(());
+    };
+    Err(fault.to_owned())
+}
 
 /// Refuses a key or a holder name with a control character, an invisible character, or whitespace
 /// at either end. Invisible characters that are part of an emoji or of a script's spelling pass.

@@ -14,6 +14,7 @@ pub mod duration;
 mod examples;
 pub mod key;
 pub mod pem;
+pub(crate) mod placeholder;
 pub mod secrets;
 pub mod text;
 pub mod value;

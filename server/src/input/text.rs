@@ -21,12 +21,13 @@ pub fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Decodes UTF-8 or UTF-16, without a byte order mark and with `\n` as the only line ending. The
-/// error is the number of the first line that is not such text.
+/// Decodes UTF-8, or UTF-16 if a byte order mark says so. The text has no mark, and `\n` as its only
+/// line ending. The error is the number of the first line that is not such text.
 pub fn decode(bytes: &[u8]) -> Result<String, usize> {
-    let text = match decode_utf16(bytes) {
-        Some(text) => text,
-        None => str::from_utf8(bytes)
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes).ok_or(1_usize)?,
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes).ok_or(1_usize)?,
+        _ => str::from_utf8(bytes)
             .map_err(|error| line_at(bytes, error.valid_up_to()))?
             .to_owned(),
     };
@@ -37,19 +38,11 @@ pub fn decode(bytes: &[u8]) -> Result<String, usize> {
         .replace('\r', "\n"))
 }
 
-/// Recognises UTF-16 by its byte order mark, or by ASCII with a zero byte beside each character.
-fn decode_utf16(bytes: &[u8]) -> Option<String> {
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
     let (pairs, []) = bytes.as_chunks::<2>() else {
         return None;
     };
-    let byte_orders = [u16::from_le_bytes, u16::from_be_bytes];
-    byte_orders.into_iter().find_map(|unit| {
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        let has_mark = u32::from(*units.first()?) == u32::from(BYTE_ORDER_MARK);
-        let is_ascii = units.iter().all(|unit| (1..0x80).contains(unit));
-        // UTF-32 begins with the same mark, and has zero units.
-        (has_mark && !units.contains(&0) || is_ascii).then(|| String::from_utf16(&units).ok())?
-    })
+    String::from_utf16(&Vec::from_iter(pairs.iter().copied().map(unit))).ok()
 }
 
 /// Returns the number of the line that holds the byte at `offset`, counted from 1.
@@ -84,10 +77,11 @@ mod tests {
 
     #[test]
     fn every_usual_encoding_gives_the_same_text() {
-        for typed in ["a\nb\n", "a\r\nb\r\n", "a\rb\r", "\u{feff}a\r\nb\r\n"] {
-            let little = typed.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let big = typed.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for bytes in [little, big, typed.as_bytes().to_vec()] {
+        for typed in ["a\nb\n", "a\r\nb\r\n", "a\rb\r"] {
+            let marked = format!("{BYTE_ORDER_MARK}{typed}");
+            let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for bytes in [little, big, marked.into_bytes(), typed.into()] {
                 assert_eq!(decode(&bytes).as_deref(), Ok("a\nb\n"), "{bytes:?}");
             }
         }

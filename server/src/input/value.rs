@@ -23,7 +23,7 @@ pub fn list(value: &str) -> impl Iterator<Item = &str> {
 
 /// Refuses a path that was meant for a shell, which has not seen it.
 ///
-/// Such a path is never repaired: an earlier version may have put data under the literal name, and
+/// Such a path is never repaired: there may be data under the literal name, and
 /// a node that silently changed to another directory would start empty.
 pub fn path(path: PathBuf) -> Result<PathBuf, String> {
     match path_fault(&path) {

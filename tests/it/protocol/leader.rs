@@ -125,6 +125,7 @@ fn addresses_are_announced_byte_for_byte() {
     let node = &mut cluster.nodes[0];
     let port = node.address.rsplit(':').next().expect("a port").to_owned();
     let written = format!("LocalHost:{port}");
+    node.set_flag("--cluster-bootstrap", "auto");
     node.set_flag("--cluster-self", &written);
     node.set_flag(
         "--cluster-peers",
