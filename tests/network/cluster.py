@@ -59,7 +59,7 @@ class Cluster:
         ip = MEMBERS[index]
         peers = ",".join(f"{name}:{CLIENT_PORT}={member}:{PEER_PORT}" for name, member in zip(NAMES, MEMBERS))
         command = [BINARY, "serve", f"--bind={self.client_ips[index]}", f"--peer-bind={ip}"]
-        command += [f"--admin-bind={ip}:{ADMIN_PORT}"]
+        command += [f"--admin-bind={ip}:{ADMIN_PORT}", "--cluster-bootstrap=auto"]
         command += [f"--cluster-peers={peers}", f"--cluster-self={NAMES[index]}:{CLIENT_PORT}", f"--data-dir=data-{index}"]
         command += ["--cluster-secret=the-secret-of-the-cluster", "--tls-cert=chain.pem", "--tls-key=lock.test.key"]
         with open("node.log", "a") as log:

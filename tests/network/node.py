@@ -53,7 +53,7 @@ class Node:
         self.flags = ["--tls-cert=chain.pem", "--tls-key=lock.test.key", "--admin-tls"] if trust else []
         self.flags += flags
         if is_durable:
-            self.flags += [f"--cluster-peers={address}=127.0.0.1:6225", f"--cluster-self={address}"]
+            self.flags += [f"--cluster-peers={address}=127.0.0.1:6225", f"--cluster-self={address}", "--cluster-bootstrap=auto"]
             self.flags += ["--peer-bind=127.0.0.1", "--data-dir=data", "--cluster-secret=the-secret-of-the-cluster"]
         self.start(ip)
 
