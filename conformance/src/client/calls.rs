@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use wire::{Cause, Claim, Key, Owner, Release, Renew, Reply, Token, Withdraw};
+use wire::{Cause, Claim, Key, Level, Owner, Release, Renew, Reply, Token, Withdraw};
 
-use super::case::{Options, Outcome, PLAIN};
+use super::case::{BlockOptions, DEFAULT_LEASE_S, Options, Outcome, PLAIN};
 use super::event::{Failure, SessionId};
 use super::grant::Grant;
 use super::report::Report;
@@ -39,6 +39,9 @@ pub(super) struct Call {
     /// The node of the newest renewal that no step has awaited yet.
     pub(super) renewing_at: Option<usize>,
     pub(super) was_told_to_renew: bool,
+    pub(super) was_told_to_resign: bool,
+    /// True for an election, whose label the adapter chooses.
+    has_any_label: bool,
     /// A time before the client measured the remaining time in its next report.
     pub(super) measured_after: Duration,
     /// All outcomes that were reported.
@@ -191,14 +194,21 @@ impl Calls {
         Ok(Reply::NotCurrent { token, key })
     }
 
-    /// Returns true if an `R` names a grant that has a claim.
-    pub(super) fn is_claimed(&self, release: &Release) -> bool {
+    /// Returns true if an `R` names a grant that must be released with its claim. An unused grant
+    /// may be given back without, on its own connection: no restart can lie in between.
+    pub(super) fn needs_claim(&self, release: &Release, session: SessionId) -> bool {
         self.0.values().any(|call| {
             let token = call.grant.as_ref().map(|grant| grant.token);
             call.key == release.key.as_str()
                 && token == Some(release.token)
                 && call.request().claim.is_some()
+                && (call.request().session != session || self.is_used(call))
         })
+    }
+
+    /// Returns true if the call's grant has become a ticket, or belongs to a run or a sticky call.
+    fn is_used(&self, call: &Call) -> bool {
+        call.sticky.is_some() || self.reporter(call).outcomes.contains(&Outcome::Granted)
     }
 
     /// Releases a grant by its token. Returns true if it was current.
@@ -344,6 +354,8 @@ impl Call {
             withdrawn_at: None,
             renewing_at: None,
             was_told_to_renew: false,
+            was_told_to_resign: false,
+            has_any_label: false,
             measured_after: now,
             outcomes: Vec::new(),
             reports: VecDeque::new(),
@@ -354,6 +366,31 @@ impl Call {
     /// Makes a call that acquires nothing.
     pub(super) fn without_acquire(key: &'static str, now: Duration) -> Self {
         Self::new(key, None, 0, PLAIN, now)
+    }
+
+    /// Makes a scoped form, at a leader of this level. It renews by default if it can.
+    pub(super) fn block(
+        key: &'static str,
+        given: BlockOptions,
+        level: Level,
+        now: Duration,
+    ) -> Self {
+        let renew = given.renew || given.lease_s.is_none() && level >= Level::Two;
+        let lease_s = given.lease_s.unwrap_or(DEFAULT_LEASE_S);
+        Self::new(key, Some(WAIT_S), lease_s, Options { renew, ..PLAIN }, now)
+    }
+
+    /// Makes a candidacy in an election.
+    pub(super) fn campaign(key: &'static str, now: Duration) -> Self {
+        let options = Options {
+            retry: true,
+            renew: true,
+            ..PLAIN
+        };
+        Self {
+            has_any_label: true,
+            ..Self::new(key, None, DEFAULT_LEASE_S, options, now)
+        }
     }
 
     /// Makes a sticky call or a run.
@@ -500,11 +537,12 @@ impl Call {
     /// Checks that an acquire carries the options of the call.
     fn check_fields(&self, claimed: Option<&wire::ClaimedAcquire>) -> Result<(), Failure> {
         let Options { label, limit, .. } = self.options;
+        let is_label = |sent: &str| self.has_any_label || sent == label;
         match claimed {
             None if self.options.needs_level_2() => {
                 Err("it sent `A` for a call that needs level 2".into())
             }
-            Some(sent) if sent.label.as_str() != label || sent.limit.get() != limit => {
+            Some(sent) if !is_label(sent.label.as_str()) || sent.limit.get() != limit => {
                 Err(format!("its acquire should have the label {label:?} and limit {limit}").into())
             }
             _ => Ok(()),

@@ -7,14 +7,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use wire::{Cause, Level};
 
-use super::sticky_words::{Frame, Task, Verdict};
+use super::sticky_words::{Frame, Task, Verdict, WAIT_S, with_fields};
 use crate::frames::Pairs;
 
 /// The address of a leader that no client is given. The name never resolves.
 pub(super) const UNLISTED_LEADER: &str = "leader.invalid:5225";
 
-/// The wait of every [`Step::AcquireAll`].
-pub(super) const ACQUIRE_ALL_WAIT_S: u16 = 60;
+/// The lease of a [`Step::Campaign`], and of a [`Step::Block`] that is given none.
+pub(super) const DEFAULT_LEASE_S: u8 = 30;
 
 /// One situation, and the steps that bring it about.
 #[derive(Clone, Copy, Debug)]
@@ -111,6 +111,14 @@ impl Options {
     }
 }
 
+/// The options of a scoped form. Only those that are set are sent to the adapter.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BlockOptions {
+    pub(super) lease_s: Option<u8>,
+    pub(super) renew: bool,
+    pub(super) work_budget_s: Option<u8>,
+}
+
 /// The behaviour of a node.
 ///
 /// A node that serves leaves acquires to the steps, and answers all other requests by itself. Every
@@ -165,6 +173,12 @@ pub(super) enum Step {
         keys: &'static [&'static str],
         lease_s: u8,
     },
+    /// The client is told to enter a scoped form, and to stay there until a release or a loss.
+    Block(&'static str, BlockOptions),
+    /// The client is told to win an election.
+    Campaign(&'static str),
+    /// The client is told to resign, from outside the leader's work.
+    Resign(&'static str),
     /// The client is told to watch the key that has the name of the call.
     Watch(&'static str),
     /// The client is told to renew the call's grant once.
@@ -178,6 +192,8 @@ pub(super) enum Step {
     },
     /// The adapter's input ends, so it closes the client while the case continues.
     Close,
+    /// The adapter is told to close the client, and keeps reporting.
+    CloseClient,
     /// The client is told to withdraw a call.
     Cancel(&'static str),
     /// The client is told to release the call's grant.
@@ -299,6 +315,8 @@ pub(super) enum Step {
     Attach(Pairs),
     /// The newest `u` had at least these attributes.
     Carried(Pairs),
+    /// The newest `u` had a `tick`, and a `now` from the time of this call.
+    CarriedClock(&'static str),
     /// The outcome before this step reported this slot.
     Slot(Option<u16>),
     /// Lets time pass.
@@ -343,8 +361,20 @@ impl Step {
                 lease_s,
             } => json!({
                 "call": call, "do": "acquire_all", "keys": keys,
-                "wait_s": ACQUIRE_ALL_WAIT_S, "lease_s": lease_s,
+                "wait_s": WAIT_S, "lease_s": lease_s,
             }),
+            Self::Block(call, options) => with_fields(
+                json!({ "call": call, "do": "block", "key": call, "wait_s": WAIT_S }),
+                &json!({
+                    "lease_s": options.lease_s, "renew": options.renew,
+                    "work_budget_s": options.work_budget_s,
+                }),
+            ),
+            Self::Campaign(call) => {
+                json!({ "call": call, "do": "elect", "key": call, "lease_s": DEFAULT_LEASE_S })
+            }
+            Self::Resign(call) => simple(call, "resign"),
+            Self::CloseClient => simple("close", "close"),
             Self::ReleaseToken { call, key } => {
                 json!({ "call": call, "do": "release_token", "key": key, "token": "7" })
             }

@@ -5,7 +5,10 @@ use std::sync::LazyLock;
 use wire::Level;
 
 use super::case::Case;
-use super::{cases, dead_connections, defaults, level2, level3, level4, sticky_cases};
+use super::{
+    cases, dead_connections, defaults, level2, level3, level4, records, scopes, single_server,
+    sticky_cases,
+};
 use crate::result::name_at;
 
 /// All cases by level. Each level repeats cases of the one before it, and then has its own.
@@ -28,5 +31,13 @@ pub static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
 });
 
 /// The cases for what the official clients share beyond the protocol. They need level 3.
-pub static DEFAULTS: LazyLock<Vec<Case>> =
-    LazyLock::new(|| [&defaults::cases(), dead_connections::CASES].concat());
+pub static DEFAULTS: LazyLock<Vec<Case>> = LazyLock::new(|| {
+    [
+        dead_connections::CASES,
+        &records::CASES,
+        scopes::CASES,
+        &defaults::cases(),
+        single_server::CASES,
+    ]
+    .concat()
+});

@@ -183,7 +183,7 @@ fn timing() -> Vec<Case> {
 
 /// Makes a case. It opens with a call of no interest, so that the time which the client takes to
 /// start is not part of any measurement.
-fn case(name: &'static str, duty: &'static str, parts: &[&[Step]]) -> Case {
+pub(super) fn case(name: &'static str, duty: &'static str, parts: &[&[Step]]) -> Case {
     let warm_up = skipped("warm-up", BY_ID);
     Case {
         name,
@@ -193,16 +193,16 @@ fn case(name: &'static str, duty: &'static str, parts: &[&[Step]]) -> Case {
     }
 }
 
-fn asks(call: &'static str, options: OnceOptions) -> [Step; 2] {
+pub(super) fn asks(call: &'static str, options: OnceOptions) -> [Step; 2] {
     [Sticky(call, Task::Once(options)), asked(call, 1)]
 }
 
-fn refused(call: &'static str, options: OnceOptions) -> [Step; 2] {
+pub(super) fn refused(call: &'static str, options: OnceOptions) -> [Step; 2] {
     [Sticky(call, Task::Once(options)), says(call, &[Refused])]
 }
 
 /// Grants the job's key, and awaits the plain begin.
-fn begins(call: &'static str) -> [Step; 2] {
+pub(super) fn begins(call: &'static str) -> [Step; 2] {
     [Answer(vec![Grant(call, 7)].leak()), Sends(call, Begin, 1)]
 }
 
@@ -218,7 +218,7 @@ fn skipped(call: &'static str, options: OnceOptions) -> Vec<Step> {
 }
 
 /// Makes a call, up to the start of its work.
-fn works(call: &'static str, options: OnceOptions) -> Vec<Step> {
+pub(super) fn works(call: &'static str, options: OnceOptions) -> Vec<Step> {
     let start = [Replies(call, NoRecord), says(call, &[Working])];
     [asks(call, options), begins(call), start].concat()
 }

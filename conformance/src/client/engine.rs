@@ -5,16 +5,16 @@
 
 use std::time::Duration;
 
-use wire::{Level, Request};
+use wire::{Level, Request, name};
 
 use super::calls::{Call, seconds};
-use super::case::{ACQUIRE_ALL_WAIT_S, Case, Outcome, PLAIN, Role, Server, Sign, Step};
+use super::case::{Case, Outcome, PLAIN, Role, Server, Sign, Step};
 use super::event::{Action, Event, Failure, Output};
 use super::nodes::Nodes;
 use super::outcomes;
 use super::report::Report;
 use super::service::Service;
-use super::sticky_words::{Frame, Task, Verdict};
+use super::sticky_words::{Frame, Task, Verdict, WAIT_S};
 use super::timeline::Timeline;
 use super::watches::as_reported;
 use crate::frames::{attributes, check_attributes};
@@ -237,13 +237,19 @@ impl Engine {
                 keys,
                 lease_s,
             } => {
-                let new = |key| Call::new(key, Some(ACQUIRE_ALL_WAIT_S), lease_s, PLAIN, now);
+                let new = |key| Call::new(key, Some(WAIT_S), lease_s, PLAIN, now);
                 calls.told(call, new(""));
                 for key in keys {
                     calls.told(key, new(key));
                     calls.get_mut(key).group = Some(call);
                 }
             }
+            Step::Block(call, options) => {
+                let level = service.nodes.level(1);
+                calls.told(call, Call::block(call, options, level, now));
+            }
+            Step::Campaign(call) => calls.told(call, Call::campaign(call, now)),
+            Step::Resign(call) => calls.get_mut(call).was_told_to_resign = true,
             Step::ReleaseToken { call, key } => calls.told(call, Call::without_acquire(key, now)),
             Step::Watch(call) => calls.told(call, Call::without_acquire(call, now)),
             Step::Sticky(call, task) => calls.told(call, Call::with_task(call, task, now)),
@@ -423,6 +429,7 @@ impl Engine {
             Step::Carried(pairs) => {
                 check_attributes(&self.service.carried, pairs).map(|()| true)?
             }
+            Step::CarriedClock(call) => self.check_clock(call).map(|()| true)?,
             Step::Slot(slot) if self.awaited.as_ref().is_some_and(|it| it.slot != slot) => {
                 return Err(format!("it should have reported the slot {slot:?}").into());
             }
@@ -453,6 +460,21 @@ impl Engine {
             _ => true,
         };
         Ok(is_done)
+    }
+
+    /// Checks that the newest `u` lets the leader judge the caller's clock.
+    fn check_clock(&self, call: &str) -> Result<(), Failure> {
+        let (carried, epoch) = (&self.service.carried, self.out.epoch);
+        let [first, last] = [self.service.calls.get(call).told_at, self.out.now];
+        // A second on each side allows for rounding.
+        let times = (epoch + first).as_secs().saturating_sub(1)..=(epoch + last).as_secs() + 1;
+        let is_current = carried
+            .parse(name::NOW)
+            .is_some_and(|now: u64| times.contains(&now));
+        match is_current && carried.get(name::TICK).is_some() {
+            true => Ok(()),
+            false => Err(format!("its begin needs `tick`, and `now` in {times:?}").into()),
+        }
     }
 
     /// Returns false, for a step that keeps waiting, unless the call has ended before it `did` so.

@@ -9,8 +9,8 @@
 //! them: plain data, events in and actions out. `service` answers requests for the nodes. `calls`,
 //! `sticky_call` and `outcomes` check what holds in every case, whatever the steps say: no request
 //! is sent twice, no client claims more of a lease than there is, no refusal is made up. `run` adds
-//! real connections and the process of the client. `defaults` and `dead_connections` have further
-//! cases, which only the official clients must pass.
+//! real connections and the process of the client. `catalog` also lists further cases, which only
+//! the official clients must pass.
 
 mod calls;
 mod case;
@@ -29,10 +29,13 @@ mod nodes;
 mod once_options;
 mod outcomes;
 mod process;
+mod records;
 mod repeats;
 mod report;
 mod run;
+mod scopes;
 mod service;
+mod single_server;
 mod sticky_call;
 mod sticky_cases;
 mod sticky_words;

@@ -41,6 +41,8 @@ pub(super) struct OnceOptions {
     pub(super) fails: bool,
     /// True if the work waits for a loss or its cancellation, and then returns normally.
     pub(super) until_stopped: bool,
+    /// How long the work takes.
+    pub(super) work_s: Option<u8>,
 }
 
 /// A run with an id, the `remember` that it requires, and no other option.
@@ -56,6 +58,7 @@ pub(super) const BY_ID: OnceOptions = OnceOptions {
     retry_failed: false,
     fails: false,
     until_stopped: false,
+    work_s: None,
 };
 
 impl OnceOptions {
@@ -81,7 +84,7 @@ impl OnceOptions {
             "lease_s": self.lease_s, "work_budget_s": self.work_budget_s,
             "max_hold_s": self.max_hold_s, "at_most_once": self.at_most_once,
             "retry_failed": self.retry_failed, "fail": self.fails,
-            "until_stopped": self.until_stopped,
+            "until_stopped": self.until_stopped, "work_s": self.work_s,
         })
     }
 

@@ -74,6 +74,7 @@ impl Subject<'_> {
                 return self.check_remaining(report);
             }
             Outcome::Renewed | Outcome::Remaining => return self.check_remaining(report),
+            Outcome::Lost if self.call.was_told_to_resign => return Ok(()),
             Outcome::Lost => return self.check_lost(now),
             Outcome::TimedOut if !self.got(&[WaitOver, QueuedAndRefused]) => {
                 "it says that others held the lock, and no server said so"

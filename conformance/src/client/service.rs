@@ -132,7 +132,7 @@ impl Service {
                 return self.sticky(session, &request, out);
             }
             Request::Release(release) => {
-                if self.level >= Level::Three && self.calls.is_claimed(&release) {
+                if self.level >= Level::Three && self.calls.needs_claim(&release, session) {
                     let fault = "after a restart that token may be another holder's";
                     return Err(format!("it released without its claim: {fault}").into());
                 }

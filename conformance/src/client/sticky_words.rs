@@ -85,12 +85,17 @@ impl Task {
             ),
             Self::Once(options) => (json!({ "do": "once", "label": RUNNER }), options.fields()),
         };
-        for (name, value) in optional.as_object().into_iter().flatten() {
-            if !value.is_null() && *value != false {
-                line[name] = value.clone();
-            }
-        }
         (line["call"], line["key"]) = (call.into(), call.into());
-        line
+        with_fields(line, &optional)
     }
+}
+
+/// Adds those of the `optional` fields to an instruction that are neither null nor false.
+pub(super) fn with_fields(mut line: Value, optional: &Value) -> Value {
+    for (name, value) in optional.as_object().into_iter().flatten() {
+        if !value.is_null() && *value != false {
+            line[name] = value.clone();
+        }
+    }
+    line
 }

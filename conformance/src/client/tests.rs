@@ -13,7 +13,7 @@ use super::case::{Role, Step};
 use super::engine::{Engine, Progress, STEP_TIMEOUT};
 use super::event::{Action, Event, Failure, SessionId};
 use super::nodes::AUTH_TOKEN;
-use super::{CASES, run_cases};
+use super::{CASES, DEFAULTS, run_cases};
 use crate::result::{CaseResult, Verdict};
 
 /// A client that does what a test says, and the case that it is in.
@@ -362,9 +362,10 @@ fn a_client_can_say_that_it_does_not_support_a_case() {
 
 #[test]
 fn the_cases_are_sound() {
-    let names: BTreeSet<_> = CASES.iter().map(|case| case.name).collect();
-    assert_eq!(names.len(), CASES.len(), "each has a name of its own");
-    for case in CASES.iter() {
+    let all = [&CASES[..], &DEFAULTS].concat();
+    let names: BTreeSet<_> = all.iter().map(|case| case.name).collect();
+    assert_eq!(names.len(), all.len(), "each has a name of its own");
+    for case in all {
         let mut numbers = Vec::new();
         let mut role = |role: &Role| {
             if let Role::Follows(leader) = role {

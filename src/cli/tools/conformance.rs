@@ -36,8 +36,8 @@ struct ClientArgs {
     /// Skip the cases that send the adapter this instruction; can be repeated
     #[arg(long, value_name = "INSTRUCTION")]
     without: Vec<String>,
-    /// Also check what the official clients share beyond the protocol: the defaults of `once`, and
-    /// replacing dead connections. Needs --level 3
+    /// Also check what the official clients share beyond the protocol: its recommendations, and the
+    /// defaults of `once`. Needs --level 3
     #[arg(long)]
     defaults: bool,
     /// The command that starts the client, once for each case
@@ -87,7 +87,8 @@ pub fn run(args: &ConformanceArgs) -> Result<(), CliError> {
 
 fn check_client(args: &ClientArgs) -> Result<(), CliError> {
     for instruction in &args.without {
-        if !client::CASES.iter().any(|case| case.uses(instruction)) {
+        let mut all = client::CASES.iter().chain(client::DEFAULTS.iter());
+        if !all.any(|case| case.uses(instruction)) {
             return Err(CliError::usage(format!(
                 "--without is {instruction:?}: no case uses it"
             )));

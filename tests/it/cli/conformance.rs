@@ -130,6 +130,8 @@ fn cases_can_be_left_out_by_their_instructions() {
     let listed = String::from_utf8(list("cancel").stdout).unwrap();
     assert!(listed.contains("2/late-grant"), "{listed}");
     assert!(!listed.contains("withdrawn-call"), "{listed}");
+    // Only a case of `--defaults` uses this one.
+    assert_eq!(list("resign").status.code(), Some(0));
     assert_eq!(list("cancle").status.code(), Some(code::USAGE));
 }
 

@@ -1,5 +1,7 @@
 //! The state of one sticky call or run of the model client, and the request that it sends next.
 
+use std::time::Duration;
+
 use serde_json::Value;
 use wire::{
     Claim, Key, Lease, Limit, Named, Owner, Request, Run, RunKey, RunStep, Stick, StickForm,
@@ -17,6 +19,8 @@ pub(super) enum Phase {
     LookUp,
     Unstick,
     Begin,
+    /// None: the work is in progress.
+    Work,
     Finish,
     Done,
 }
@@ -30,6 +34,9 @@ pub(super) struct Job {
     pub(super) claim: Claim,
     pub(super) token: Token,
     pub(super) sent: Option<Sent>,
+    /// The time of the grant, or of the newest renewal.
+    pub(super) renewed_at: Duration,
+    pub(super) work_ends_at: Duration,
 }
 
 impl Job {
@@ -47,6 +54,17 @@ impl Job {
 
     fn seconds(&self, field: &str) -> Option<StickyLease> {
         StickyLease::from_seconds(self.told[field].as_u64()?).ok()
+    }
+
+    pub(super) fn lease(&self) -> Lease {
+        Lease::from_seconds(self.told["lease_s"].as_u64().unwrap_or(10) as u8).unwrap()
+    }
+
+    /// Returns the number and the start of its period, if it has one. Those cases all give `at`.
+    pub(super) fn period(&self) -> Option<(u64, u64)> {
+        let per_s = self.told["per_s"].as_u64()?;
+        let number = self.told["at_ms"].as_u64()? / 1000 / per_s;
+        Some((number, number * per_s))
     }
 
     pub(super) fn request(&self, owner: Owner) -> Request {
@@ -68,8 +86,8 @@ impl Job {
             })),
             Phase::Acquire => {
                 let acquire = wire::ClaimedAcquire {
-                    wait: Wait(60),
-                    lease: Lease::from_seconds(10).unwrap(),
+                    wait: Wait(self.told["wait_s"].as_u64().unwrap_or(60) as u8),
+                    lease: self.lease(),
                     owner,
                     limit: Limit::EXCLUSIVE,
                     claim,
@@ -98,13 +116,14 @@ impl Job {
                     _ if self.told["at_most_once"] == true => (RunStep::BeginAtMostOnce, "started"),
                     _ => (RunStep::Begin, "started"),
                 };
+                let id = self.period().map(|(number, _)| number.to_string());
                 Request::Run(Box::new(Run {
                     step,
                     remember: self.seconds("remember_s").unwrap(),
                     owner,
                     token,
                     claim,
-                    key: RunKey::new(key, self.text("id")).unwrap(),
+                    key: RunKey::new(key, id.as_deref().unwrap_or(self.text("id"))).unwrap(),
                     label: format!("{} {outcome}", self.text("label")).parse().unwrap(),
                 }))
             }

@@ -25,7 +25,9 @@ use self::bug::Bug;
 use self::model::{Forms, Model};
 use super::case::Case;
 use super::engine::{Engine, Progress};
-use super::{CASES, dead_connections, level2, level3, level4, sticky_cases};
+use super::{
+    CASES, dead_connections, level2, level3, level4, records, scopes, single_server, sticky_cases,
+};
 
 /// The step of the simulated clock.
 const TICK: Duration = Duration::from_millis(2);
@@ -148,6 +150,29 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/dead-connection-of-a-watch", Bug::ProbesOnlyForAcquires, "Shows"),
     ("3/dead-connection-while-idle", Bug::NeverProbes, "Says"),
     ("3/slow-leader", Bug::ProbesImpatiently, "Indeterminate"),
+    ("3/single-server-grants", Bug::AcceptsSingleServer, "said Granted"),
+    ("3/single-server-grants", Bug::KeepsSingleServersGrant, "Releasing"),
+    ("3/single-server-at-level-1", Bug::AcceptsSingleServer, "said Granted"),
+    ("3/single-server-at-level-1", Bug::KeepsSingleServersGrant, "Releasing"),
+    ("3/single-server-times-out", Bug::AcceptsSingleServersTimeout, "Says"),
+    ("3/release-by-claim", Bug::RefusesOnlyAddress, "said Refused"),
+    ("3/election-is-no-single-server", Bug::RefusesWithoutEvidence, "ended before it asked"),
+    ("3/block-renews", Bug::BlockNeverRenews, "ended before it renewed"),
+    ("3/block-with-a-lease", Bug::BlockAlwaysRenews, "without being told"),
+    ("3/block-at-level-1", Bug::BlockNeedsLevel2, "OldServer"),
+    ("3/default-margin", Bug::NoDefaultMargin, "after the grant"),
+    ("3/margin-of-zero", Bug::ZeroMarginAsDefault, "took only"),
+    ("3/resign", Bug::ResignsWithoutSignal, "[Lost]"),
+    ("3/late-finish", Bug::GivesUpFinish, "NotRecorded"),
+    ("3/late-finish", Bug::ReleasesWhenFinishIsLate, "it released"),
+    ("3/close-under-a-job", Bug::CloseEndsJobs, "NotRecorded"),
+    ("3/close-under-a-job", Bug::CloseEndsRenewals, "Renewing"),
+    ("3/close-under-a-job", Bug::CloseKeepsWaiters, "Says"),
+    ("3/id-without-remember", Bug::RemembersForADay, "[Refused]"),
+    ("4/slow-clock", Bug::SendsNoClock, "needs `tick`"),
+    ("4/slow-clock", Bug::IgnoresCause, "said Forbidden"),
+    ("4/slow-clock", Bug::NeverWithdraws, "Releasing"),
+    ("4/begin-with-an-unknown-attribute", Bug::RepeatsRefusedBegin, "Says"),
 ];
 
 /// The bugs that only a client with look-ups can have.
@@ -157,7 +182,18 @@ const IN_LOOK_UPS: [Bug; 3] = [
     Bug::ReleasesAfterEnded,
 ];
 
-/// Returns the cases that levels 2 to 4 add, and those about dead connections.
+/// Returns the cases of `--defaults` that the model can play: it derives no defaults for `once`.
+fn recommended() -> impl Iterator<Item = &'static Case> {
+    let all = [
+        dead_connections::CASES,
+        &records::CASES,
+        scopes::CASES,
+        single_server::CASES,
+    ];
+    all.into_iter().flatten()
+}
+
+/// Returns the cases that levels 2 to 4 add, and the recommended ones.
 fn own_cases() -> impl Iterator<Item = &'static Case> {
     let level_3 = level3::CASES.iter().chain(sticky_cases::CASES);
     level2::CASES
@@ -165,7 +201,7 @@ fn own_cases() -> impl Iterator<Item = &'static Case> {
         .flatten()
         .chain(level_3)
         .chain(level4::CASES)
-        .chain(dead_connections::CASES)
+        .chain(recommended())
 }
 
 /// Plays a case to the model. Returns why it failed, with all that happened.
@@ -189,7 +225,7 @@ fn play(case: &'static Case, bug: Option<Bug>, forms: Forms) -> Result<(), (Stri
 #[test]
 fn the_model_passes_every_case() {
     let higher = CASES.iter().filter(|case| case.level() >= Level::Three);
-    let higher = higher.chain(dead_connections::CASES);
+    let higher = higher.chain(recommended());
     for case in level2::CASES.into_iter().flatten().chain(higher) {
         if let Err((why, seen)) = play(case, None, Forms::All) {
             panic!("{}: {why}\n{seen}", case.name);

@@ -59,6 +59,7 @@ pub(super) struct Model {
     pub(super) events: Vec<Event>,
     /// The attributes of the reply that is being handled.
     pub(super) received: Attributes,
+    pub(super) is_closed: bool,
 }
 
 #[derive(Default)]
@@ -67,6 +68,8 @@ pub(super) struct Link {
     opened_at: Duration,
     pub(super) is_proven: bool,
     pub(super) is_follower: bool,
+    /// True once an `L` has come.
+    pub(super) is_announced: bool,
     pub(super) level: Option<Level>,
     pinged_at: Option<Duration>,
     /// The time of the last bytes, or at which no request waited.
@@ -118,6 +121,11 @@ impl Call {
     pub(super) fn remaining(&self, now: Duration) -> Value {
         let until = self.locks.iter().map(|lock| lock.until).min().unwrap();
         json!({ "remaining_ms": until.saturating_sub(now).as_millis() as u64 })
+    }
+
+    fn margin(&self) -> Duration {
+        let budget_s = self.told["work_budget_s"].as_u64();
+        Duration::from_secs(budget_s.filter(|_| self.told["renew"] == true).unwrap_or(0))
     }
 
     /// Returns the time at which the option with this name expires.
@@ -177,6 +185,7 @@ impl Model {
                     self.watches.remove(&name);
                     self.say(&name, "cancelled", json!({}));
                 }
+                "block" | "elect" => self.begin(name, self.with_defaults(told)),
                 _ => self.begin(name, told),
             }
             return;
@@ -186,6 +195,9 @@ impl Model {
             "renew" => call.is_renewing = true,
             "remaining" => self.say(&name, "remaining", call.remaining(self.now)),
             _ => {
+                if what == "resign" && !self.has(Bug::ResignsWithoutSignal) {
+                    self.say(&name, "lost", json!({}));
+                }
                 let is_unsafe = call.is_lost && !call.locks[0].is_claimed;
                 if is_unsafe {
                     self.say(&name, "not_current", json!({}));
@@ -200,6 +212,24 @@ impl Model {
             }
         }
         self.calls.insert(name, call);
+    }
+
+    /// Fills in the options that a block or an election was not given.
+    fn with_defaults(&self, mut told: Value) -> Value {
+        let has_lease = told["lease_s"].is_u64() && !self.has(Bug::BlockAlwaysRenews);
+        let is_unasked = told["renew"] != true && !has_lease && !self.has(Bug::BlockNeverRenews);
+        told["may_fall_back"] = (is_unasked && !self.has(Bug::BlockNeedsLevel2)).into();
+        told["renew"] = (told["renew"] == true || told["do"] == "elect" || is_unasked).into();
+        let lease_s = told["lease_s"].as_u64().unwrap_or(30);
+        let given = told["work_budget_s"].as_u64();
+        told["work_budget_s"] = match given {
+            Some(0) if self.has(Bug::ZeroMarginAsDefault) => lease_s / 3,
+            None if !self.has(Bug::NoDefaultMargin) => lease_s / 3,
+            _ => given.unwrap_or(0),
+        }
+        .into();
+        told["lease_s"] = lease_s.into();
+        told
     }
 
     fn begin(&mut self, name: String, told: Value) {
@@ -304,6 +334,16 @@ impl Model {
 
     pub(super) fn retries(&self, call: &Call) -> bool {
         call.told["retry"] == true && !self.has(Bug::NeverRetries)
+    }
+
+    /// Returns true if the model has several addresses, and no `L` has come on this connection.
+    pub(super) fn is_unannounced(&self, session: SessionId) -> bool {
+        let is_list = self.node_count > 1 || self.has(Bug::RefusesOnlyAddress);
+        is_list
+            && self
+                .links
+                .get(&session)
+                .is_some_and(|link| !link.is_announced)
     }
 
     /// Returns the level of the connection that requests can be sent on.
@@ -435,7 +475,8 @@ impl Model {
         if call.has_ended {
             return;
         }
-        if call.is_granted && call.locks.iter().any(|lock| self.now >= lock.until) {
+        let stop_by = self.now + call.margin();
+        if call.is_granted && call.locks.iter().any(|lock| stop_by >= lock.until) {
             return self.lose(call);
         }
         if let Some(index) = call.locks.iter().position(|lock| lock.token.is_none()) {
@@ -458,6 +499,12 @@ impl Model {
             return;
         };
         let limit = Limit::new(call.told["limit"].as_u64().unwrap_or(1) as u16).unwrap();
+        if self.has(Bug::RefusesWithoutEvidence) && self.is_unannounced(self.current.unwrap()) {
+            return self.fail(call, "refused");
+        }
+        if level == Level::One && call.told["may_fall_back"] == true {
+            call.told["renew"] = false.into();
+        }
         let needs_more = call.told["renew"] == true || limit != Limit::EXCLUSIVE;
         if level == Level::One && needs_more && !self.has(Bug::IgnoresMissingLevel) {
             return self.fail(call, "old_server");

@@ -120,6 +120,7 @@ impl Model {
 
     /// Moves to the leader that a node announced. The old connection is still read.
     fn follow(&mut self, session: SessionId, leader: usize) {
+        self.links.get_mut(&session).unwrap().is_announced = true;
         if self.scout == Some(session) && leader != self.node && !self.has(Bug::IgnoresOtherNodes) {
             self.close(session, false);
             if let Some(silent) = self.current {
@@ -266,6 +267,21 @@ impl Model {
     fn acquired(&mut self, call: &mut Call, index: usize, sent: Sent, reply: &Reply) {
         let (lease, retries) = (call.lease(), self.retries(call));
         let lock = &mut call.locks[index];
+        let is_proof = match reply {
+            Reply::TimedOut { .. } => !self.has(Bug::AcceptsSingleServersTimeout),
+            _ => reply.grant().is_some() && !self.has(Bug::AcceptsSingleServer),
+        };
+        if is_proof && self.is_unannounced(sent.session) {
+            if !self.has(Bug::KeepsSingleServersGrant) {
+                self.release(lock, reply.grant().map(|(_, token)| token));
+            }
+            call.has_ended = true;
+            return self.say(
+                &call.name,
+                "refused",
+                json!({ "reason": "a single server" }),
+            );
+        }
         let from = match *reply {
             Reply::Claimed { .. } if self.has(Bug::CountsFromReply) => self.now,
             Reply::Claimed { waited_ms, .. } if !self.has(Bug::IgnoresWaited) => {

@@ -11,6 +11,7 @@ use super::bug::Bug;
 use super::job::{Job, Phase};
 use super::model::{Forms, Model};
 use super::sent::Sent;
+use crate::client::calls::seconds;
 
 impl Model {
     /// Takes an instruction if it is for a sticky call or a run.
@@ -21,7 +22,11 @@ impl Model {
             "release_sticky" if self.forms == Forms::All => Phase::LookUp,
             "release_sticky" => Phase::Unstick,
             "once" => Phase::Acquire,
-            _ => {
+            "close" => {
+                self.close_client();
+                return true;
+            }
+            "cancel" => {
                 let Some(mut job) = self.jobs.pop() else {
                     return false;
                 };
@@ -33,6 +38,7 @@ impl Model {
                 self.jobs.push(job);
                 return true;
             }
+            _ => return false,
         };
         let mut job = Job {
             told: told.clone(),
@@ -42,7 +48,15 @@ impl Model {
             claim: self.claim(),
             token: Token::new(0),
             sent: None,
+            renewed_at: self.now,
+            work_ends_at: self.now,
         };
+        if job.is("once") && told["remember_s"].is_null() {
+            match self.has(Bug::RemembersForADay) {
+                true => job.told["remember_s"] = 86_400.into(),
+                false => self.end(&mut job, "refused", json!({})),
+            }
+        }
         if phase == Phase::LookUp {
             (job.form, job.told["lease_s"]) = (StickForm::LookUp, 1.into());
         } else if job.is("acquire_sticky") && self.forms == Forms::All {
@@ -62,6 +76,41 @@ impl Model {
         true
     }
 
+    /// Ends the calls that wait.
+    fn close_client(&mut self) {
+        self.is_closed = true;
+        let mut jobs = std::mem::take(&mut self.jobs);
+        for job in &mut jobs {
+            let outcome = match job.phase {
+                Phase::Acquire if !self.has(Bug::CloseKeepsWaiters) => "refused",
+                Phase::Work if self.has(Bug::CloseEndsJobs) => "not_recorded",
+                _ => continue,
+            };
+            self.give_back(job);
+            self.end(job, outcome, json!({}));
+        }
+        self.jobs = jobs;
+    }
+
+    /// Renews the grant of a job that works, until its time is up.
+    fn work(&mut self, job: &mut Job) {
+        let is_stopped = self.is_closed && self.has(Bug::CloseEndsRenewals);
+        if self.now >= job.work_ends_at {
+            job.phase = Phase::Finish;
+        } else if self.now >= job.renewed_at + seconds(job.lease().seconds()) / 3 && !is_stopped {
+            job.renewed_at = self.now;
+            self.send(|owner| {
+                Request::Renew(wire::Renew {
+                    lease: job.lease(),
+                    owner,
+                    token: job.token,
+                    claim: job.claim,
+                    key: job.key.clone(),
+                })
+            });
+        }
+    }
+
     /// Sends the requests that the current connection has not got yet.
     pub(super) fn drive_jobs(&mut self) {
         let Some(level) = self.level() else { return };
@@ -70,7 +119,17 @@ impl Model {
             let is_moved = job
                 .sent
                 .is_some_and(|sent| Some(sent.session) != self.current);
-            if level < Level::Three && !self.has(Bug::IgnoresMissingLevel) {
+            let give_up_at = job.renewed_at + seconds(job.lease().seconds() + 5);
+            let is_late = job.phase == Phase::Finish && self.now > give_up_at;
+            if is_late && is_moved && self.has(Bug::ReleasesWhenFinishIsLate) {
+                self.give_back(job);
+                self.send_background();
+            }
+            if job.phase == Phase::Work {
+                self.work(job);
+            } else if is_late && self.has(Bug::GivesUpFinish) {
+                self.end(job, "not_recorded", json!({}));
+            } else if level < Level::Three && !self.has(Bug::IgnoresMissingLevel) {
                 self.end(job, "old_server", json!({}));
             } else if is_moved && self.has(Bug::SendsOnce) {
                 self.end(job, "indeterminate", json!({}));
@@ -81,6 +140,11 @@ impl Model {
                     attributes = attributes
                         .with(name::OUTCOME, "failed")
                         .with(name::RETRY, "");
+                }
+                if let Some((_, tick)) = job.period().filter(|_| !self.has(Bug::SendsNoClock)) {
+                    attributes = attributes
+                        .with(name::TICK, tick)
+                        .with(name::NOW, self.now.as_secs());
                 }
                 job.sent = Some(self.send_with(attributes, |owner| job.request(owner)));
             }
@@ -107,7 +171,7 @@ impl Model {
         match (reply, job.phase) {
             (_, Phase::LookUp) => self.looked_up(job, reply),
             (Reply::Claimed { token, .. }, _) => {
-                job.token = *token;
+                (job.token, job.renewed_at) = (*token, self.now);
                 job.phase = if job.is("once") {
                     Phase::Begin
                 } else {
@@ -155,7 +219,8 @@ impl Model {
             }
             (Reply::Run { .. }, _) => {
                 self.say(job.key.as_str(), "working", json!({}));
-                job.phase = Phase::Finish;
+                job.phase = Phase::Work;
+                job.work_ends_at = self.now + seconds(job.told["work_s"].as_u64().unwrap_or(0));
                 if job.is_left_to_retry() && self.level() < Some(Level::Four) {
                     self.give_back(job);
                     self.end(job, result, json!({}));
@@ -185,6 +250,12 @@ impl Model {
 
     fn refused(&mut self, job: &mut Job, cause: Cause, phase: Phase) {
         match (cause, phase) {
+            (_, Phase::Begin) if self.has(Bug::RepeatsRefusedBegin) => {}
+            _ if self.received.get(name::CAUSE).is_some() && !self.has(Bug::IgnoresCause) => {
+                self.give_back(job);
+                let details = json!({ "reason": self.received.get(name::MESSAGE) });
+                self.end(job, "refused", details);
+            }
             (Cause::Ended, _) if job.is("renew_sticky") => self.end(job, "lost", json!({})),
             (Cause::Ended, Phase::ByName) => {
                 (job.phase, job.claim) = (Phase::Acquire, self.claim())
