@@ -2,8 +2,8 @@ package ticketing
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 )
@@ -50,7 +50,7 @@ func TestRetryIsAdvisedOnlyIfItIsMissing(t *testing.T) {
 	}
 }
 
-func TestADurationWithoutAUnitIsReportedOnce(t *testing.T) {
+func TestADurationWithoutAUnitIsRefused(t *testing.T) {
 	work := func(context.Context, *Ticket) error { return nil }
 	lock := func(options Options) func(*Client) error {
 		return func(c *Client) error { return c.WithLock(background, "k", options, work) }
@@ -66,17 +66,13 @@ func TestADurationWithoutAUnitIsReportedOnce(t *testing.T) {
 		call   func(*Client) error
 	}{
 		{"Lease", lock(Options{Lease: 30})},
-		{"Wait", lock(Options{Lease: time.Minute, Wait: 60})},
+		{"", lock(Options{Lease: time.Minute, Wait: 60})},
 		{"MaxHold", lock(Options{Lease: time.Minute, Renew: true, MaxHold: 3600})},
 		{"WorkBudget", lock(Options{Lease: time.Minute, WorkBudget: 5})},
 		{"Lease", func(c *Client) error {
 			return errorOf(c.LockAll(background, []string{"a", "b"}, Options{Lease: 30, Shared: true}))
 		}},
-		{"Lease", func(c *Client) error {
-			leadership, err := c.Elect(background, "k", "me", 10)
-			expectError(t, err, nil)
-			return leadership.Resign(background)
-		}},
+		{"Lease", func(c *Client) error { return errorOf(c.Elect(background, "k", "me", 10)) }},
 		{"Lease", func(c *Client) error { return sticky(c, 30*86400) }},
 		{"Lease", func(c *Client) error {
 			expectError(t, sticky(c, time.Hour), nil)
@@ -84,25 +80,21 @@ func TestADurationWithoutAUnitIsReportedOnce(t *testing.T) {
 		}},
 		{"Remember", once(OnceOptions{ID: "v1", Remember: 86400})},
 		{"Remember", once(OnceOptions{ID: "v1", Remember: 366 * 86400})},
-		{"Lease", once(OnceOptions{ID: "v1", Lease: 30})},
+		{"Lease", once(OnceOptions{ID: "v1", Remember: time.Hour, Lease: 30})},
 		{"Grace", once(OnceOptions{Per: time.Hour, At: time.Now(), Grace: 600})},
-		{"", lock(Options{Lease: time.Minute, Wait: time.Millisecond})},
+		{"", lock(Options{Lease: time.Minute, WorkBudget: time.Millisecond})},
+		{"", once(OnceOptions{ID: "v1", Remember: 500 * time.Millisecond})},
 		{"", once(OnceOptions{Per: time.Hour, At: time.Now(), Wait: -1, Grace: -1, WorkBudget: -1})},
 	} {
 		t.Run(fmt.Sprint(number), func(t *testing.T) {
 			client, log := loggedInMemory(t)
-			for calls := 0; calls < 2; calls++ {
-				// The call is not refused, but its lock may be too short for it.
-				if err := c.call(client.Client); !errors.Is(err, ErrLockLost) && err != ErrInsufficientLease {
-					expectError(t, err, nil)
-				}
-			}
-			if c.option == "" {
-				expect(t, log.count("unit"), 0)
+			if err := c.call(client.Client); c.option == "" {
+				expectError(t, err, nil)
 			} else {
-				expect(t, log.count("lacks its unit"), 1)
-				expect(t, log.count("option "+c.option), 1)
+				expectError(t, err, ErrInvalidInput)
+				expect(t, strings.Contains(err.Error(), c.option+" is "), true)
 			}
+			expect(t, log.count("unit"), 0)
 		})
 	}
 }

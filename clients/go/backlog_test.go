@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 )
 
 // settled waits until the releases and withdrawals have had their 5 s, and returns the state of the backlog.
@@ -61,7 +62,7 @@ func TestOnlyTheWithdrawalOfALockWithRetryContinuesAndCloseEndsIt(t *testing.T) 
 	ctx, cancel := context.WithCancel(context.Background())
 	startAcquire(ctx, client, options)
 	node.next('a')
-	go client.Once(ctx, "job", OnceOptions{ID: "1"}, func(context.Context, *Ticket) error { return nil })
+	go client.Once(ctx, "job", OnceOptions{ID: "1", Remember: time.Hour}, func(context.Context, *Ticket) error { return nil })
 	node.next('a')
 	startAcquire(ctx, client, retrying)
 	retried := node.next('a')

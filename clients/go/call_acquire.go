@@ -59,9 +59,10 @@ func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (g
 	failed := func(err error) (grant, error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		// A 'T' shows that the claim does not hold the key, and a forbidden call fails with each of its attempts.
+		// A 'T' shows that the claim does not hold the key, and a forbidden or invalid call fails with each of its attempts.
 		// If the name holds the key, the call continues by name, and the claim is withdrawn.
-		isUnknown := isLost || claim.open > 0 && err != ErrTimeout && err != ErrForbidden && err != errHeldByName
+		isFinal := err == ErrTimeout || err == ErrForbidden || err == errHeldByName || errors.Is(err, ErrInvalidInput)
+		isUnknown := isLost || claim.open > 0 && !isFinal
 		if isUnknown && IsDefinitive(err) {
 			return grant{}, unknownOutcome(err)
 		}

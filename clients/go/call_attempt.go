@@ -184,6 +184,12 @@ func (s *session) granted(token, owner uint64, key string, waited time.Duration)
 	s.forget(owner, call)
 	granted := call.grant(token, call.sentAt)
 	granted.claim, granted.slot = call.claim, s.attributes.slot(call.limit, s.level)
+	if err := s.singleServerError(); err != nil {
+		call.settle()
+		s.giveBackHere(granted)
+		call.end(err)
+		return
+	}
 	if call.isLate {
 		// While its call continues, the claim's next attempt replaces this grant.
 		if call.claim == nil || call.claim.isAbandoned {
@@ -195,7 +201,7 @@ func (s *session) granted(token, owner uint64, key string, waited time.Duration)
 	if call.claim != nil {
 		granted.since = call.sentAt.add(shorter(waited, readClocks().since(call.sentAt)))
 	} else {
-		granted.since = s.unclaimedSince(call)
+		granted = s.unclaimedGrant(call, token)
 	}
 	select {
 	case call.answer <- acquireAnswer{grant: granted}:

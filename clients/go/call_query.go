@@ -398,7 +398,7 @@ func (c *connections) renew(ctx context.Context, g grant, lease time.Duration, d
 		return renewal{}, ErrUnsupported
 	}
 	answer, err := c.ask(ctx, deadline, question{
-		need: need{level: 2, isLasting: true}, key: g.key, answerOp: 'k', patience: g.renewalInterval(),
+		need: need{level: 2, isEnding: g.isJob, isLasting: true}, key: g.key, answerOp: 'k', patience: g.renewalInterval(),
 		frame: func(out []byte, owner uint64) []byte {
 			return appendRenew(out, uint8(lease/time.Second), owner, g.token, g.claim.id, g.key)
 		},

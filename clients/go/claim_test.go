@@ -71,7 +71,7 @@ func TestTheGrantOfAnOlderAttemptIsNeitherUsedNorReleased(t *testing.T) {
 	older.say('L', without(addresses, here)[0])
 	newer := await(t, requests)
 	older.grant(1)
-	newer.grant(2)
+	newer.announce().grant(2)
 	if got := await(t, result); got.err != nil || got.ticket.Token() != 2 {
 		t.Errorf("got %v", got)
 	}

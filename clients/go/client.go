@@ -3,9 +3,7 @@
 //	client, err := ticketing.New(ticketing.Config{Addresses: []string{"127.0.0.1:5225"}})
 //	...
 //	defer client.Close()
-//	options := ticketing.Options{
-//		Wait: time.Minute, Lease: 30 * time.Second, WorkBudget: 5 * time.Second, Retry: true, Renew: true,
-//	}
+//	options := ticketing.Options{Wait: time.Minute, Retry: true}
 //	err = client.WithLock(ctx, "order-1", options, func(ctx context.Context, ticket *ticketing.Ticket) error {
 //		// The work, with ticket.Token() as the fencing token of every write. ctx ends if the lock is lost.
 //	})
@@ -65,6 +63,9 @@ type backend interface {
 	waitReady(ctx context.Context) error
 	// delayClose makes close wait, as for a call, until done is called.
 	delayClose() (done func())
+	// keepOpen lets a running job renew its grant and record its end after close, until done is called. Close does not wait
+	// for that.
+	keepOpen() (done func())
 	close()
 }
 
@@ -76,8 +77,6 @@ type Client struct {
 	volatileWarning sync.Once
 	retryWarning    sync.Once
 	warnedRuns      warnedRuns
-	// warnedUnits has the names of the options that were reported as lacking a unit.
-	warnedUnits sync.Map
 	// stickyReleases has the releases by name in progress: a channel that is closed at the end, and its stickyName.
 	stickyReleases sync.Map
 	// closed is closed by Close, which ends the sleep of calls that are early for their run.
@@ -101,13 +100,16 @@ func New(config Config) (*Client, error) {
 // Acquire acquires the lock key. A deadline of ctx shortens the wait, on the server too. The end of ctx withdraws the
 // request; a grant that comes all the same is given back. Nothing is sent if ctx has already ended.
 func (c *Client) Acquire(ctx context.Context, key string, options Options) (*Ticket, error) {
-	c.checkUnits(key, options)
 	if err := options.check(key); err != nil {
 		return nil, err
 	}
-	ticket, err := c.acquire(ctx, options.request(key))
-	if err == nil && options.Renew {
-		ticket.startRenewing(options.MaxHold)
+	return c.acquireAndRenew(ctx, options.request(key), options.MaxHold)
+}
+
+func (c *Client) acquireAndRenew(ctx context.Context, r request, maxHold time.Duration) (*Ticket, error) {
+	ticket, err := c.acquire(ctx, r)
+	if err == nil && ticket.grant.renews {
+		ticket.startRenewing(maxHold)
 	}
 	return ticket, err
 }
@@ -136,7 +138,7 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 	granted, err := c.backend.acquire(ctx, r)
 	switch {
 	case err == nil:
-		if left := granted.remaining(); left > r.margin && left >= r.workBudget {
+		if left := granted.remaining(); left > granted.margin && left >= r.workBudget {
 			return granted, nil
 		}
 		c.backend.discard(granted)
@@ -172,7 +174,11 @@ func (c *Client) TryAcquire(ctx context.Context, key string, options Options) (*
 	return ticket, err == nil, err
 }
 
-// WithLock acquires a lock, does work under it, and releases it. The work may release the ticket early.
+// WithLock acquires a lock, does work under it, and releases it. Without options.Lease it renews a lease of 30 s for as
+// long as the work runs, unless the leader is at protocol level 1. A Lease without Renew limits the work.
+//
+// The work may release the ticket early, if it passes its own context to Release. A release with any other context comes
+// from outside, and first cancels the work's context. WithLock adds no error for either.
 //
 // The context of the work ends when the lock is lost, so it follows renewals; from Go 1.20 on its context.Cause is then
 // the ticket's Err. An error of the work is returned, and also matches that. ErrLockLost says that the work was done, but
@@ -180,7 +186,11 @@ func (c *Client) TryAcquire(ctx context.Context, key string, options Options) (*
 func (c *Client) WithLock(
 	ctx context.Context, key string, options Options, work func(context.Context, *Ticket) error,
 ) error {
-	ticket, err := c.Acquire(ctx, key, options)
+	r, err := options.blockRequest(key)
+	if err != nil {
+		return err
+	}
+	ticket, err := c.acquireAndRenew(ctx, r, options.MaxHold)
 	if err != nil {
 		return err
 	}
@@ -189,6 +199,9 @@ func (c *Client) WithLock(
 	err = ticket.run(ctx, work)
 	wasHeld := ticket.finish()
 	loss := ticket.Err()
+	if loss == ErrReleased {
+		loss = nil
+	}
 	_, hasCause := loss.(*causedError)
 	switch {
 	case err != nil && loss != nil:
@@ -225,6 +238,9 @@ func (c *Client) WaitReady(ctx context.Context) error {
 
 // Close ends the calls that wait, finishes the releases and withdrawals, and closes all connections. This takes at most
 // 5 s. Locks that are still held are no longer renewed, and end with their leases.
+//
+// A job that Once has started is the exception. It keeps its lock and records its end, and the last such job closes the
+// connections. Close does not wait for it, so the program must not exit before Once has returned.
 func (c *Client) Close() {
 	c.closeOnce.Do(func() { close(c.closed) })
 	c.backend.close()

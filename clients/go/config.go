@@ -24,8 +24,7 @@ type Config struct {
 	// Addresses are those of all nodes, each as host:port and spelled as in the cluster's own configuration. No
 	// other address is dialled unless the client follows the leader.
 	Addresses []string
-	// AuthToken is the secret that clients and servers share. It is used byte for byte. Never log a Config, because it
-	// holds the token.
+	// AuthToken is the secret that clients and servers share. It is used byte for byte. Printing a Config leaves it out.
 	AuthToken []byte
 	// TLS turns TLS on, unless it is nil.
 	TLS *tls.Config
@@ -43,6 +42,19 @@ type Config struct {
 	// NoFollow keeps a client with TLS to its Addresses, unless FollowLeader is set.
 	NoFollow bool
 }
+
+// String describes the settings without the auth token.
+func (c Config) String() string {
+	token := "none"
+	if len(c.AuthToken) > 0 {
+		token = "hidden"
+	}
+	return fmt.Sprintf("{Addresses:%v AuthToken:%s TLS:%t FollowLeader:%t TokenFile:%s CAFile:%s NoFollow:%t}",
+		c.Addresses, token, c.TLS != nil, c.FollowLeader, c.TokenFile, c.CAFile, c.NoFollow)
+}
+
+// Format prints String for every verb, also for those that would otherwise print the fields, such as %#v.
+func (c Config) Format(out fmt.State, _ rune) { fmt.Fprint(out, c.String()) }
 
 // A Logger takes a message and alternating keys and values. *slog.Logger is one.
 type Logger interface {

@@ -59,8 +59,10 @@ type session struct {
 	// hasServed is true once the lock table answered.
 	hasServed  bool
 	mayHaveLed bool
-	acquires   map[uint64]*acquireCall
-	releases   map[releaseID][]*query
+	// hasAnnounced is true once the node has named a leader.
+	hasAnnounced bool
+	acquires     map[uint64]*acquireCall
+	releases     map[releaseID][]*query
 	// answered is the time at which the newest answered release or withdrawal was sent.
 	answered reading
 	heartbeat
@@ -188,7 +190,11 @@ func (s *session) take(r reply) {
 	case 'g':
 		s.granted(r.number, r.second, r.body, time.Duration(r.detail)*time.Millisecond)
 	case 'T':
-		s.notAcquired(r.number, r.body, ErrTimeout)
+		err := s.singleServerError()
+		if err == nil {
+			err = ErrTimeout
+		}
+		s.notAcquired(r.number, r.body, err)
 	case 'B':
 		s.notAcquired(r.number, r.body, ErrBusy)
 	case 'b':
@@ -204,6 +210,7 @@ func (s *session) take(r reply) {
 	case 'R', 'N':
 		s.released(r)
 	case 'L':
+		s.hasAnnounced = true
 		s.client.leaderAnnounced(s.index, r.body)
 		s.mayHaveLed = s.mayHaveLed || !s.client.routes.isOtherNode(s.index, r.body)
 		return

@@ -26,6 +26,8 @@ var errReplaced = errors.New("no answer in time")
 // connections is the backend for real servers: one connection to each node, and the way of a request through them.
 type connections struct {
 	config Config
+	// needsCluster is true if a single server is a mistake in the addresses.
+	needsCluster bool
 	// log gets what a program should know even if it has set no Logger.
 	log Logger
 	// closing is closed when acquires must end; running ends when the connections must.
@@ -46,7 +48,9 @@ type connections struct {
 	changed chan struct{}
 	owners  uint64
 	// calls counts the acquires, releases and withdrawals in progress.
-	calls     int
+	calls int
+	// jobs counts the running jobs, for which the connections outlast close.
+	jobs      int
 	isClosing bool
 	// uses counts the pending calls and the tickets that are held. usedAt is the start of the newest.
 	uses   int
@@ -61,7 +65,7 @@ type connections struct {
 // A need is what a request needs of its route.
 type need struct {
 	level uint32
-	// isEnding is true for a release or a withdrawal, which is sent even while the client closes.
+	// isEnding is true for what is sent even while the client closes: a release, a withdrawal, and what a running job needs.
 	isEnding bool
 	// isLasting is true if it waits for new credentials after a refusal.
 	isLasting bool
@@ -69,12 +73,13 @@ type need struct {
 
 func connect(config Config, log Logger) *connections {
 	c := &connections{
-		config:     config,
-		log:        log,
-		closing:    make(chan struct{}),
-		routes:     newRoutes(config.Addresses),
-		connectors: make([]*connector, len(config.Addresses)+followedMax),
-		changed:    make(chan struct{}),
+		config:       config,
+		needsCluster: needsCluster(config.Addresses),
+		log:          log,
+		closing:      make(chan struct{}),
+		routes:       newRoutes(config.Addresses),
+		connectors:   make([]*connector, len(config.Addresses)+followedMax),
+		changed:      make(chan struct{}),
 	}
 	c.running, c.stop = context.WithCancel(context.Background())
 	c.mu.Lock()
@@ -119,6 +124,21 @@ func (c *connections) delayClose() (done func()) {
 	}
 }
 
+func (c *connections) keepOpen() (done func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.jobs++
+	return func() {
+		c.mu.Lock()
+		c.jobs--
+		completesClose := c.jobs == 0 && c.isClosing
+		c.mu.Unlock()
+		if completesClose {
+			c.close()
+		}
+	}
+}
+
 func (c *connections) callEnded() {
 	c.calls--
 	c.notifyClose()
@@ -152,6 +172,10 @@ func (c *connections) close() {
 		c.mu.Unlock()
 		sleep(left, changed, nil)
 		c.mu.Lock()
+	}
+	if c.jobs > 0 {
+		c.mu.Unlock()
+		return
 	}
 	c.stop()
 	for index := range c.routes.nodes {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A Leadership is an election that was won: an exclusive lock that renews itself until Resign. Its Done is closed if it
-// is lost.
+// A Leadership is an election that was won: an exclusive lock that renews itself until Resign. Its Done is closed when it
+// is lost, and by Resign.
 type Leadership struct {
 	*Ticket
 }
@@ -22,10 +22,11 @@ type LeaderUpdate struct {
 // within the lease; choose one that outlasts a failover of the cluster, such as 10 s. The leadership counts as lost a
 // third of the lease before that ends.
 func (c *Client) Elect(ctx context.Context, key, label string, lease time.Duration) (*Leadership, error) {
-	options := Options{Wait: Forever, Lease: lease, WorkBudget: wholeSeconds(lease) / 3, Label: label, Renew: true, Retry: true}
+	options := Options{Wait: Forever, Lease: lease, Label: label, Renew: true, Retry: true}
 	for {
 		ticket, err := c.Acquire(ctx, key, options)
 		if err == nil {
+			ticket.signalOnRelease()
 			return &Leadership{ticket}, nil
 		}
 		// A candidate that was paused as its grant arrived stands again.
@@ -35,7 +36,8 @@ func (c *Client) Elect(ctx context.Context, key, label string, lease time.Durati
 	}
 }
 
-// Resign ends the leadership, and lets the next candidate take over. It works like Release.
+// Resign ends the leadership, and lets the next candidate take over. It first closes Done and cancels the contexts, so
+// that the leader's work stops; Err is then ErrReleased. Otherwise it works like the Release of a Ticket.
 func (l *Leadership) Resign(ctx context.Context) error {
 	_, err := l.Release(ctx)
 	return err

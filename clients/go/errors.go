@@ -31,7 +31,7 @@ var (
 	ErrIndeterminate = errors.New("the outcome is unknown")
 	// ErrInsufficientLease: too little was left of the lease when the grant came. The grant is given back.
 	ErrInsufficientLease = errors.New("too little was left of the lease when the grant came")
-	// ErrInvalidInput: an argument is not valid. The request had no effect.
+	// ErrInvalidInput: an argument or a setting is not valid. The request had no effect.
 	ErrInvalidInput = errors.New("invalid input")
 	// ErrAuth: the auth token was refused.
 	ErrAuth = errors.New("the auth token was refused")
@@ -53,7 +53,8 @@ var (
 	ErrRenewalRefused error = &subError{ErrLeaseOver, "the lock was lost: the server refused to renew it"}
 	// ErrMaxHold: the maximum hold of the options, or that of the identity, was reached. It also matches ErrLeaseOver.
 	ErrMaxHold error = &subError{ErrLeaseOver, "the lock was lost: its maximum hold was reached"}
-	// ErrReleased: a ticket cannot be renewed after its release.
+	// ErrReleased: a ticket cannot be renewed after its release. It is also the Err of a Leadership after Resign, and of a
+	// ticket that was released from outside its work. It does not match ErrLockLost.
 	ErrReleased = errors.New("the ticket was released")
 	// ErrNotRecorded: Once did the work, but no server confirmed its record.
 	ErrNotRecorded = errors.New("the work was done but not recorded, and may run again")

@@ -31,7 +31,7 @@ func TestAStandbyReplacesItsDeadConnectionsAndLogsOneLine(t *testing.T) {
 	if second.conn == first.conn || second.claim() != first.claim() {
 		t.Fatal("the next attempt must have the same claim, and a new connection")
 	}
-	second.grant(7)
+	second.announce().grant(7)
 	got := await(t, result)
 	if got.err != nil {
 		t.Fatal(got.err)

@@ -144,7 +144,7 @@ func TestARenewalMovesWhenAnyNodeNamesALeader(t *testing.T) {
 	reader.Shared = true
 	ticket := nodes[0].hold(newClient(t, Config{Addresses: addresses}), reader)
 	age(ticket, longLease/2)
-	// This node serves without an announcement, and never answers again.
+	// This node never answers again.
 	silent := nodes[0].next('r')
 	silent.say('L', without(addresses, silent.conn.LocalAddr().String())[0])
 	nodes[0].next('r').renewed(longLease)

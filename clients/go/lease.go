@@ -22,8 +22,10 @@ type grant struct {
 	claim *claim
 	limit uint16
 	slot  slot
-	// renews is the option Renew.
+	// renews is true if it is to be renewed automatically.
 	renews bool
+	// isJob is true for the key of a run, which is renewed even after the client was closed.
+	isJob bool
 }
 
 // endsIn is negative once the lease has expired.
@@ -52,8 +54,12 @@ type holding struct {
 
 	mu      sync.Mutex
 	renewed grant
-	// loss is set once, and never after a release.
+	// loss is set once, and never after a release. It is ErrReleased if a release gave the lost signal.
 	loss error
+	// isLeadership is true if every release gives that signal.
+	isLeadership bool
+	// cancelWork is set while the work of WithLock or Once runs.
+	cancelWork func(cause error)
 	// isCapped is true once the server reported the identity's maximum hold.
 	isCapped bool
 	// maxHold is 0 without one. It counts from heldSince.
@@ -67,7 +73,9 @@ type holding struct {
 	renewals     context.Context
 	stopRenewals context.CancelFunc
 	isRenewing   bool
-	firstRelease *pendingRelease
+	// isWatchPending is true until the ticket starts to watch its key.
+	isWatchPending bool
+	firstRelease   *pendingRelease
 }
 
 func hold(c *Client, g grant) *holding {
@@ -88,10 +96,10 @@ func hold(c *Client, g grant) *holding {
 	return t
 }
 
-// scheduleCheck sets the ticket's one alarm, for its next renewal or its loss. The caller has mu.
+// scheduleCheck sets the ticket's one alarm, for its watch, its next renewal or its loss. The caller has mu.
 func (t *holding) scheduleCheck() {
 	if t.remaining() > 0 {
-		t.check.set(shorter(t.lostIn(t.deadlineIn()), t.renewIfDue()))
+		t.check.set(shorter(shorter(t.lostIn(t.deadlineIn()), t.renewIfDue()), t.watchIfDue()))
 	}
 }
 
@@ -151,8 +159,20 @@ func (t *holding) end(loss error) {
 	}
 	if t.loss = loss; loss != nil {
 		close(t.lost)
+		if t.cancelWork != nil {
+			t.cancelWork(loss)
+		}
+	}
+	t.contexts.cancel(loss)
+	if loss != nil && loss != ErrReleased {
 		t.logLoss(loss)
 	}
+}
+
+func (t *holding) signalOnRelease() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.isLeadership = true
 }
 
 func (t *holding) logLoss(loss error) {
@@ -164,12 +184,18 @@ func (t *holding) logLoss(loss error) {
 }
 
 // releaseOnce returns the first release, and reports whether this call started it.
-func (t *holding) releaseOnce() (release *pendingRelease, isFirst bool) {
+//
+// Handles: work that continues beside the next holder, because another goroutine has released its lock. Such a release
+// gives the lost signal before it is sent. Goroutines have no identity, so the work is recognised by its context.
+func (t *holding) releaseOnce(ctx context.Context) (release *pendingRelease, isFirst bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if isFirst = t.firstRelease == nil; isFirst {
 		// Remaining must be 0 before another client can get the lock. An expiry before this moment is a loss.
 		isLost := t.remaining() == 0
+		if t.isLeadership || t.cancelWork != nil && !t.hasMarked(ctx) {
+			t.end(ErrReleased)
+		}
 		t.end(nil)
 		t.firstRelease = startRelease(t.backend, isLost, func() (ReleaseOutcome, error) {
 			outcome, err := t.backend.release(t.grant, isLost)
@@ -220,8 +246,25 @@ func (t *holding) mark(ctx context.Context) context.Context {
 	return context.WithValue(ctx, heldKey{t.backend, t.grant.key}, t)
 }
 
-// contexts has the contexts of a ticket or a set, by parent. Each needs a goroutine, so a loop gets the same one again.
-type contexts struct{ byParent sync.Map }
+func (t *holding) hasMarked(ctx context.Context) bool {
+	return ctx.Value(heldKey{t.backend, t.grant.key}) == t
+}
+
+// contexts has the contexts of a ticket or a set.
+type contexts struct {
+	// byParent lets a loop get the same one again, because each needs a goroutine.
+	byParent sync.Map
+	// cancels has the function that cancels each.
+	cancels sync.Map
+}
+
+// cancel ends the contexts now. Their goroutines might do so only after the next holder has started.
+func (c *contexts) cancel(cause error) {
+	c.cancels.Range(func(_, cancel any) bool {
+		cancel.(func(error))(cause)
+		return true
+	})
+}
 
 type lock interface {
 	Err() error
@@ -240,7 +283,9 @@ func (c *contexts) until(parent context.Context, ended <-chan struct{}, held loc
 		}
 	}
 	ctx, cancel := withCancelCause(held.mark(parent))
+	c.cancels.Store(ctx, cancel)
 	if isClosed(ended) {
+		c.cancels.Delete(ctx)
 		cancel(held.Err())
 		return ctx
 	}
@@ -248,11 +293,8 @@ func (c *contexts) until(parent context.Context, ended <-chan struct{}, held loc
 		c.byParent.Store(parent, ctx)
 	}
 	go func() {
-		select {
-		case <-ended:
-			cancel(held.Err())
-		case <-ctx.Done():
-		}
+		<-ctx.Done()
+		c.cancels.Delete(ctx)
 		if isKey {
 			c.byParent.Delete(parent)
 		}
@@ -262,6 +304,13 @@ func (c *contexts) until(parent context.Context, ended <-chan struct{}, held loc
 
 func shorter(one, other time.Duration) time.Duration {
 	if one < other {
+		return one
+	}
+	return other
+}
+
+func longer(one, other time.Duration) time.Duration {
+	if one > other {
 		return one
 	}
 	return other

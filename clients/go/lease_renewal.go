@@ -91,9 +91,21 @@ func (t *holding) startRenewing(maxHold time.Duration) {
 	}
 	t.renewals, t.stopRenewals = context.WithCancel(context.Background())
 	// If each of many holders watched, each change would send all of them to all of them.
-	if t.grant.limit == 1 {
-		go t.watchKey(t.renewals)
+	t.isWatchPending = t.grant.limit == 1
+}
+
+// watchIfDue starts the ticket's watch, or returns the time until that is due. So a ticket that is released early needs no
+// goroutine. The caller has mu.
+func (t *holding) watchIfDue() time.Duration {
+	if !t.isWatchPending {
+		return Forever
 	}
+	if dueIn := ticketWatchDelay - readClocks().since(t.heldSince); dueIn > 0 {
+		return dueIn
+	}
+	t.isWatchPending = false
+	go t.watchKey(t.renewals)
+	return Forever
 }
 
 func (t *holding) stopRenewing() {
@@ -130,10 +142,7 @@ func (t *holding) renewIfDue() time.Duration {
 // watchKey learns of a forced release before the next renewal would. A watch may be outdated, so a missing token only
 // triggers a renewal, whose answer decides.
 func (t *holding) watchKey(ctx context.Context) {
-	for delay := ticketWatchDelay; ; delay = t.grant.lease {
-		if sleep(delay, ctx.Done(), nil); t.Remaining() == 0 {
-			return
-		}
+	for ; t.Remaining() > 0; sleep(t.grant.lease, ctx.Done(), nil) {
 		err := t.client.followHolders(ctx, poll{key: t.grant.key, isForTicket: true}, func(holders []Holder) {
 			for _, holder := range holders {
 				if holder.Token == t.grant.token {

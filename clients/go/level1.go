@@ -49,12 +49,15 @@ func (s *session) sendProbe() {
 	}
 }
 
-// unclaimedSince returns the start of the lease of a grant without a claim.
-func (s *session) unclaimedSince(call *acquireCall) reading {
+// unclaimedGrant returns the grant for an acquire without a claim. It is a plain lease, even if the call would have
+// liked to renew it.
+func (s *session) unclaimedGrant(call *acquireCall, token uint64) grant {
+	granted := call.grant(token, call.sentAt)
+	granted.renews, granted.margin = false, 0
 	if s.answered.after(call.sentAt) {
-		return s.answered
+		granted.since = s.answered
 	}
-	return call.sentAt
+	return granted
 }
 
 // releaseUnclaimed releases by token alone. It sends nothing for a lost grant: a single server that has restarted may

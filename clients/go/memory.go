@@ -60,6 +60,8 @@ type memoryTable struct {
 	changed  chan struct{}
 	tokens   uint64
 	isClosed bool
+	// jobs counts the running jobs, whose requests are served after close.
+	jobs     int
 	failures []error
 }
 
@@ -220,7 +222,7 @@ func (t *memoryTable) add(key *memoryKey, r request) *memoryHolder {
 func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err := t.interruption(ctx); err != nil {
+	if err := t.interruption(ctx); err != nil && s.kind != stepFinish && s.kind != stepRetry {
 		return stepAnswer{}, err
 	}
 	key := t.key(s.key)
@@ -326,7 +328,7 @@ func (t *memoryTable) releaseToken(name string, token uint64) (ReleaseOutcome, e
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	key := t.key(name)
-	if holder := key.find(token); t.isClosed {
+	if holder := key.find(token); t.isClosed && t.jobs == 0 {
 		return 0, ErrClosed
 	} else if holder != nil {
 		t.remove(key, holder)
@@ -342,7 +344,7 @@ func (t *memoryTable) outage() error { return nil }
 func (t *memoryTable) renew(ctx context.Context, g grant, lease time.Duration, _ time.Time) (renewal, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err := t.interruption(ctx); err != nil {
+	if err := t.interruption(ctx); err != nil && !g.isJob {
 		return renewal{}, err
 	}
 	holder := t.key(g.key).find(g.token)
@@ -379,6 +381,17 @@ func (t *memoryTable) waitReady(context.Context) error {
 }
 
 func (t *memoryTable) delayClose() (done func()) { return func() {} }
+
+func (t *memoryTable) keepOpen() (done func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.jobs++
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.jobs--
+	}
+}
 
 func (t *memoryTable) close() {
 	t.mu.Lock()

@@ -209,7 +209,7 @@ func anElectionIsObservedAndHandedOver(t *testing.T, client *Client) {
 		t.Fatal(err)
 	}
 	leading := leadership.Context(context.Background())
-	if err := leadership.Resign(ctx); err != nil || await(t, leaders).Leader != nil || leadership.Err() != nil {
+	if err := leadership.Resign(ctx); err != nil || await(t, leaders).Leader != nil || leadership.Err() != ErrReleased {
 		t.Fatal(err)
 	}
 	await(t, leading.Done())

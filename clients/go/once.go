@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// finishTimeout is the least time for which the record of a finished run is sent.
+const finishTimeout = 10 * time.Minute
+
 // A OnceResult tells a run from a skip.
 type OnceResult struct {
 	// Ran is true if this call started the work.
@@ -50,11 +53,13 @@ type Run struct {
 // lost, if the work panics, or if ctx has ended: the work may have stopped early, so Once returns the error of ctx in place
 // of nil. A crash between the work and its record repeats the work too, unless AtMostOnce is set. The work must not release
 // its ticket.
+//
+// During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. If ctx
+// ends, the call gives up after the first 5 s. It then fails with ErrNotRecorded.
 func (c *Client) Once(
 	ctx context.Context, key string, options OnceOptions, work func(context.Context, *Ticket) error,
 ) (OnceResult, error) {
 	calledAt := readClocks()
-	c.checkOnceUnits(key, options)
 	lock, err := options.lock(key)
 	if err != nil {
 		return OnceResult{}, err
@@ -66,6 +71,7 @@ func (c *Client) Once(
 	if err != nil {
 		return OnceResult{}, err
 	}
+	defer c.backend.keepOpen()()
 	ticket.startRenewing(options.MaxHold)
 	begin := options.begin(name, lock.Label)
 	hasBegun, isFinished, isReleased := false, false, false
@@ -109,7 +115,8 @@ func (c *Client) Once(
 	hasBegun = true
 	err = ticket.run(ctx, work)
 	// The finish releases the lock, so the ticket must end first.
-	left, loss, cancellation := ticket.stop(), ticket.Err(), contextError(ctx)
+	ticket.stop()
+	loss, cancellation := ticket.Err(), contextError(ctx)
 	if err == nil {
 		err = cancellation
 	}
@@ -119,6 +126,8 @@ func (c *Client) Once(
 	}
 	finish.kind, finish.label, finish.attributes = stepFinish, recordLabel(lock.Label, outcome), attribute("outcome", outcome)
 	switch {
+	case loss == ErrReleased:
+		return OnceResult{Ran: true}, withCause(withCause(ErrNotRecorded, loss), err)
 	case loss != nil:
 		return OnceResult{Ran: true}, withCause(loss, err)
 	case cancellation != nil:
@@ -130,12 +139,32 @@ func (c *Client) Once(
 		isReleased = failure == nil
 		return OnceResult{Ran: true}, err
 	}
-	// The work ended before ctx did, so a cancellation from now on must not prevent its record.
-	if _, failure := c.step(context.Background(), time.Now().Add(left+releaseTimeout), finish); failure != nil {
+	if failure := c.record(ctx, finish, orDefault(options.Wait, name.wait)); failure != nil {
 		return OnceResult{Ran: true}, withCause(withCause(ErrNotRecorded, failure), err)
 	}
 	isFinished, isReleased = true, true
 	return OnceResult{Ran: true, Label: finish.label}, err
+}
+
+// record sends the finish until a leader answers: for finishTimeout, or for the call's wait if that is longer.
+//
+// Handles: a job that ends during an outage, and would be repeated by the next caller. The lease does not limit this,
+// because the cluster does not count the time without a leader, and refuses a finish whose grant has ended.
+func (c *Client) record(ctx context.Context, finish step, wait time.Duration) error {
+	sending, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	// The work ended before ctx did, so a cancellation must not cost the record while the cluster is well.
+	overdue := time.AfterFunc(releaseTimeout, func() {
+		c.log.Warn("ticketing: a job has ended, and its record is still waiting for a leader", "record", recordKey(finish))
+		select {
+		case <-ctx.Done():
+			cancel()
+		case <-sending.Done():
+		}
+	})
+	defer overdue.Stop()
+	_, err := c.step(sending, time.Now().Add(shorter(longer(wait, finishTimeout), longestWait)), finish)
+	return err
 }
 
 // acquireJob names the run and acquires the job's key, both within one wait. A call that is early for its tick or period
@@ -168,7 +197,7 @@ func (c *Client) acquireJob(ctx context.Context, key string, o OnceOptions, lock
 	wait := orDefault(o.Wait, name.wait)
 	lock.Wait = wait - shorter(spent, wait)
 	r := lock.request(key)
-	r.level = 3
+	r.level, r.isJob = 3, true
 	ticket, err := c.acquire(ctx, r)
 	return ticket, name, err
 }

@@ -14,7 +14,6 @@ import (
 const (
 	// rememberMin covers hosts whose clocks differ by more than a short period.
 	rememberMin = 5 * time.Minute
-	rememberID  = 24 * time.Hour
 	// earlyCallMax is the maximum time by which a timer may fire early and still name the period that it was set for.
 	earlyCallMax = 5 * time.Second
 	// namingWait is the time for which a call without a Wait tries to have its run named.
@@ -36,7 +35,7 @@ type runName struct {
 // localName names the run of a call at now that has no schedule.
 func (o OnceOptions) localName(now time.Time) runName {
 	if o.Per == 0 {
-		return runName{id: o.ID, remember: rememberID, wait: Forever}
+		return runName{id: o.ID, wait: Forever}
 	}
 	seconds := int64(o.Per / time.Second)
 	period := now.Add(shorter(earlyCallMax, o.Per/10)).Unix() / seconds

@@ -9,28 +9,27 @@ import (
 )
 
 const (
-	onceLease = 30 * time.Second
 	// scheduleBytesMax is the limit for a schedule, and for its zone. With it, all attributes fit into one request.
 	scheduleBytesMax = 480
 )
 
-// OnceOptions name a run, by one of Schedule, Per and ID, and say how it is done. As in Options, a duration that seems to
-// lack its unit, such as Remember: 86400, gets a warning in the log.
+// OnceOptions name a run, by one of Schedule, Per and ID, and say how it is done. As in Options, a duration that lacks
+// its unit, such as Remember: 86400, is refused.
 type OnceOptions struct {
 	// Per makes one run of each period, in whole seconds. Periods count from 1970 in UTC, by this host's clock. A call
 	// up to 5 s before a boundary, and at most a tenth of the period, belongs to the next period, and sleeps until it.
 	Per time.Duration
-	// ID names the run, such as a release. It has no space or '@', and "key@ID" has at most 128 bytes.
+	// ID names the run, such as a release. It needs Remember, has no space or '@', and "key@ID" has at most 128 bytes.
 	ID string
-	// Remember is the time for which the record is kept, up to 366 days. 0 is two periods or ticks but at least 5 minutes, or a day
-	// with ID. A call that has waited this long and finds no record fails with ErrTimeout, because one may have expired.
+	// Remember is the time for which the record is kept, up to 366 days. 0 is two periods or ticks, but at least
+	// 5 minutes. A call that has waited this long and finds no record fails with ErrTimeout, because one may have expired.
 	Remember time.Duration
 	// AtMostOnce writes the record before the work starts, so a run that crashes is not repeated.
 	AtMostOnce bool
 	// RetryFailed leaves a run whose work returns an error to the next caller.
 	RetryFailed bool
 	// Wait limits the wait for another runner. 0 is until the next tick, one period, or no limit with ID.
-	// A negative one is one try.
+	// A negative one is one try. The record of a finished run is sent for this long too, but at least for ten minutes.
 	Wait time.Duration
 	// Lease is the time after which a waiting caller takes over from a runner that died. 0 is 30 s.
 	Lease time.Duration
@@ -58,10 +57,17 @@ type OnceOptions struct {
 
 // lock checks the options, and returns those for the job's key, except for the wait.
 func (o OnceOptions) lock(key string) (Options, error) {
-	lock := Options{Lease: o.Lease, Label: o.Label, Renew: true, MaxHold: o.MaxHold, Retry: true}
+	lock := Options{Lease: o.Lease, Label: o.Label, Renew: true, MaxHold: o.MaxHold, WorkBudget: o.WorkBudget, Retry: true}
 	switch {
 	case len(without([]bool{o.Schedule != "", o.Per != 0, o.ID != ""}, false)) != 1 || o.Per < 0 || o.Per%time.Second != 0:
 		return lock, invalid("Once needs one of Schedule, Per in whole seconds, and ID")
+	case o.ID != "" && o.Remember == 0:
+		return lock, invalid("ID needs Remember, because the run is repeated once its record has expired: " +
+			"for example, add Remember: 30 * 24 * time.Hour")
+	case lacksUnit(o.Remember, longDurationMin):
+		return lock, unitError("Remember", o.Remember)
+	case lacksUnit(o.Grace, longDurationMin):
+		return lock, unitError("Grace", o.Grace)
 	case (o.Schedule == "") != (o.TZ == "") || !fitsAttribute(o.Schedule) || !fitsAttribute(o.TZ):
 		return lock, invalid("Schedule and TZ need each other, and have up to %d bytes and no newline", scheduleBytesMax)
 	case o.Grace != 0 && o.ID != "" || o.Grace > stickyLeaseMax:
@@ -74,13 +80,8 @@ func (o OnceOptions) lock(key string) (Options, error) {
 		return lock, invalid("At must not be before 1970: %v", o.At)
 	}
 	if o.Lease == 0 {
-		lock.Lease = onceLease
+		lock.Lease = defaultLease
 	}
-	budget := wholeSeconds(lock.Lease) / 3
-	if o.MaxHold > 0 {
-		budget = shorter(budget, o.MaxHold/2)
-	}
-	lock.WorkBudget = orDefault(o.WorkBudget, budget)
 	if o.Label == "" {
 		// Without a host name, the process id must do.
 		host, _ := os.Hostname()

@@ -85,7 +85,7 @@ func TestARunReservesAThirdOfItsLease(t *testing.T) {
 		{}: 10 * time.Second, {Lease: time.Millisecond}: time.Second / 3, {MaxHold: 2 * time.Second}: time.Second,
 		{WorkBudget: 4 * time.Second}: 4 * time.Second, {WorkBudget: -1}: 0,
 	} {
-		options.ID = "v1"
+		options.ID, options.Remember = "v1", time.Hour
 		lock, err := options.lock("k")
 		expectError(t, err, nil)
 		expect(t, lock.request("k").margin, margin)
@@ -96,7 +96,7 @@ func cancelledWorkIsNotRecorded(t *testing.T, client *Client) {
 	log := &warnings{}
 	client.log = log
 	for isAtMostOnce, next := range map[bool]OnceResult{false: {true, "me ok"}, true: {false, "me started"}} {
-		options := OnceOptions{ID: fmt.Sprint(isAtMostOnce), AtMostOnce: isAtMostOnce, Label: "me"}
+		options := OnceOptions{ID: fmt.Sprint(isAtMostOnce), Remember: time.Hour, AtMostOnce: isAtMostOnce, Label: "me"}
 		ctx, cancel := context.WithCancel(background)
 		_, err := client.Once(ctx, "k", options, func(context.Context, *Ticket) error {
 			cancel()
@@ -110,7 +110,7 @@ func cancelledWorkIsNotRecorded(t *testing.T, client *Client) {
 }
 
 func aCallThatOutwaitsTheRecordDoesNotWork(t *testing.T, client *Client) {
-	await(t, startOnce(client, OnceOptions{ID: "done", Label: "me"}, nil))
+	await(t, startOnce(client, OnceOptions{ID: "done", Remember: time.Hour, Label: "me"}, nil))
 	blocker, _ := client.Acquire(background, "k", Options{Lease: longLease})
 	plain := startOnce(client, OnceOptions{ID: "v1", Remember: time.Second}, nil)
 	atMostOnce := startOnce(client, OnceOptions{ID: "v1", Remember: time.Second, AtMostOnce: true}, nil)
@@ -126,7 +126,7 @@ func aCallThatOutwaitsTheRecordDoesNotWork(t *testing.T, client *Client) {
 	expect(t, await(t, recorded).value, OnceResult{false, "me ok"})
 	expect(t, holdersOf(client, "k@v1"), "[] <nil>")
 	expect(t, holdersOf(client, "k"), "[] <nil>")
-	_, err := client.Once(background, "k", OnceOptions{ID: "v1"}, func(_ context.Context, ticket *Ticket) error {
+	_, err := client.Once(background, "k", OnceOptions{ID: "v1", Remember: time.Hour}, func(_ context.Context, ticket *Ticket) error {
 		expect(t, ticket.Run().Attempt, 1)
 		return nil
 	})
@@ -134,11 +134,11 @@ func aCallThatOutwaitsTheRecordDoesNotWork(t *testing.T, client *Client) {
 }
 
 func aHungRunLosesItsKeyAtTheMaximumHold(t *testing.T, client *Client) {
-	options := OnceOptions{ID: "v1", Lease: 2 * time.Second, MaxHold: 2 * time.Second}
+	options := OnceOptions{ID: "v1", Remember: time.Hour, Lease: 2 * time.Second, MaxHold: 2 * time.Second}
 	// On a busy machine so short a lease can end before the work starts.
 	eventually(t, "the work starts", func() bool {
 		hung, err := client.Once(background, "k", options, func(ctx context.Context, _ *Ticket) error {
-			expect(t, await(t, startOnce(client, OnceOptions{ID: "v1", Label: "next"}, nil)).value, OnceResult{true, "next ok"})
+			expect(t, await(t, startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour, Label: "next"}, nil)).value, OnceResult{true, "next ok"})
 			await(t, ctx.Done())
 			return nil
 		})
@@ -159,7 +159,7 @@ func aSkipIsLogged(t *testing.T, client *Client) {
 	client.log = log
 	for call := 0; call < 2; call++ {
 		await(t, startOnce(client, OnceOptions{Per: time.Hour, At: time.Unix(7200, 0), Label: "me"}, nil))
-		await(t, startOnce(client, OnceOptions{ID: "it's", At: time.Unix(7200, 0), Label: "me"}, errWork))
+		await(t, startOnce(client, OnceOptions{ID: "it's", Remember: time.Hour, At: time.Unix(7200, 0), Label: "me"}, errWork))
 	}
 	await(t, startOnce(client, OnceOptions{Per: stickyLeaseMax + time.Second}, nil))
 	for words, count := range map[string]int{
@@ -181,7 +181,7 @@ func TestAWarningIsNotRepeatedForTheLast64Runs(t *testing.T) {
 
 func TestAWaitForALeaderIsLoggedButAWaitForAHolderIsNot(t *testing.T) {
 	node, client, log := logged(t, 3)
-	startOnce(client, OnceOptions{ID: "v1"}, nil)
+	startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour}, nil)
 	queued := node.next('a')
 	eventually(t, "the silent node counts as a leader", func() bool { return client.backend.outage() == nil })
 	queued.refuse(causeForbidden)
@@ -190,7 +190,7 @@ func TestAWaitForALeaderIsLoggedButAWaitForAHolderIsNot(t *testing.T) {
 		readRequests(conn, func(frame) { _, _ = io.WriteString(conn, "Eno_leader\n") })
 	})
 	client = newClient(t, Config{Addresses: []string{leaderless}, Logger: log})
-	startOnce(client, OnceOptions{ID: "v1"}, nil)
+	startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour}, nil)
 	eventually(t, "the cause is known", func() bool { return client.backend.outage() == ErrNoLeader })
 	client.warnWithoutLeader("job", time.Millisecond, nil)
 	expect(t, log.count("still waiting for a leader [key job waited 30ms error no server"), 1)

@@ -10,11 +10,14 @@ import (
 // Forever is a Wait without end, which needs Retry, or a sticky Lease without end.
 const Forever time.Duration = math.MaxInt64
 
+// defaultLease is that of WithLock and Once.
+const defaultLease = 30 * time.Second
+
 // longestWait stands in for longer waits, so that sums of times cannot overflow.
 const longestWait = 100 * 365 * 24 * time.Hour
 
 // Options say how a lock is acquired and held. Fractions of a second in Wait and Lease are rounded up.
-// A duration under a millisecond, such as Lease: 30, probably lacks its unit, and gets a warning in the log.
+// A duration under a millisecond, such as Lease: 30, lacks its unit and is refused, except in Wait.
 //
 // Renew, Shared and more than one permit need protocol level 2. A leader at level 1 makes the call fail with ErrUnsupported.
 type Options struct {
@@ -22,10 +25,12 @@ type Options struct {
 	// counts whole seconds, so the call can end up to a second later. 0 is one immediate try.
 	Wait time.Duration
 	// Lease is the duration of the grant, and of each renewal: 1 s to 250 s. AcquireSticky takes longer ones.
+	// Only WithLock and Once do without it: they then renew a lease of 30 s.
 	Lease time.Duration
 	// WorkBudget is what must be left of the lease when the grant comes. Otherwise the lock is given back. With Renew,
 	// it is also the time to stop: the lock counts as lost this long before the lease ends, at most half a lease.
-	// 0 leaves no time to stop: when the work learns of the loss, another client may hold the lock already.
+	// With Renew, 0 is a third of the lease, but at most half of MaxHold. A negative one leaves no time to stop: when the
+	// work learns of the loss, another client may hold the lock already.
 	WorkBudget time.Duration
 	// Label describes the holder to those who watch the key: up to 128 bytes without a newline. A leader at protocol
 	// level 1 does not get it.
@@ -56,7 +61,9 @@ type request struct {
 	// limit is the number of holders that it accepts, itself included.
 	limit uint16
 	// level is the protocol level that it needs.
-	level    uint32
+	level uint32
+	// isJob is true for the key of a run.
+	isJob    bool
 	isTry    bool
 	retries  bool
 	renews   bool
@@ -65,18 +72,24 @@ type request struct {
 
 func (r request) grant(token uint64, since reading) grant {
 	return grant{
-		key: r.key, token: token, lease: r.lease, workBudget: r.workBudget, margin: r.margin, since: since, limit: r.limit,
-		renews: r.renews,
+		key: r.key, token: token, lease: r.lease, workBudget: longer(r.workBudget, r.margin), margin: r.margin, since: since,
+		limit: r.limit, renews: r.renews, isJob: r.isJob,
 	}
 }
 
 func (o Options) check(key string) error {
 	switch {
+	case lacksUnit(o.Lease, durationMin):
+		return unitError("Lease", o.Lease)
+	case lacksUnit(o.WorkBudget, durationMin):
+		return unitError("WorkBudget", o.WorkBudget)
+	case lacksUnit(o.MaxHold, durationMin):
+		return unitError("MaxHold", o.MaxHold)
 	case o.Wait < 0 || o.Wait > waitSecondsMax*time.Second && !o.Retry:
 		return invalid("the wait must be 0 to %d seconds, or longer with Retry", waitSecondsMax)
 	case o.Lease <= 0 || o.Lease > leaseSecondsMax*time.Second:
 		return invalid("the lease must be 1 to %d seconds, or longer with AcquireSticky; "+
-			"for longer work, set Renew (Once and Elect always renew)", leaseSecondsMax)
+			"for longer work, set Renew (Once, Elect and WithLock without a Lease always renew)", leaseSecondsMax)
 	case o.WorkBudget > wholeSeconds(o.Lease):
 		return invalid("the lease does not cover the work budget")
 	case len(o.Label) > labelBytesMax || strings.Contains(o.Label, "\n") || !utf8.ValidString(o.Label):
@@ -93,14 +106,28 @@ func (o Options) check(key string) error {
 	return checkKey(key)
 }
 
+// blockRequest checks the options of WithLock, and starts the wait.
+func (o Options) blockRequest(key string) (request, error) {
+	isRenewalOptional := o.Lease == 0 && !o.Renew && o.MaxHold == 0
+	if o.Lease == 0 {
+		o.Lease, o.Renew = defaultLease, true
+	}
+	r := o.request(key)
+	if isRenewalOptional && r.limit == 1 {
+		// A leader at level 1 then grants a plain lease.
+		r.level = 1
+	}
+	return r, o.check(key)
+}
+
 // request starts the wait.
 func (o Options) request(key string) request {
 	r := request{
 		key: key, label: o.Label, lease: wholeSeconds(o.Lease), limit: 1, level: 1, isTry: o.Wait == 0, retries: o.Retry,
 		deadline: time.Now().Add(wholeSeconds(shorter(o.Wait, longestWait))), workBudget: o.WorkBudget, renews: o.Renew,
 	}
-	if o.Renew && o.WorkBudget > 0 {
-		r.margin = shorter(o.WorkBudget, r.lease/2)
+	if o.Renew {
+		r.margin = shorter(orDefault(o.WorkBudget, r.lease/3), r.lease/2)
 		if o.MaxHold > 0 {
 			r.margin = shorter(r.margin, o.MaxHold/2)
 		}

@@ -27,7 +27,7 @@ func TestNewHasNoDataRace(t *testing.T) {
 	for index := range addresses {
 		addresses[index] = ""
 	}
-	if _, err := client.Acquire(context.Background(), "a", Options{Wait: 1, Lease: 1}); !errors.Is(err, ErrNotConnected) {
+	if _, err := client.Acquire(context.Background(), "a", Options{Wait: 1, Lease: time.Second}); !errors.Is(err, ErrNotConnected) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -143,7 +143,7 @@ func TestAConnectionThatEndsInTheTLSHandshakeIsRetried(t *testing.T) {
 	t.Parallel()
 	address := listen(t, func(conn net.Conn) { _, _ = conn.Read(make([]byte, 1<<16)) })
 	client := newClient(t, Config{Addresses: []string{address}, TLS: &tls.Config{}})
-	if _, err := client.Acquire(context.Background(), "a", Options{Wait: 1, Lease: 1}); !errors.Is(err, ErrNotConnected) {
+	if _, err := client.Acquire(context.Background(), "a", Options{Wait: 1, Lease: time.Second}); !errors.Is(err, ErrNotConnected) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -95,6 +95,12 @@ func (r received) say(op byte, body string, header ...any) {
 	_, _ = r.conn.Write(append(out.Bytes(), body+"\n"...))
 }
 
+// announce names this node as the leader, as the leader of a cluster does before it serves.
+func (r received) announce() received {
+	r.say('L', r.conn.LocalAddr().String())
+	return r
+}
+
 func (r received) grant(token uint64)        { r.say('g', r.firstWord(), token, r.owner(), uint32(0)) }
 func (r received) refuse(cause refusalCause) { r.say('b', r.firstWord(), r.owner(), cause) }
 func (r received) withdrawn()                { r.say('d', r.key, r.owner(), uint8(0)) }
@@ -129,7 +135,11 @@ func startAcquire(ctx context.Context, client *Client, options Options) <-chan a
 func (s *script) hold(client *Client, options Options) *Ticket {
 	s.t.Helper()
 	result := startAcquire(context.Background(), client, options)
-	s.next('a').grant(7)
+	acquire := s.next('a')
+	if client.backend.(*connections).needsCluster {
+		acquire.announce()
+	}
+	acquire.grant(7)
 	got := await(s.t, result)
 	if got.err != nil {
 		s.t.Fatal(got.err)

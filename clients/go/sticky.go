@@ -95,9 +95,7 @@ func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options 
 func (c *Client) AcquireStickyPermit(ctx context.Context, key, holder string, options Options) (StickyPermit, error) {
 	lease := options.Lease
 	options.Lease, options.Retry = shortLease, true
-	c.checkUnit(key, "Lease", lease, longDurationMin)
-	c.checkUnits(key, options)
-	if options.Renew || options.WorkBudget != 0 || lease == 0 {
+	if options.Renew || options.WorkBudget > 0 || lease == 0 {
 		return StickyPermit{}, invalid("a sticky lock needs a Lease, and takes neither Renew nor WorkBudget")
 	}
 	byName, err := stickStep(key, holder, lease)
@@ -161,7 +159,6 @@ func (c *Client) RenewSticky(ctx context.Context, key, holder string, lease time
 
 // RenewStickyPermit does what RenewSticky does, and also returns the slot.
 func (c *Client) RenewStickyPermit(ctx context.Context, key, holder string, lease time.Duration) (StickyPermit, error) {
-	c.checkUnit(key, "Lease", lease, longDurationMin)
 	byName, err := stickStep(key, holder, lease)
 	if err != nil {
 		return StickyPermit{}, err
@@ -179,6 +176,8 @@ func stickStep(key, holder string, lease time.Duration) (step, error) {
 	switch {
 	case len(holder) > holderBytesMax || checkKey(holder) != nil:
 		return step{}, invalid("a holder name has 1 to %d bytes and no space or line end: %q", holderBytesMax, holder)
+	case lacksUnit(lease, longDurationMin):
+		return step{}, unitError("Lease", lease)
 	case lease == Forever:
 	case lease < 0 || lease > stickyLeaseMax:
 		return step{}, invalid("a sticky lease must be 1 second to 366 days, or Forever")

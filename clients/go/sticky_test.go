@@ -143,7 +143,7 @@ func aRunIsRecordedWhateverItsOutcome(t *testing.T, client *Client) {
 	// The label is cut inside a character.
 	who := strings.Repeat("é", 64)
 	for label, outcome := range map[string]error{who[:124] + " ok": nil, who[:120] + " failed": errWork} {
-		options := OnceOptions{ID: fmt.Sprint(outcome == nil), Label: who}
+		options := OnceOptions{ID: fmt.Sprint(outcome == nil), Remember: time.Hour, Label: who}
 		ran := await(t, startOnce(client, options, outcome))
 		expectError(t, ran.err, outcome)
 		expect(t, ran.value, OnceResult{true, label})
@@ -157,7 +157,7 @@ func aRunIsRecordedWhateverItsOutcome(t *testing.T, client *Client) {
 
 func aWaiterTakesOverFromALostRunner(t *testing.T, client *Client) {
 	for isAtMostOnce, expected := range map[bool]OnceResult{false: {true, "second ok"}, true: {false, "first started"}} {
-		options := OnceOptions{ID: fmt.Sprint(isAtMostOnce), AtMostOnce: isAtMostOnce, Label: "first"}
+		options := OnceOptions{ID: fmt.Sprint(isAtMostOnce), Remember: time.Hour, AtMostOnce: isAtMostOnce, Label: "first"}
 		var second <-chan result[OnceResult]
 		_, err := client.Once(background, "k", options, func(ctx context.Context, ticket *Ticket) error {
 			options.Label = "second"
@@ -173,7 +173,7 @@ func aWaiterTakesOverFromALostRunner(t *testing.T, client *Client) {
 }
 
 func someRunsAreLeftToTheNextCaller(t *testing.T, client *Client) {
-	options := OnceOptions{ID: "v1", Label: "me", RetryFailed: true}
+	options := OnceOptions{ID: "v1", Remember: time.Hour, Label: "me", RetryFailed: true}
 	expectError(t, await(t, startOnce(client, options, errWork)).err, errWork)
 	options.RetryFailed = false
 	ctx, cancel := context.WithCancel(background)
@@ -206,22 +206,25 @@ func badInputRunsNothing(t *testing.T, client *Client) {
 		{}, {ID: longest + "x"}, {ID: "a@b"}, {ID: "a b"}, {ID: "a", Per: time.Hour}, {Per: time.Millisecond},
 		{ID: "a", AtMostOnce: true, RetryFailed: true}, {ID: "a", Remember: Forever}, {ID: "a", Label: "\n"},
 		{Per: time.Hour, At: time.Unix(-1, 0)}, {ID: "a", MaxHold: -1}, {ID: "a", WorkBudget: time.Minute},
-		{ID: "a", WorkBudget: 2 * time.Second, MaxHold: time.Second}, {ID: "a", Grace: 1}, {Per: time.Hour, Grace: Forever},
+		{ID: "a", WorkBudget: 2 * time.Second, MaxHold: time.Second}, {ID: "a", Grace: time.Minute}, {Per: time.Hour, Grace: Forever},
 		{Schedule: "@daily"}, {ID: "a", TZ: "UTC"}, {Schedule: "@daily\n+retry", TZ: "UTC"}, {Schedule: "@daily", TZ: "UTC", ID: "a"},
 	} {
+		options.Remember = longer(options.Remember, time.Hour)
 		expectError(t, await(t, startOnce(client, options, nil)).err, ErrInvalidInput)
 	}
-	for holder, lease := range map[string]time.Duration{"": 1, "a b": 1, longest[:65]: 1, "zero": 0, "long": stickyLeaseMax + 1} {
+	for holder, lease := range map[string]time.Duration{
+		"": time.Hour, "a b": time.Hour, longest[:65]: time.Hour, "zero": 0, "long": stickyLeaseMax + 1,
+	} {
 		_, err := client.AcquireSticky(background, "k", holder, Options{Lease: lease})
 		expectError(t, err, ErrInvalidInput)
 	}
-	expectError(t, await(t, startOnce(client, OnceOptions{ID: longest}, nil)).err, nil)
+	expectError(t, await(t, startOnce(client, OnceOptions{ID: longest, Remember: time.Hour}, nil)).err, nil)
 }
 
 func TestAnOldServerGetsNoStickyCall(t *testing.T) {
 	node, client := scripted(t)
 	expectError(t, await(t, startSticky(background, client, forHours)).err, ErrUnsupported)
-	expectError(t, await(t, startOnce(client, OnceOptions{ID: "v1"}, nil)).err, ErrUnsupported)
+	expectError(t, await(t, startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour}, nil)).err, ErrUnsupported)
 	_, err := client.RenewSticky(background, "k", "h", 0)
 	expectError(t, err, ErrUnsupported)
 	_, err = client.ReleaseSticky(background, "k", "h", 0)
@@ -269,7 +272,7 @@ func TestAConversionIsRepeatedAndWithdrawnIfItFails(t *testing.T) {
 
 func TestAFinishIsRepeatedAndReleasesTheLock(t *testing.T) {
 	node, client := atLevel3(t)
-	call := startOnce(client, OnceOptions{ID: "v1", Label: "me"}, nil)
+	call := startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour, Label: "me"}, nil)
 	node.next('a').grant(7)
 	begin := node.next('u')
 	begin.say('U', "k", begin.owner(), false, true)

@@ -65,11 +65,13 @@ func (t *holding) Remaining() time.Duration {
 
 // Done returns a channel that is closed when the lock is lost: when the lease expires, on a clock that continues while
 // the machine sleeps, when a renewal is refused, or at the maximum hold. With Renew, it is closed one WorkBudget before
-// the lease expires; see Options.MaxHold for the exception. It stays open if the lock is released before.
+// the lease expires; see Options.MaxHold for the exception. A release leaves it open, unless that is a Resign, or comes
+// from outside the work of WithLock.
 func (t *holding) Done() <-chan struct{} { return t.lost }
 
 // Err returns nil unless the lock was lost, and then the reason, which matches ErrLockLost: ErrLeaseOver,
-// ErrRenewalRefused or ErrMaxHold. It reads the clock and allocates nothing, so a loop may call it at each step.
+// ErrRenewalRefused or ErrMaxHold. If a release has closed Done, it returns ErrReleased. It reads the clock and allocates
+// nothing, so a loop may call it at each step.
 func (t *holding) Err() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -88,7 +90,7 @@ func (t *holding) Context(parent context.Context) context.Context {
 // with Options.Retry the release continues in the background. After a loss the outcome is NotCurrent.
 func (t *Ticket) Release(ctx context.Context) (ReleaseOutcome, error) {
 	defer runtime.KeepAlive(t)
-	release, isFirst := t.releaseOnce()
+	release, isFirst := t.releaseOnce(ctx)
 	if isFirst {
 		return release.wait(ctx)
 	}
@@ -103,28 +105,31 @@ func (t *Ticket) Release(ctx context.Context) (ReleaseOutcome, error) {
 func (t *Ticket) run(ctx context.Context, work func(context.Context, *Ticket) error) error {
 	ctx, cancel := withCancelCause(t.mark(ctx))
 	defer cancel(nil)
-	go func() {
-		select {
-		case <-t.Done():
-			cancel(t.Err())
-		case <-ctx.Done():
-		}
-	}()
+	t.setCancelWork(cancel)
+	defer t.setCancelWork(nil)
 	return work(ctx, t)
 }
 
-// stop ends the ticket without a release, and returns what was left of its lease.
-func (t *holding) stop() time.Duration {
+func (t *holding) setCancelWork(cancel func(cause error)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	defer t.end(nil)
-	return t.remaining()
+	if t.cancelWork = cancel; cancel != nil && t.loss != nil {
+		cancel(t.loss)
+	}
+}
+
+// stop ends the ticket without a release. An expiry before this moment is a loss.
+func (t *holding) stop() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.remaining()
+	t.end(nil)
 }
 
 // finish releases the lock unless the work did. It reports whether the lock was held until its release.
 func (t *Ticket) finish() bool {
 	defer runtime.KeepAlive(t)
-	release, _ := t.releaseOnce()
+	release, _ := t.releaseOnce(context.Background())
 	// Without an answer from the server, the client's clock decides.
 	outcome, _ := release.wait(context.Background())
 	return outcome != NotCurrent

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"runtime"
 	"sort"
-	"strings"
 	"sync"
 	"time"
 )
@@ -38,7 +37,6 @@ type holdings struct {
 // protocol level 2. If one of those is lost meanwhile, it fails with the reason of the loss. MaxHold counts from
 // each key's own grant, and WorkBudget from the last one.
 func (c *Client) LockAll(ctx context.Context, keys []string, options Options) (*TicketSet, error) {
-	c.checkUnits(strings.Join(keys, " "), options)
 	keys, err := sortedKeys(keys, options)
 	if err != nil {
 		return nil, err
@@ -181,6 +179,7 @@ func (s *holdings) end() {
 		return
 	}
 	close(s.ended)
+	s.contexts.cancel(s.loss)
 	for _, ticket := range s.tickets {
 		ticket.stopRenewing()
 	}
@@ -222,7 +221,7 @@ func (s *TicketSet) Release(ctx context.Context) (ReleaseOutcome, error) {
 	s.mu.Unlock()
 	releases := make([]*pendingRelease, len(s.tickets))
 	for index, ticket := range s.tickets {
-		releases[index], _ = ticket.releaseOnce()
+		releases[index], _ = ticket.releaseOnce(ctx)
 	}
 	worst := Released
 	var failure error

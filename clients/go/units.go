@@ -1,7 +1,7 @@
 package ticketing
 
-// Go reads a bare number as nanoseconds, so "Remember: 86400" compiles, and is rounded up to one second. Released programs
-// may pass such values, so they get a warning and not an error.
+// Go reads a bare number as nanoseconds, so "Remember: 86400" compiles. Rounded up to one second, it would run a job twice.
+// A wait is not checked, because it may be what is left of a deadline.
 
 import "time"
 
@@ -12,27 +12,8 @@ const (
 	longDurationMin = stickyLeaseMax/time.Second + 1
 )
 
-func (c *Client) checkUnits(key string, o Options) {
-	c.checkUnit(key, "Wait", o.Wait, durationMin)
-	c.checkUnit(key, "Lease", o.Lease, durationMin)
-	c.checkUnit(key, "WorkBudget", o.WorkBudget, durationMin)
-	c.checkUnit(key, "MaxHold", o.MaxHold, durationMin)
-}
+func lacksUnit(value, minimum time.Duration) bool { return value > 0 && value < minimum }
 
-func (c *Client) checkOnceUnits(key string, o OnceOptions) {
-	c.checkUnits(key, Options{Wait: o.Wait, Lease: o.Lease, WorkBudget: o.WorkBudget, MaxHold: o.MaxHold})
-	c.checkUnit(key, "Per", o.Per, longDurationMin)
-	c.checkUnit(key, "Remember", o.Remember, longDurationMin)
-	c.checkUnit(key, "Grace", o.Grace, longDurationMin)
-}
-
-// checkUnit warns once for each option, because the call may be in a loop.
-func (c *Client) checkUnit(key, option string, value, minimum time.Duration) {
-	if value <= 0 || value >= minimum {
-		return
-	}
-	if _, hasWarned := c.warnedUnits.LoadOrStore(option, nil); !hasWarned {
-		c.log.Warn("ticketing: a duration probably lacks its unit: a bare number is nanoseconds, so multiply it by time.Second",
-			"key", key, "option", option, "value", value)
-	}
+func unitError(option string, value time.Duration) error {
+	return invalid("%s is %v, because a bare number is nanoseconds: write %d * time.Second", option, value, int64(value))
 }

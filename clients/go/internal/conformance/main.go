@@ -41,6 +41,7 @@ type instruction struct {
 	AtMs         *int64   `json:"at_ms"`
 	WorkBudget   *float64 `json:"work_budget_s"`
 	UntilStopped bool     `json:"until_stopped"`
+	Work         float64  `json:"work_s"`
 }
 
 func (told instruction) options() ticketing.Options {
@@ -55,6 +56,9 @@ func (told instruction) options() ticketing.Options {
 	}
 	if wait, err := strconv.Atoi(string(told.Wait)); err == nil {
 		options.Wait = time.Duration(wait) * time.Second
+	}
+	if told.WorkBudget != nil {
+		options.WorkBudget = explicit(time.Duration(*told.WorkBudget * float64(time.Second)))
 	}
 	if told.Limit == 1024 {
 		options.Shared, options.Permits = true, 0
@@ -94,6 +98,8 @@ type call struct {
 	// held is set once granted is closed.
 	granted chan struct{}
 	held    handle
+	// leave is nil except in a block, which ends when it is closed.
+	leave chan struct{}
 }
 
 var output sync.Mutex
@@ -110,10 +116,10 @@ func report(what outcome) {
 func reportError(name string, err error) {
 	said := outcome{Call: name, Outcome: "indeterminate", Reason: err.Error()}
 	switch {
-	case errors.Is(err, context.Canceled):
-		said.Outcome = "cancelled"
 	case errors.Is(err, ticketing.ErrNotRecorded):
 		said.Outcome = "not_recorded"
+	case errors.Is(err, context.Canceled):
+		said.Outcome = "cancelled"
 	case errors.Is(err, errWork):
 		said.Outcome = "failed"
 	case errors.Is(err, ticketing.ErrTimeout):
@@ -132,6 +138,13 @@ func reportError(name string, err error) {
 
 func acquire(ctx context.Context, client *ticketing.Client, told instruction) (handle, outcome, error) {
 	granted := outcome{Call: told.Call, Outcome: "granted", Tokens: map[string]string{}}
+	if told.Do == "elect" {
+		leadership, err := client.Elect(ctx, told.Key, told.Label, told.options().Lease)
+		if err == nil {
+			granted.Token = strconv.FormatUint(leadership.Token(), 10)
+		}
+		return leadership, granted, err
+	}
 	if told.Do == "acquire" {
 		ticket, err := client.Acquire(ctx, told.Key, told.options())
 		if err == nil {
@@ -170,12 +183,43 @@ func (c *call) hold(ctx context.Context, client *ticketing.Client, told instruct
 	report(outcome{Call: told.Call, Outcome: "lost"})
 }
 
+// block stays in WithLock until it is told to leave, or the lock is lost.
+func (c *call) block(ctx context.Context, client *ticketing.Client, told instruction) {
+	isLost := false
+	err := client.WithLock(ctx, told.Key, told.options(), func(ctx context.Context, ticket *ticketing.Ticket) error {
+		c.held = ticket
+		close(c.granted)
+		report(outcome{
+			Call: told.Call, Outcome: "granted", Token: strconv.FormatUint(ticket.Token(), 10),
+			RemainingMs: ticket.Remaining().Milliseconds(),
+		})
+		select {
+		case <-c.leave:
+		case <-ctx.Done():
+			isLost = true
+			report(outcome{Call: told.Call, Outcome: "lost"})
+		}
+		return nil
+	})
+	if !isLost {
+		reportUnlessFailed(outcome{Call: told.Call, Outcome: "released", RemainingMs: 0}, err)
+	}
+}
+
 // use carries out an instruction for what the call holds.
 func (c *call) use(told instruction) {
 	<-c.granted
 	said := outcome{Call: told.Call, Outcome: "remaining"}
 	switch told.Do {
+	case "resign":
+		err := c.held.(*ticketing.Leadership).Resign(context.Background())
+		reportRelease(told.Call, ticketing.Released, 0, err)
+		return
 	case "release":
+		if c.leave != nil {
+			close(c.leave)
+			return
+		}
 		released, err := c.held.Release(context.Background())
 		reportRelease(told.Call, released, c.held.Remaining(), err)
 		return
@@ -227,12 +271,10 @@ func (told instruction) onceOptions() ticketing.OnceOptions {
 	options := ticketing.OnceOptions{
 		ID: told.ID, Per: time.Duration(told.Per * float64(time.Second)), Remember: time.Duration(told.Remember) * time.Second,
 		Lease: lock.Lease, MaxHold: lock.MaxHold, Label: told.Label, AtMostOnce: told.AtMostOnce, RetryFailed: told.RetryFailed,
+		WorkBudget: lock.WorkBudget,
 	}
 	if told.Wait != nil {
 		options.Wait = explicit(lock.Wait)
-	}
-	if told.WorkBudget != nil {
-		options.WorkBudget = explicit(time.Duration(*told.WorkBudget * float64(time.Second)))
 	}
 	if told.AtMs != nil {
 		options.At = time.UnixMilli(*told.AtMs)
@@ -256,6 +298,7 @@ func once(ctx context.Context, client *ticketing.Client, told instruction) {
 		if told.UntilStopped {
 			<-ctx.Done()
 		}
+		time.Sleep(time.Duration(told.Work * float64(time.Second)))
 		return nil
 	})
 	said := outcome{Call: told.Call, Outcome: "ran"}
@@ -309,16 +352,20 @@ func main() {
 			panic(err)
 		}
 		switch told.Do {
-		case "acquire", "acquire_all", "watch":
+		case "acquire", "acquire_all", "elect", "block", "watch":
 			ctx, cancel := context.WithCancel(context.Background())
 			begun := &call{cancel: cancel, granted: make(chan struct{})}
 			calls[told.Call] = begun
-			if told.Do == "watch" {
+			switch told.Do {
+			case "watch":
 				go watch(ctx, client, told)
-			} else {
+			case "block":
+				begun.leave = make(chan struct{})
+				go begun.block(ctx, client, told)
+			default:
 				go begun.hold(ctx, client, told)
 			}
-		case "release", "renew", "remaining":
+		case "release", "resign", "renew", "remaining":
 			go calls[told.Call].use(told)
 		case "release_token":
 			go func() {
@@ -338,6 +385,8 @@ func main() {
 			ctx, cancel := context.WithCancel(context.Background())
 			calls[told.Call] = &call{cancel: cancel}
 			go once(ctx, client, told)
+		case "close":
+			go client.Close()
 		case "cancel":
 			calls[told.Call].cancel()
 		}

@@ -1,0 +1,92 @@
+package ticketing
+
+import (
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+)
+
+func TestAPrintedConfigHidesItsToken(t *testing.T) {
+	config := Config{Addresses: []string{"a:1"}, AuthToken: []byte("s3cret")}
+	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%d"} {
+		token := strings.TrimPrefix(fmt.Sprintf(verb, config.AuthToken), "[]byte")
+		for _, value := range []any{config, &config, struct{ Locks Config }{config}} {
+			printed := fmt.Sprintf(verb, value)
+			if strings.Contains(printed, token) || strings.Contains(printed, "s3cret") || !strings.Contains(printed, "a:1") {
+				t.Errorf("%s prints %s", verb, printed)
+			}
+		}
+	}
+}
+
+// twoNodes returns a client of two nodes, whose requests both arrive at the one script. Nodes of a cluster announce the
+// first as their leader.
+func twoNodes(t *testing.T, level byte, isCluster bool) (*script, *Client) {
+	t.Parallel()
+	node, listening := &script{t: t, requests: make(chan received, 100)}, make(chan struct{})
+	serve := func(conn net.Conn) {
+		<-listening
+		take := node.take(conn, level)
+		readRequests(conn, func(f frame) {
+			if isCluster && f.key == helloKey {
+				received{f, conn}.say('L', node.address)
+			}
+			take(f)
+		})
+	}
+	node.address = listen(t, serve)
+	close(listening)
+	return node, newClient(t, Config{Addresses: []string{node.address, listen(t, serve)}})
+}
+
+func expectSingleServer(t *testing.T, err error, request received) {
+	t.Helper()
+	expectError(t, err, ErrInvalidInput)
+	expect(t, IsDefinitive(err) && strings.Contains(err.Error(), request.conn.LocalAddr().String()+" is a single server"), true)
+}
+
+func TestASingleServerInAListIsRefusedAndGetsItsGrantBack(t *testing.T) {
+	node, client := twoNodes(t, 2, false)
+	call := startAcquire(background, client, retrying)
+	acquire := node.next('a')
+	acquire.grant(7)
+	expectSingleServer(t, await(t, call).err, acquire)
+	withdrawal := node.next('w')
+	expect(t, withdrawal.conn == acquire.conn && withdrawal.claim() == acquire.claim(), true)
+	withdrawal.released()
+
+	try := start(func() (any, error) {
+		_, _, err := client.TryAcquire(background, "k", retrying)
+		return nil, err
+	})
+	acquire = node.next('a')
+	acquire.say('T', "k", acquire.owner())
+	expectSingleServer(t, await(t, try).err, acquire)
+
+	released := start(func() (ReleaseOutcome, error) { return client.Release(background, "k", 8) })
+	node.next('R').say('R', "k", uint64(8))
+	expect(t, await(t, released).value, Released)
+}
+
+func TestASingleServerAtLevel1IsRefusedToo(t *testing.T) {
+	one, other := newServer(t, nil), newServer(t, nil)
+	client := newClient(t, Config{Addresses: []string{one.address, other.address}})
+	expectError(t, errorOf(client.Acquire(background, "k", options)), ErrInvalidInput)
+	client.Close()
+	expect(t, len(one.released)+len(other.released), 1)
+}
+
+func TestAClusterIsNoSingleServer(t *testing.T) {
+	node, client := twoNodes(t, 2, true)
+	call := startAcquire(background, client, retrying)
+	node.next('a').grant(7)
+	expectError(t, await(t, call).err, nil)
+}
+
+func TestOneAddressAndTheDefaultListMayBeASingleServer(t *testing.T) {
+	address := newServer(t, nil).address
+	expectError(t, errorOf(newClient(t, Config{Addresses: []string{address, address}}).Acquire(background, "k", options)), nil)
+	expect(t, needsCluster([]string{"127.0.0.1:5227", "127.0.0.1:5225", "127.0.0.1:5226"}), false)
+	expect(t, needsCluster([]string{"127.0.0.1:5225", "127.0.0.1:5226"}), true)
+}

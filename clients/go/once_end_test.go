@@ -1,0 +1,145 @@
+package ticketing
+
+// A job's end is recorded despite an outage or a Close.
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+)
+
+var longRun = OnceOptions{ID: "v1", Remember: time.Hour, Lease: longLease, Label: "me"}
+
+// A job is a call of Once whose work waits until leave is closed.
+type job struct {
+	tickets chan *Ticket
+	leave   chan struct{}
+	done    <-chan result[OnceResult]
+}
+
+func startJob(ctx context.Context, client *Client, options OnceOptions) *job {
+	j := &job{tickets: make(chan *Ticket, 1), leave: make(chan struct{})}
+	j.done = start(func() (OnceResult, error) {
+		return client.Once(ctx, "k", options, func(_ context.Context, ticket *Ticket) error {
+			j.tickets <- ticket
+			<-j.leave
+			return nil
+		})
+	})
+	return j
+}
+
+func (s *script) beginJob(j *job) *Ticket {
+	s.next('a').grant(7)
+	s.next('u').noRecord()
+	return await(s.t, j.tickets)
+}
+
+func expectRecorded(t *testing.T, done <-chan result[OnceResult]) {
+	t.Helper()
+	got := await(t, done)
+	expectError(t, got.err, nil)
+	expect(t, got.value, OnceResult{true, "me ok"})
+}
+
+func TestAnIDNeedsRemember(t *testing.T) {
+	client := NewMemoryClient().Client
+	refused := await(t, startOnce(client, OnceOptions{ID: "v1"}, nil))
+	expectError(t, refused.err, ErrInvalidInput)
+	expect(t, strings.Contains(refused.err.Error(), "add Remember"), true)
+	for _, options := range []OnceOptions{longRun, {Per: time.Hour, At: time.Now()}} {
+		expect(t, await(t, startOnce(client, options, nil)).value.Ran, true)
+	}
+}
+
+func TestTheFinishOutlastsTheLease(t *testing.T) {
+	node, client, log := logged(t, 3)
+	options := longRun
+	options.Wait, options.WorkBudget = -1, -1
+	j := startJob(background, client, options)
+	ticket := node.beginJob(j)
+	ticket.stopRenewing()
+	age(ticket, ticket.Remaining()-5*time.Second)
+	close(j.leave)
+	// The client replaces a silent connection after 6.5 s, so the third try comes 8 s after the end of the lease.
+	node.next('u')
+	node.next('u')
+	node.next('u').noRecord()
+	expectRecorded(t, j.done)
+	expect(t, log.count("its record is still waiting"), 1)
+}
+
+func TestCancellingEndsAFinishOnlyIfThatIsOverdue(t *testing.T) {
+	node, client := atLevel3(t)
+	for _, isAnswered := range []bool{true, false} {
+		ctx, cancel := context.WithCancel(background)
+		j := startJob(ctx, client, longRun)
+		node.beginJob(j)
+		close(j.leave)
+		finish := node.next('u')
+		cancel()
+		if isAnswered {
+			finish.conn.Close()
+			node.next('u').noRecord()
+			expectError(t, await(t, j.done).err, nil)
+			continue
+		}
+		// On a busy machine the finish may be sent again before the cancellation ends it.
+		next := await(t, node.requests)
+		for deadline := time.Now().Add(patience); next.op != 'w'; next = await(t, node.requests) {
+			expect(t, time.Now().Before(deadline), true)
+		}
+		next.withdrawn()
+		err := await(t, j.done).err
+		expect(t, errors.Is(err, ErrNotRecorded) && errors.Is(err, context.Canceled), true)
+	}
+}
+
+func TestAJobOutlastsClose(t *testing.T) {
+	t.Parallel()
+	onBoth(t, map[string]func(*testing.T, *Client){
+		"from outside": aRunningJobIsRenewedAndRecordedAfterClose, "by the job": aJobMayCloseItsClient,
+	})
+}
+
+func aRunningJobIsRenewedAndRecordedAfterClose(t *testing.T, client *Client) {
+	plain, _ := client.Acquire(background, "other", renewing)
+	j := startJob(background, client, longRun)
+	ticket := await(t, j.tickets)
+	waiter := startOnce(client, longRun, nil)
+	awaitQueued(t, client, 1)
+	client.Close()
+	if await(t, waiter).err == nil {
+		t.Fatal("the waiter has not failed")
+	}
+	age(ticket, longLease/2)
+	awaitRenewed(t, ticket)
+	expectError(t, plain.Renew(background), ErrClosed)
+	expectError(t, errorOf(client.Acquire(background, "new", options)), ErrClosed)
+	close(j.leave)
+	expectRecorded(t, j.done)
+	expectError(t, errorOf(plain.Release(background)), ErrClosed)
+}
+
+func aJobMayCloseItsClient(t *testing.T, client *Client) {
+	done := start(func() (OnceResult, error) {
+		return client.Once(background, "k", longRun, func(context.Context, *Ticket) error {
+			client.Close()
+			return nil
+		})
+	})
+	expectRecorded(t, done)
+}
+
+func TestAJobThatIsReleasedFromOutsideIsNotRecorded(t *testing.T) {
+	client := NewMemoryClient().Client
+	j := startJob(background, client, longRun)
+	ticket := await(t, j.tickets)
+	_, _ = ticket.Release(background)
+	expect(t, isClosed(ticket.Done()), true)
+	close(j.leave)
+	expectError(t, await(t, j.done).err, ErrNotRecorded)
+	expect(t, holdersOf(client, "k@v1"), "[] <nil>")
+}
