@@ -1,65 +1,67 @@
 package ticketing;
 
 import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Objects;
 
 /**
- * How a lock is acquired and held. Fractions of a second in the wait and the lease are rounded up.
+ * How a lock is acquired and held. It is immutable. Fractions of a second in the wait and the lease are rounded up.
  *
- * <p>Renewal and a limit above 1 need protocol level 2. An older leader makes the call fail with {@link
+ * <p>Renewal and a limit above 1 need protocol level 2. A leader at level 1 makes the call fail with {@link
  * UnsupportedException}.
- *
- * @param maxWait the time limit of the whole call: 0 to 255 s, or any time with retries. 0 is one immediate
- *     try, whose answer may take 5 s. The server counts whole seconds, so after a slow connect the call can end up to
- *     a second later
- * @param lease the duration of the grant, and of each renewal: 1 to 250 s
- * @param workBudget the time that the work needs, its longest pauses and its commit or rollback included. A
- *     grant with less left of its lease is given back. With {@code renew} it is also the time to stop: the lock
- *     counts as lost this long before the lease ends, at most half a lease. A maximum hold never signals the loss
- *     before one work budget has passed since the grant. The default of 0 leaves no time to stop: when the work
- *     learns of the loss, another client may hold the lock already
- * @param retry whether to retry, within the same wait, after a failover and while
- *     the server is busy. That never makes two holders. An old server cannot withdraw a lost request: then the lock
- *     stays taken until that lease ends, and a call that gets no grant ends as
- *     {@link TicketingException.Reason#INDETERMINATE}
- * @param label describes the holder to those who watch the key: up to 128 bytes of UTF-8 without a newline. An old
- *     leader does not get it
- * @param limit the number of holders that the call accepts, itself included: 1 to 1,024
- * @param renew whether to renew the lease until the ticket is released or the client is
- *     closed
- * @param maxHold the time after the grant at which the lease ends. It needs {@code renew}
  */
-public record AcquireOptions(
-        Duration maxWait,
-        Duration lease,
-        Duration workBudget,
-        boolean retry,
-        String label,
-        int limit,
-        boolean renew,
-        Duration maxHold) {
+public final class AcquireOptions {
     private static final int LEASE_SECONDS_MAX = 250;
+    private static final Duration DEFAULT_LEASE = Duration.ofSeconds(30);
 
     /** A wait, a hold or a sticky lease without end. Longer ones count as this, so sums cannot overflow. */
     public static final Duration FOREVER = Duration.ofDays(36_500);
 
-    /** An exclusive lock with a wait of 10 s and a lease of 30 s, and nothing else. */
-    public static final AcquireOptions DEFAULT =
-            new AcquireOptions(Duration.ofSeconds(10), Duration.ofSeconds(30), Duration.ZERO, false);
+    /** An exclusive lock with a wait of 10 s and a lease of 30 s, which only {@link Locker#withLock} renews. */
+    public static final AcquireOptions DEFAULT = new AcquireOptions(Duration.ofSeconds(10), null, null, false);
 
-    /** Checks the options. */
-    public AcquireOptions {
-        if (maxWait.compareTo(FOREVER) > 0) maxWait = FOREVER;
-        if (maxHold.compareTo(FOREVER) > 0) maxHold = FOREVER;
+    private final Duration maxWait;
+    private final boolean retry;
+    private final String label;
+    private final int limit;
+    private final boolean renew;
+    private final Duration maxHold;
+
+    // These are null unless the caller has chosen them.
+    private final Duration lease;
+    private final Duration workBudget;
+
+    /** Checks the options, which the accessors describe. {@code lease} and {@code workBudget} are null for their defaults. */
+    public AcquireOptions(Duration maxWait, Duration lease, Duration workBudget, boolean retry, String label, int limit,
+            boolean renew, Duration maxHold) {
+        this.maxWait = shorter(maxWait, FOREVER);
+        this.lease = lease;
+        this.workBudget = workBudget;
+        this.retry = retry;
+        this.label = label;
+        this.limit = limit;
+        this.renew = renew;
+        this.maxHold = shorter(maxHold, FOREVER);
+        check();
+    }
+
+    /** Creates the options of an exclusive lock without a label and without {@link #withRenew}. */
+    public AcquireOptions(Duration maxWait, Duration lease, Duration workBudget, boolean retry) {
+        this(maxWait, lease, workBudget, retry, "", 1, false, FOREVER);
+    }
+
+    private void check() {
         if (maxWait.isNegative() || !retry && wholeSeconds(maxWait) > Frames.WAIT_SECONDS_MAX) {
             throw new IllegalArgumentException(
                     "maxWait must be 0 to 255 seconds, or longer after withRetry(), not " + maxWait);
         }
-        if (lease.isNegative() || lease.isZero() || lease.compareTo(Duration.ofSeconds(LEASE_SECONDS_MAX)) > 0) {
+        if (lease().isNegative() || lease().isZero() || lease().compareTo(Duration.ofSeconds(LEASE_SECONDS_MAX)) > 0) {
             throw new IllegalArgumentException(
                     "lease must be 1 to " + LEASE_SECONDS_MAX + " seconds, or longer with acquireSticky, not " + lease
-                            + "; for longer work, use withRenew() (once and elect always renew)");
+                            + "; for longer work, use withRenew() (once, elect and withLock without a lease always renew)");
         }
-        if (workBudget.isNegative() || workBudget.compareTo(Duration.ofSeconds(wholeSeconds(lease))) > 0) {
+        if (workBudget().isNegative() || workBudget().compareTo(Duration.ofSeconds(wholeSeconds(lease()))) > 0) {
             throw new IllegalArgumentException("workBudget must be 0 to the lease, not " + workBudget);
         }
         Frames.labelBytes(label);
@@ -69,14 +71,66 @@ public record AcquireOptions(
         if (maxHold.isNegative() || maxHold.isZero() || !renew && !maxHold.equals(FOREVER)) {
             throw new IllegalArgumentException("maxHold must be positive, and needs renew: " + maxHold);
         }
-        if (maxHold.compareTo(workBudget) < 0) {
+        if (maxHold.compareTo(workBudget()) < 0) {
             throw new IllegalArgumentException("maxHold must cover the work budget, and is " + maxHold);
         }
     }
 
-    /** Creates the options of an exclusive lock without a label, which is not renewed automatically. */
-    public AcquireOptions(Duration maxWait, Duration lease, Duration workBudget, boolean retry) {
-        this(maxWait, lease, workBudget, retry, "", 1, false, FOREVER);
+    /**
+     * Returns the time limit of the whole call: 0 to 255 s, or any time with retries. 0 is one immediate try, whose answer
+     * may take 5 s. The server counts whole seconds, so after a slow connect the call can end up to a second later.
+     */
+    public Duration maxWait() {
+        return maxWait;
+    }
+
+    /** Returns the duration of the grant, and of each renewal: 1 to 250 s. */
+    public Duration lease() {
+        return Objects.requireNonNullElse(lease, DEFAULT_LEASE);
+    }
+
+    /**
+     * Returns the time that the work needs, its longest pauses and its commit or rollback included, or zero if none was
+     * given. A grant with less left of its lease is given back.
+     *
+     * <p>With renewal it is also the time to stop: the lock counts as lost this long before the lease ends, at most half a
+     * lease. If none was given, that is a third of the lease, but at most half the maximum hold. A given zero leaves no time
+     * to stop. A maximum hold never signals the loss before one work budget has passed since the grant.
+     */
+    public Duration workBudget() {
+        return Objects.requireNonNullElse(workBudget, Duration.ZERO);
+    }
+
+    /**
+     * Returns whether the call retries, within the same wait, after a failover and while the server is busy. That never
+     * makes two holders. At protocol level 1 a lost request cannot be withdrawn: then the lock stays taken until that lease
+     * ends, and a call that gets no grant ends as {@link TicketingException.Reason#INDETERMINATE}.
+     */
+    public boolean retry() {
+        return retry;
+    }
+
+    /**
+     * Returns what describes the holder to those who watch the key: up to 128 bytes of UTF-8 without a newline. A leader at
+     * protocol level 1 does not get it.
+     */
+    public String label() {
+        return label;
+    }
+
+    /** Returns the number of holders that the call accepts, itself included: 1 to 1,024. */
+    public int limit() {
+        return limit;
+    }
+
+    /** Returns whether the caller asked to renew the lease until the ticket is released or the client is closed. */
+    public boolean renew() {
+        return renew;
+    }
+
+    /** Returns the time after the grant at which the lease ends. It needs {@link #renew}. */
+    public Duration maxHold() {
+        return maxHold;
     }
 
     /** Returns the same with another time limit. For more than 255 s, call {@link #withRetry} first. */
@@ -84,14 +138,14 @@ public record AcquireOptions(
         return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
     }
 
-    /** Returns the same with another lease. */
+    /** Returns the same with this lease. Without {@link #withRenew} it limits the work, also in {@link Locker#withLock}. */
     public AcquireOptions withLease(Duration lease) {
-        return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
+        return new AcquireOptions(maxWait, Objects.requireNonNull(lease), workBudget, retry, label, limit, renew, maxHold);
     }
 
-    /** Returns the same with another work budget. */
+    /** Returns the same with this work budget. */
     public AcquireOptions withWorkBudget(Duration workBudget) {
-        return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
+        return new AcquireOptions(maxWait, lease, Objects.requireNonNull(workBudget), retry, label, limit, renew, maxHold);
     }
 
     /** Returns the same, retrying after a failover and while the server is busy. */
@@ -124,8 +178,42 @@ public record AcquireOptions(
         return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, true, maxHold);
     }
 
+    @Override
+    public boolean equals(Object other) {
+        return other instanceof AcquireOptions options && values().equals(options.values());
+    }
+
+    @Override
+    public int hashCode() {
+        return values().hashCode();
+    }
+
+    @Override
+    public String toString() {
+        return "AcquireOptions[maxWait=%s, lease=%s, workBudget=%s, retry=%s, label=%s, limit=%s, renew=%s, maxHold=%s]"
+                .formatted(values().toArray());
+    }
+
+    private List<?> values() {
+        return Arrays.asList(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
+    }
+
+    boolean hasChosenLease() {
+        return lease != null;
+    }
+
+    /** Returns the ns by which the lost signal precedes the end of a renewed lease. */
+    long margin() {
+        long whole = wholeSeconds(lease()) * 1_000_000_000L;
+        return Math.min(workBudget == null ? whole / 3 : workBudget.toNanos(), Math.min(whole, maxHold.toNanos()) / 2);
+    }
+
     /** Returns the duration in seconds, rounded up. */
     static long wholeSeconds(Duration duration) {
         return duration.getSeconds() + (duration.getNano() > 0 ? 1 : 0);
+    }
+
+    static Duration shorter(Duration one, Duration other) {
+        return one.compareTo(other) < 0 ? one : other;
     }
 }

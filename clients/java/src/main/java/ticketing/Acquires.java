@@ -191,6 +191,13 @@ final class Acquires implements Session.AcquireEvents {
         call.answer.completeExceptionally(told);
     }
 
+    /** Ends a call because of the client's settings. */
+    void failAsInvalid(Call.Acquire call, String why) {
+        withdrawOnce(call);
+        end(call);
+        call.answer.completeExceptionally(new IllegalArgumentException(why));
+    }
+
     private boolean canRetry(Call.Acquire call) {
         return call.request.options().retry() && hasTime(call);
     }

@@ -18,7 +18,7 @@ final class Acquisition extends Pending<Ticket> {
                         return;
                     }
                     ticket = new Ticket(grant, backend);
-                    if (request.options().renew()) ticket.lease.startRenewing(request.options());
+                    if (grant.renews()) ticket.lease.startRenewing(request.options());
                     answer.complete(ticket);
                 });
     }

@@ -43,6 +43,7 @@ final class Answers {
         try {
             return answer.get();
         } catch (ExecutionException failure) {
+            if (failure.getCause() instanceof IllegalArgumentException invalid) throw invalid;
             if (failure.getCause() instanceof TicketingException exception) {
                 exception.fillInStackTrace();
                 throw exception;

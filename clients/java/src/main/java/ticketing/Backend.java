@@ -52,6 +52,11 @@ interface Backend {
     /** Notes that a ticket was made (1) or has ended (-1). */
     default void countTickets(int change) {}
 
+    /**
+     * Notes that a job has got its key (1) or has ended (-1). In between it can renew and finish, even after {@link #close}.
+     */
+    void countJobs(int change);
+
     /** Returns a fault in the settings that may explain a loss, or null. */
     default TicketingException obstacle() {
         return null;
@@ -75,6 +80,6 @@ interface Backend {
      */
     CompletableFuture<Listing> holders(String key, long version, Call.Query.Kind kind);
 
-    /** Ends the acquires, finishes the releases, and frees all resources. Returns the end of that. */
+    /** Ends the acquires and finishes the releases, and returns the end of that. It frees all resources once no job runs. */
     CompletableFuture<Void> close();
 }

@@ -32,18 +32,28 @@ abstract sealed class Call {
     /**
      * What a caller asks for. {@code deadline} is the end of the call in ns, by the clock that ends calls. {@code
      * options} has the whole wait, of which the deadline may leave less. {@code holder} is the name for which the grant
-     * is to become sticky, or empty.
+     * is to become sticky, or empty. {@code renews} is true if the grant is to be renewed, unless it comes at level 1.
      */
-    record AcquireRequest(String key, AcquireOptions options, long deadline, int level, String holder) {
+    record AcquireRequest(String key, AcquireOptions options, long deadline, int level, String holder, boolean renews) {
         /** The time limit in ns of an immediate try, which the server answers at once. */
         private static final long IMMEDIATE_TIMEOUT = 5_000_000_000L;
 
         AcquireRequest(String key, AcquireOptions options, long deadline) {
-            this(key, options, deadline, options.renew() || options.limit() > 1 ? 2 : 1, "");
+            this(key, options, deadline, options.renew() || options.limit() > 1 ? 2 : 1, "", options.renew());
         }
 
         AcquireRequest atLevel3(String name) {
-            return new AcquireRequest(key, options, deadline, 3, name);
+            return new AcquireRequest(key, options, deadline, 3, name, renews);
+        }
+
+        /** Returns the same for a scoped form, which renews unless the caller has chosen a lease. */
+        AcquireRequest scoped() {
+            return options.hasChosenLease() ? this : new AcquireRequest(key, options, deadline, level, holder, true);
+        }
+
+        /** Returns the same with a plain lease. */
+        AcquireRequest unrenewed() {
+            return new AcquireRequest(key, options, deadline, level, holder, false);
         }
 
         /** Returns the request of a call that starts now. */
@@ -57,9 +67,9 @@ abstract sealed class Call {
         }
 
         Grant grant(long token, OptionalInt slot, ClockReading since, Claim claim) {
-            long half = Math.min(leaseSeconds() * 1_000_000_000L, options.maxHold().toNanos()) / 2;
-            long margin = options.renew() ? Math.min(options.workBudget().toNanos(), half) : 0;
-            return new Grant(key, token, slot, leaseSeconds(), margin, since, claim, new CompletableFuture<>());
+            long margin = renews ? options.margin() : 0;
+            boolean isJob = level == 3 && holder.isEmpty();
+            return new Grant(key, token, slot, leaseSeconds(), renews, margin, isJob, since, claim, new CompletableFuture<>());
         }
 
         /** Returns true for one immediate try. */
@@ -187,8 +197,8 @@ abstract sealed class Call {
                 this.answerType = answerType;
             }
 
-            boolean isWithdrawal() {
-                return this == WITHDRAWAL || this == BACKLOGGED;
+            boolean outlastsFaults() {
+                return this == WITHDRAWAL || this == BACKLOGGED || this == FINISH;
             }
 
             boolean isWatch() {
@@ -211,6 +221,12 @@ abstract sealed class Call {
 
         /** The connection that has it. */
         Session session;
+
+        /** The only connection that may send it, or null. */
+        Session pinned;
+
+        /** True for the renewal of a running job, which closing neither ends nor waits for. */
+        boolean outlastsClose;
 
         /** That of a release by token alone, whose answer has no owner. */
         long token;
@@ -241,7 +257,7 @@ abstract sealed class Call {
 
         /** Returns whether it is still sent while the client closes. */
         boolean isEnding() {
-            return delaysExit() || kind == Kind.RELEASE || kind == Kind.NAME_LOOKUP;
+            return delaysExit() || outlastsClose || kind == Kind.RELEASE || kind == Kind.NAME_LOOKUP;
         }
 
         /** Returns whether the JVM's exit waits for it. */

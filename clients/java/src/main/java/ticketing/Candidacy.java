@@ -12,9 +12,8 @@ final class Candidacy extends Pending<Leadership> {
     Candidacy(Backend backend, String key, String label, Duration lease) {
         this.backend = backend;
         this.key = key;
-        AcquireOptions endless = AcquireOptions.DEFAULT.withRetry().withMaxWait(AcquireOptions.FOREVER)
+        options = AcquireOptions.DEFAULT.withRetry().withMaxWait(AcquireOptions.FOREVER)
                 .withLease(lease).withLabel(label).withRenew();
-        options = endless.withWorkBudget(Duration.ofSeconds(AcquireOptions.wholeSeconds(lease)).dividedBy(3));
         stand();
     }
 

@@ -105,7 +105,8 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
 
     /**
      * Returns the settings of a client of these nodes: 1 to 16 addresses, each as {@code host:port} and
-     * spelled as in the cluster's own configuration.
+     * spelled as in the cluster's own configuration. If there are several and one turns out to be a single server, an acquire
+     * that reaches it fails with an {@link IllegalArgumentException}.
      */
     public static Builder builder(String... addresses) {
         return new Builder(addresses);
@@ -193,7 +194,8 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     @Override
     public <T, E extends Exception> T withLock(String key, AcquireOptions options, Work<T, E> work)
             throws E, InterruptedException {
-        Ticket ticket = acquire(key, options);
+        var request = Call.AcquireRequest.starting(key, options, backend.time().now()).scoped();
+        Ticket ticket = nesting.await(backend, List.of(key), options, () -> new Acquisition(backend, request), List::of);
         T done;
         try {
             done = LeaseWatch.run(ticket, work);
@@ -286,10 +288,11 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      * was lost. So a crash between the work and its record repeats the work, unless {@link OnceOptions#withAtMostOnce}
      * is set. The work must not release its ticket, whose {@link Ticket#run} describes the run.
      *
-     * <p>Work that catches {@link InterruptedException} and stops early must restore the thread's interrupt flag, or its
-     * run may be recorded as a success.
+     * <p>During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. An
+     * interrupt ends that after the first 5 s, and keeps its flag.
      *
-     * @throws InterruptedException also if the work returns with the interrupt flag set
+     * @throws InterruptedException also if the work returns after an interrupt. Work that catches one should restore the
+     *     flag, because a cleared interrupt cannot always be detected
      * @throws NotRecordedException if the work was done, but may run again
      */
     public <T, E extends Exception> OnceResult<T> once(String key, OnceOptions options, Work<T, E> work)
@@ -312,6 +315,9 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     /**
      * Ends the acquires, finishes the releases and withdrawals, and closes the connections. This takes at most 5 s.
      * Locks that are still held are no longer renewed, and end with their leases.
+     *
+     * <p>A job that {@link #once} has started is the exception. It keeps its lock and records its end, and the last such job
+     * closes the connections. This call does not wait for it, so the JVM must not exit before {@code once} has returned.
      */
     @Override
     public void close() {

@@ -11,6 +11,7 @@ import java.util.Optional;
 import java.util.OptionalInt;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
 import java.util.function.IntConsumer;
 import java.util.function.ObjLongConsumer;
@@ -39,6 +40,9 @@ final class Dispatcher implements Backend, Session.Events {
     /** The longest time that closing takes. */
     private static final long CLOSE_TIMEOUT = 5_000_000_000L;
 
+    /** The longest time for which the JVM's exit waits: both steps of a release by name. A finish may take far longer. */
+    private static final long EXIT_TIMEOUT = 2 * RELEASE_TIMEOUT;
+
     private final Time time;
     private final Routes<Session> routes;
     private final IntConsumer dialNow;
@@ -56,7 +60,15 @@ final class Dispatcher implements Backend, Session.Events {
     /** The releases by name in progress. Closing and the JVM's exit must not stop between their two queries. */
     private final Set<CompletableFuture<?>> nameReleases = new HashSet<>();
 
+    /** Is completed when closing has nothing left to wait for, except running jobs. */
+    private final CompletableFuture<Void> drained = new CompletableFuture<>();
+
+    /** Is completed when those have ended too. */
     private final CompletableFuture<Void> closed = new CompletableFuture<>();
+
+    private final boolean needsCluster;
+    private Time.Timer drainTimer;
+    private int jobs;
     private long nextOwner = 1;
     private Time.Timer routeTimer;
     private boolean isClosing;
@@ -79,6 +91,7 @@ final class Dispatcher implements Backend, Session.Events {
         this.time = time.apply(this);
         this.routes = new Routes<>(addresses, followedMax, this::superseded);
         this.dialNow = dialNow;
+        this.needsCluster = addresses.size() > 1 && !Set.copyOf(addresses).equals(Set.of(Environment.DEV_ADDRESSES));
         this.acquires = new Acquires(this, this.time);
         this.backlog = new Backlog(this.time, (query, timeout) -> ask(query, timeout, Function.identity()));
     }
@@ -104,8 +117,10 @@ final class Dispatcher implements Backend, Session.Events {
         byte[] key = Frames.keyBytes(grant.key());
         ObjLongConsumer<ByteBuffer> frame =
                 (out, owner) -> Frames.putRenew(out, leaseSeconds, owner, grant.token(), grant.claim(), key);
+        Call.Query query = new Call.Query(Call.Query.Kind.RENEWAL, grant.key(), grant.renewalInterval(), frame);
+        query.outlastsClose = grant.isJob();
         return ask(
-                new Call.Query(Call.Query.Kind.RENEWAL, grant.key(), grant.renewalInterval(), frame),
+                query,
                 timeout,
                 result -> new Renewal(result.sentAt(), ((Reply.Renewed) result.answer()).leaseMs() * 1_000_000));
     }
@@ -142,11 +157,15 @@ final class Dispatcher implements Backend, Session.Events {
 
     /** Ends the claim's grant with this token, or with token 0 whatever the claim holds or waits for. */
     CompletableFuture<ReleaseOutcome> withdraw(String key, long token, Claim claim) {
+        return askToEnd(withdrawal(key, token, claim), RELEASE_TIMEOUT);
+    }
+
+    private static Call.Query withdrawal(String key, long token, Claim claim) {
         byte[] keyBytes = Frames.keyBytes(key);
         ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putWithdraw(out, owner, token, claim, keyBytes);
         Call.Query query = new Call.Query(Call.Query.Kind.WITHDRAWAL, key, Session.RELEASE_ANSWER_TIMEOUT, frame);
         query.claim = claim;
-        return askToEnd(query, RELEASE_TIMEOUT);
+        return query;
     }
 
     @Override
@@ -270,16 +289,23 @@ final class Dispatcher implements Backend, Session.Events {
         query.timer = time.after(Math.max(0, query.contactUntil - time.now()), check);
     }
 
-    /** Returns the end of the releases and withdrawals that are in progress. It has no failure. */
+    /** Returns the end of the releases, withdrawals and finishes in progress, or of {@link #EXIT_TIMEOUT}. It has no failure. */
     synchronized CompletableFuture<?> releasesEnded() {
         var answers = queries.stream().filter(Call.Query::delaysExit).map(call -> call.answer);
         var all = Stream.concat(answers, nameReleases.stream()).toArray(CompletableFuture<?>[]::new);
-        return CompletableFuture.allOf(all).exceptionally(failure -> null);
+        return CompletableFuture.allOf(all).exceptionally(failure -> null)
+                .completeOnTimeout(null, EXIT_TIMEOUT, TimeUnit.NANOSECONDS);
     }
 
     @Override
     public synchronized void countTickets(int change) {
         tickets += change;
+    }
+
+    @Override
+    public synchronized void countJobs(int change) {
+        jobs += change;
+        if (jobs == 0 && isDraining) drain();
     }
 
     /**
@@ -332,10 +358,15 @@ final class Dispatcher implements Backend, Session.Events {
                 if (!query.isEnding()) fail(query, new TicketingException(TicketingException.Reason.CLOSED));
             }
             isDraining = true;
-            time.after(CLOSE_TIMEOUT, this::endAll);
-            endIfIdle();
+            drain();
         }
-        return closed;
+        return drained;
+    }
+
+    private void drain() {
+        if (drainTimer != null) drainTimer.cancel();
+        drainTimer = time.after(CLOSE_TIMEOUT, this::endDraining);
+        endIfIdle();
     }
 
     /** The node at {@code index} is connected. */
@@ -403,6 +434,28 @@ final class Dispatcher implements Backend, Session.Events {
     public void accepted(Session session) {
         wasAccepted = true;
         routes.accepted(session.index);
+    }
+
+    /**
+     * Handles: single servers in one list of addresses. They share no locks, so two clients could each get a key from a
+     * different one. The default list is exempt, because its first address is that of {@code ticketing serve} too.
+     */
+    @Override
+    public boolean refuseSingleServer(Session session, Call.Acquire call, long token) {
+        if (!needsCluster) return false;
+        if (token != 0) {
+            Call.Query release =
+                    call.isClaimed
+                            ? withdrawal(call.key, token, call.claim)
+                            : Call.Query.release(Call.Query.Kind.RELEASE, call.key, token);
+            // On another server the token might be another holder's.
+            release.pinned = session;
+            askToEnd(release, RELEASE_TIMEOUT);
+            if (call.isClaimed) call.openAttempts--;
+        }
+        acquires.failAsInvalid(call, routes.address(session.index) + " is a single server, which shares no locks with the"
+                + " other addresses: list only that one, or run a cluster");
+        return true;
     }
 
     @Override
@@ -476,6 +529,10 @@ final class Dispatcher implements Backend, Session.Events {
 
     void submit(Call call) {
         submittedAt = time.now();
+        if (call instanceof Call.Query query && query.pinned != null) {
+            query.pinned.writePinned(query);
+            return;
+        }
         queueOf(call).add(call);
         sendQueued();
     }
@@ -496,8 +553,8 @@ final class Dispatcher implements Backend, Session.Events {
             // A call that fails may queue another one, which must not fail these again.
             List<Call> failed = new ArrayList<>(renewals);
             failed.addAll(queue);
-            // The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
-            failed.removeIf(call -> call instanceof Call.Query query && query.kind.isWithdrawal());
+            // The malformed frame that ended a call must not end its withdrawal too, or a finish. The next connection may work.
+            failed.removeIf(call -> call instanceof Call.Query query && query.kind.outlastsFaults());
             if (wasAccepted && route.failure().isCredentialFault()) failed.removeIf(Call::isLasting);
             for (Call call : failed) queueOf(call).remove(call);
             for (Call call : failed) fail(call, route.failure().unsentException());
@@ -525,7 +582,13 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     private void endIfIdle() {
-        if (isDraining && acquires.isEmpty() && queries.isEmpty() && nameReleases.isEmpty()) endAll();
+        if (!isDraining || !acquires.isEmpty() || !nameReleases.isEmpty()) return;
+        if (queries.stream().allMatch(query -> query.outlastsClose)) endDraining();
+    }
+
+    private void endDraining() {
+        if (jobs == 0) endAll();
+        drained.complete(null);
     }
 
     /** Ends all calls and connections. */

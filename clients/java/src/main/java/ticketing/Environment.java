@@ -10,7 +10,7 @@ import javax.net.ssl.SSLContext;
 /** The variables that the command line reads. An empty variable counts as not set. */
 record Environment(Map<String, String> variables) {
     /** The addresses of {@code ticketing dev}. */
-    private static final String DEV_ADDRESSES = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227";
+    static final String[] DEV_ADDRESSES = {"127.0.0.1:5225", "127.0.0.1:5226", "127.0.0.1:5227"};
 
     private interface Parser<T> {
         T parse(String value) throws IOException, GeneralSecurityException;
@@ -19,7 +19,7 @@ record Environment(Map<String, String> variables) {
     String[] addresses() {
         return read(
                 "TICKETING_ADDRS",
-                DEV_ADDRESSES.split(","),
+                DEV_ADDRESSES,
                 list -> {
                     String[] addresses = Input.list(list);
                     if (addresses.length == 0) throw new IllegalArgumentException("it has no address");

@@ -7,13 +7,16 @@ import java.util.concurrent.CompletableFuture;
  * A lock that the server gave to this client. {@code since} is a moment that is surely not after the
  * grant. {@code expired} is completed, under the backend's lock, when the lease is found to have ended. {@code
  * claim} is null in memory, and at protocol level 1. The lock counts as lost {@code margin} ns before the lease ends.
+ * {@code renews} is true if it is to be renewed automatically, and {@code isJob} if it is the key of a run.
  */
 record Grant(
         String key,
         long token,
         OptionalInt slot,
         int leaseSeconds,
+        boolean renews,
         long margin,
+        boolean isJob,
         ClockReading since,
         Claim claim,
         CompletableFuture<Void> expired) {
@@ -30,7 +33,8 @@ record Grant(
     /** Returns the same after a renewal, which never shortens a lease. */
     Grant renewed(Backend.Renewal renewal) {
         ClockReading moved = renewal.sentAt().plus(renewal.lasts() - lease());
-        return moved.isAfter(since) ? new Grant(key, token, slot, leaseSeconds, margin, moved, claim, expired) : this;
+        if (!moved.isAfter(since)) return this;
+        return new Grant(key, token, slot, leaseSeconds, renews, margin, isJob, moved, claim, expired);
     }
 
     /** Returns the ns that are surely left of the lease; 0 if it is over. */

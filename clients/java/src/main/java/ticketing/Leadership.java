@@ -12,6 +12,7 @@ public final class Leadership implements AutoCloseable {
 
     Leadership(Ticket ticket) {
         this.ticket = ticket;
+        ticket.lease.isOutsideWork = () -> true;
     }
 
     /** Returns the fencing token of this leadership, see {@link Ticket#token}. */
@@ -24,17 +25,20 @@ public final class Leadership implements AutoCloseable {
         return ticket.remaining();
     }
 
-    /** Returns whether the leadership is lost, see {@link Ticket#isLost}. */
+    /** Returns whether the leadership is lost or was resigned, see {@link Ticket#isLost}. */
     public boolean isLost() {
         return ticket.isLost();
     }
 
-    /** Returns a future that is completed when the leadership is lost, see {@link Ticket#lost}. */
+    /** Returns a future that is completed when the leadership is lost or resigned, see {@link Ticket#lost}. */
     public CompletableFuture<Loss> lost() {
         return ticket.lost();
     }
 
-    /** Ends the leadership, and lets the next candidate take over. It works like {@link Ticket#release}. */
+    /**
+     * Ends the leadership, and lets the next candidate take over. It first gives the lost signal, with {@link Loss#RELEASED},
+     * so that the leader's work stops. Otherwise it works like {@link Ticket#release}.
+     */
     public ReleaseOutcome resign() throws InterruptedException {
         return ticket.release();
     }

@@ -5,6 +5,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 
 /** A grant from its delivery until its release or loss: the deadline, renewal and the lost signal. */
@@ -57,6 +58,12 @@ final class Lease {
 
     volatile CompletableFuture<ReleaseOutcome> released;
 
+    /**
+     * Returns whether a release by the current thread comes from outside the work, which would otherwise continue beside
+     * the next holder. Such a release gives the lost signal before it is sent.
+     */
+    volatile BooleanSupplier isOutsideWork = () -> false;
+
     /** This needs the backend's lock. */
     Lease(Grant grant, Backend backend) {
         this.grant = grant;
@@ -78,6 +85,15 @@ final class Lease {
         return loss.isDone();
     }
 
+    /** Returns whether the lost signal came for another reason than a release. */
+    boolean isLostBeforeRelease() {
+        return isLost() && !isReleasedFromOutside();
+    }
+
+    boolean isReleasedFromOutside() {
+        return loss.getNow(null) == Loss.RELEASED;
+    }
+
     void warnIfHeld() {
         if (!ended.isDone()) Threads.warn("the ticket of " + grant.key() + " was garbage collected without a release");
     }
@@ -87,7 +103,7 @@ final class Lease {
     }
 
     private TicketingException endException() {
-        if (loss.isDone()) return lossException(TicketingException.Reason.LEASE_OVER);
+        if (isLostBeforeRelease()) return lossException(TicketingException.Reason.LEASE_OVER);
         String message = "the lock " + grant.key() + " is not held";
         return new TicketingException(TicketingException.Reason.LEASE_OVER, message, "it was released");
     }
@@ -100,6 +116,7 @@ final class Lease {
             // The loss may have released it, as one of several keys.
             if (released != null) return released;
             end();
+            if (!isLost && isOutsideWork.getAsBoolean()) loss.complete(Loss.RELEASED);
             CompletableFuture<ReleaseOutcome> answer = backend.release(grant, isLost);
             released = isLost ? answer.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : answer;
             answer.thenAccept(
@@ -164,15 +181,14 @@ final class Lease {
         maxHold = options.maxHold().toNanos();
         heldSince = backend.time().read();
         startWork(options);
-        checkLease();
-        if (isEnded) return;
-        renewer = new Renewer(this, backend, grant.lease());
-        renewer.start(options.limit() == 1);
+        renewer = new Renewer(this, backend, options.limit() == 1);
+        // The next check starts it, so a ticket that is released before then needs no timer for renewal.
+        if (Math.min(renewalDueIn(), lostAt - backend.time().now()) <= LEASE_CHECK_INTERVAL) checkLease();
     }
 
     /** Counts the first work budget from now. */
     void startWork(AcquireOptions options) {
-        firstBudgetEnd = backend.time().read().since(heldSince) + options.workBudget().toNanos();
+        firstBudgetEnd = backend.time().read().since(heldSince) + Math.max(options.workBudget().toNanos(), grant.margin());
     }
 
     void stopRenewing() {
@@ -234,5 +250,6 @@ final class Lease {
         if (left() == 0) return;
         long delay = Math.min(lostAt - backend.time().now(), LEASE_CHECK_INTERVAL);
         leaseCheck = backend.time().after(delay, this::checkLease);
+        if (renewer != null) renewer.start();
     }
 }

@@ -48,10 +48,10 @@ final class Level1 {
         return true;
     }
 
-    /** Returns the grant for an acquire without a claim. */
+    /** Returns the grant for an acquire without a claim. It is a plain lease, even if the call would have liked to renew it. */
     Grant grant(Call.Acquire call, long token) {
         ClockReading since = session.hasAnsweredSince(call.sentAt) ? session.answered : call.sentAt;
-        return call.request.grant(token, OptionalInt.empty(), since, null);
+        return call.request.unrenewed().grant(token, OptionalInt.empty(), since, null);
     }
 
     private void keepProbing() {

@@ -51,7 +51,15 @@ public interface Locker {
     CompletableFuture<Ticket> acquireAsync(String key, AcquireOptions options);
 
     /**
-     * Does {@code work} under the lock {@code key}, and releases it. The work may release the ticket early.
+     * Does {@code work} under the lock {@code key}, and releases it. Unless the options have a {@linkplain
+     * AcquireOptions#withLease chosen lease}, the lock is renewed for as long as the work runs. A leader at protocol level 1
+     * then grants a plain lease.
+     *
+     * <p>If the work returns a {@code Future} or a {@code CompletionStage}, the call waits for that under the lock. Its
+     * failure is thrown as a {@link java.util.concurrent.CompletionException}, and a loss or an interrupt cancels it.
+     *
+     * <p>The work may release the ticket early. A release in another thread first interrupts the work. The call adds no
+     * exception for either.
      *
      * <p>When the lock is lost, the thread is interrupted, and the call ends with a {@link LockLostException}. So does
      * work that was done if another client may have held the lock before its end. A release that fails after work

@@ -81,6 +81,7 @@ final class MemoryTable implements Backend {
     private final Queue<TicketingException.Reason> failures = new ArrayDeque<>();
     private final MemoryJobs jobs = new MemoryJobs();
     private long token;
+    private int runningJobs;
     private boolean isClosed;
 
     @Override
@@ -119,14 +120,14 @@ final class MemoryTable implements Backend {
     @Override
     public synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
         Frames.keyBytes(key);
-        if (isClosed) return closed();
+        if (isClosed && runningJobs == 0) return closed();
         boolean wasHeld = free(key(key), token);
         return CompletableFuture.completedFuture(wasHeld ? ReleaseOutcome.RELEASED : ReleaseOutcome.NOT_CURRENT);
     }
 
     @Override
     public synchronized CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout) {
-        if (isClosed) return closed();
+        if (isClosed && !grant.isJob()) return closed();
         Held held = key(grant.key()).holders.get(grant.token());
         if (held == null) return CompletableFuture.failedFuture(Cause.ENDED.exception());
         Renewal renewal = new Renewal(time.read(), leaseSeconds * 1_000_000_000L);
@@ -143,7 +144,7 @@ final class MemoryTable implements Backend {
 
     @Override
     public synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
-        if (isClosed) return closed();
+        if (isClosed && step.kind() != Step.Kind.FINISH && step.kind() != Step.Kind.RETRY) return closed();
         if (step.kind() == Step.Kind.NAME_RUN) return answer(null, MemoryJobs.name(step.attributes()));
         Key key = key(step.key());
         Held own = step.grant() == null ? null : key.holders.get(step.grant().token());
@@ -209,6 +210,11 @@ final class MemoryTable implements Backend {
             }
         }
         return CompletableFuture.completedFuture(null);
+    }
+
+    @Override
+    public synchronized void countJobs(int change) {
+        runningJobs += change;
     }
 
     synchronized void failNext(TicketingException.Reason reason) {

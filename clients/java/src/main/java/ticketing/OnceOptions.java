@@ -76,7 +76,7 @@ public final class OnceOptions {
 
     /**
      * Returns the options for the run with this id, such as a release. It has no space or {@code @}, and {@code key@id}
-     * has at most 128 bytes. A caller waits without a limit, and the run is remembered for a day.
+     * has at most 128 bytes. A caller waits without a limit. It needs {@link #withRemember}.
      */
     public static OnceOptions id(String id) {
         if (id.isEmpty() || id.contains("@")) throw new IllegalArgumentException("an id must not be empty or contain @");
@@ -121,7 +121,10 @@ public final class OnceOptions {
         return with(Policy.RETRY_FAILED);
     }
 
-    /** Returns the same with another limit on the wait for another runner. 0 is one try. */
+    /**
+     * Returns the same with another limit on the wait for another runner. 0 is one try. The record of a finished run is sent
+     * for this long too, but at least for ten minutes.
+     */
     public OnceOptions withMaxWait(Duration maxWait) {
         Duration checked = lock.withMaxWait(maxWait).maxWait();
         return new OnceOptions(naming, policy, lock, rememberSeconds, graceSeconds, checked, workBudget);
@@ -153,15 +156,13 @@ public final class OnceOptions {
         return new OnceOptions(naming, policy, lock.withRenew(maxHold), rememberSeconds, graceSeconds, maxWait, workBudget);
     }
 
-    /** Returns the options for the job's key, except for the wait. */
+    /** Checks the options, and returns those for the job's key, except for the wait. */
     AcquireOptions lock() {
-        if (workBudget != null) return lock.withWorkBudget(workBudget);
-        Duration lease = Duration.ofSeconds(AcquireOptions.wholeSeconds(lock.lease()));
-        return lock.withWorkBudget(shorter(lease.dividedBy(3), lock.maxHold().dividedBy(2)));
-    }
-
-    static Duration shorter(Duration one, Duration other) {
-        return one.compareTo(other) < 0 ? one : other;
+        if (naming.id() != null && rememberSeconds == null) {
+            throw new IllegalArgumentException("an id needs withRemember, because the run is repeated once its record has"
+                    + " expired: for example, OnceOptions.id(\"" + naming.id() + "\").withRemember(Duration.ofDays(30))");
+        }
+        return workBudget == null ? lock : lock.withWorkBudget(workBudget);
     }
 
     private OnceOptions with(Policy chosen) {

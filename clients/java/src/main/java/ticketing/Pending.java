@@ -47,7 +47,7 @@ abstract class Pending<T> {
                     if (result.isDone()) return;
                     try {
                         result.complete(call.take());
-                    } catch (TicketingException | InterruptedException exception) {
+                    } catch (TicketingException | IllegalArgumentException | InterruptedException exception) {
                         result.completeExceptionally(exception);
                     }
                 },

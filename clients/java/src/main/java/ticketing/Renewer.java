@@ -19,20 +19,26 @@ final class Renewer {
 
     private final Lease ticket;
     private final Backend backend;
-    private final long lease;
+    private final boolean isExclusive;
+    private final long watchAt;
     private Time.Timer renewalTimer;
     private Time.Timer watchTimer;
     private KeyWatch watch;
+    private boolean isStarted;
     private boolean isStopped;
 
-    Renewer(Lease ticket, Backend backend, long lease) {
+    Renewer(Lease ticket, Backend backend, boolean isExclusive) {
         this.ticket = ticket;
         this.backend = backend;
-        this.lease = lease;
+        this.isExclusive = isExclusive;
+        watchAt = backend.time().now() + WATCH_DELAY;
     }
 
-    void start(boolean isExclusive) {
-        if (isExclusive) watchTimer = backend.time().after(WATCH_DELAY, this::watch);
+    /** Sets its timers, unless it has done so. */
+    void start() {
+        if (isStarted || isStopped) return;
+        isStarted = true;
+        if (isExclusive) watchTimer = backend.time().after(Math.max(0, watchAt - backend.time().now()), this::watch);
         renewIfDue();
     }
 
@@ -74,7 +80,7 @@ final class Renewer {
     private void watchEnded(Throwable failure) {
         // There may be room later. After a refusal the ticket does without.
         if (Answers.hasReason(failure, TicketingException.Reason.TOO_MANY_CALLS)) {
-            watchTimer = backend.time().after(lease, this::watch);
+            watchTimer = backend.time().after(ticket.grant.lease(), this::watch);
         }
     }
 }

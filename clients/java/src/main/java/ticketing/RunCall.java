@@ -24,6 +24,9 @@ import java.util.concurrent.TimeUnit;
 final class RunCall {
     private static final int HOST_CHARS_MAX = 64;
 
+    /** The least ns for which the record of a finished run is sent. */
+    private static final long FINISH_TIMEOUT = 600_000_000_000L;
+
     /** Is looked up once, because that may ask a name server. */
     private static final String PROCESS = hostName() + ":" + ProcessHandle.current().pid();
 
@@ -59,6 +62,7 @@ final class RunCall {
             throws E, InterruptedException {
         if (options.naming.periodSeconds() > Step.LEASE_MAX.getSeconds()) log.periodOutlastsRecord();
         Ticket ticket = acquire(nesting);
+        backend.countJobs(1);
         try {
             String record = begin(ticket);
             if (record == null) return runAndRecord(ticket, work);
@@ -66,6 +70,7 @@ final class RunCall {
             return new OnceResult<>(false, null, record);
         } finally {
             Answers.beforeExit(ticket.startRelease());
+            backend.countJobs(-1);
             if (isUnfinished) log.unfinished(options.policy);
         }
     }
@@ -97,9 +102,13 @@ final class RunCall {
         if (sleep > 0 && closed.await(sleep, TimeUnit.NANOSECONDS)) {
             throw new TicketingException(TicketingException.Reason.CLOSED);
         }
-        Duration left = Objects.requireNonNullElse(options.maxWait, name.maxWait());
+        Duration left = maxWait();
         if (!isLocal) left = left.minusNanos(waited());
         return left.isNegative() ? Duration.ZERO : left;
+    }
+
+    private Duration maxWait() {
+        return Objects.requireNonNullElse(options.maxWait, name.maxWait());
     }
 
     /** Returns the ns since the call began, or since its tick or period if it was early. */
@@ -167,41 +176,60 @@ final class RunCall {
             Thread.interrupted();
             throw new InterruptedException("the work was interrupted, so its outcome is not recorded");
         }
-        String label = finish(ticket, null);
-        if (interrupts.sawInterrupt()) log.recordedAfterInterrupt();
-        return new OnceResult<>(true, value, label);
+        return new OnceResult<>(true, value, finish(ticket, null));
+    }
+
+    /** Work that catches an interrupt and returns has probably stopped early, whether or not it restores the flag. */
+    private static boolean isCancelled(InterruptWatch interrupts) {
+        return Thread.currentThread().isInterrupted() || interrupts.sawInterrupt();
     }
 
     /**
-     * An interrupt that the work has cleared counts only while the JVM exits. At other times it may be the work's own, such
-     * as a time limit on one step, and the run may be complete.
+     * Writes the record, and returns its label. {@code failure} is what the work threw, or null.
+     *
+     * <p>Handles: a job that ends during an outage, and would be repeated by the next caller. The lease does not limit the
+     * retries, because the cluster does not count the time without a leader, and refuses a finish whose grant has ended.
      */
-    private static boolean isCancelled(InterruptWatch interrupts) {
-        return Thread.currentThread().isInterrupted() || interrupts.sawInterrupt() && Answers.isExiting();
-    }
-
-    /** Writes the record, and returns its label. {@code failure} is what the work threw, or null. */
     private String finish(Ticket ticket, Throwable failure) {
         String outcome = failure == null ? "ok" : "failed";
         Step step = step(Step.Kind.FINISH, label(outcome), ticket, Attributes.NONE.with("outcome", outcome));
         CompletableFuture<Step.Result> answer;
         synchronized (backend) {
-            long left = ticket.lease.left();
+            // This reads the clocks that count leases.
+            ticket.lease.left();
+            if (ticket.lease.isReleasedFromOutside()) throw new NotRecordedException("its ticket was released");
             if (ticket.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
             // The finish releases the lock, so the ticket must end first.
             ticket.lease.end();
-            answer = backend.step(step, left + Backend.RELEASE_TIMEOUT);
+            long wait = AcquireOptions.shorter(maxWait(), AcquireOptions.FOREVER).toNanos();
+            answer = backend.step(step, Math.max(FINISH_TIMEOUT, wait));
         }
-        // The work is done, so an interrupt must not end this wait.
-        Throwable refusal = answer.handle((result, problem) -> problem).join();
+        String refusal = awaitRecord(answer);
         if (refusal != null) {
-            TicketingException unrecorded = new NotRecordedException(refusal.getMessage());
+            TicketingException unrecorded = new NotRecordedException(refusal);
             if (failure != null) unrecorded.addSuppressed(failure);
             throw unrecorded;
         }
         ticket.lease.released = CompletableFuture.completedFuture(ReleaseOutcome.RELEASED);
         isUnfinished = false;
         return step.label();
+    }
+
+    /** Returns the reason why the finish failed, or null. An interrupt ends it, and keeps its flag. */
+    private String awaitRecord(CompletableFuture<Step.Result> answer) {
+        CompletableFuture<String> refusal = answer.handle((result, problem) -> problem == null ? null : problem.getMessage());
+        // The work is done, so an interrupt must not cost the record while the cluster is well.
+        refusal.copy().completeOnTimeout(null, Backend.RELEASE_TIMEOUT, TimeUnit.NANOSECONDS).join();
+        if (!refusal.isDone()) log.recordIsOverdue();
+        try {
+            return Answers.await(refusal);
+        } catch (InterruptedException interrupted) {
+            synchronized (backend) {
+                answer.cancel(false);
+            }
+            Thread.currentThread().interrupt();
+            return "the call was interrupted before a leader answered";
+        }
     }
 
     /** Reports a failure without recording it. If that fails, as it does below level 4, the ticket's release follows. */

@@ -72,9 +72,8 @@ final class RunLog {
         }
     }
 
-    void recordedAfterInterrupt() {
-        log(Level.WARNING, run + " was interrupted, but is recorded as ok because its work cleared the interrupt flag"
-                + howToRepeat());
+    void recordIsOverdue() {
+        log(Level.WARNING, run + " has ended, and its record is still waiting for a leader");
     }
 
     private String howToRepeat() {

@@ -28,9 +28,9 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
 
     /** Names the run of a call at {@code now} that has no schedule. */
     Name local(Instant now) {
-        if (id != null) return new Name(id, Duration.ofDays(1).getSeconds(), AcquireOptions.FOREVER, null, Duration.ZERO, null);
+        if (id != null) return new Name(id, 0, AcquireOptions.FOREVER, null, Duration.ZERO, null);
         Duration period = Duration.ofSeconds(periodSeconds);
-        long current = now.plus(OnceOptions.shorter(EARLY_CALL_MAX, period.dividedBy(10))).getEpochSecond() / periodSeconds;
+        long current = now.plus(AcquireOptions.shorter(EARLY_CALL_MAX, period.dividedBy(10))).getEpochSecond() / periodSeconds;
         long named = at == null ? current : at.getEpochSecond() / periodSeconds;
         long twice = 2 * Math.min(periodSeconds, Step.LEASE_MAX.getSeconds() / 2);
         Long due = periodSeconds <= Attributes.TIME_MAX / (current + 2) ? (current + 2) * periodSeconds : null;

@@ -130,6 +130,7 @@ final class SentQueries {
         for (Sent query : all()) {
             Call.Query call = query.call;
             if (call.session != session || call.answer.isDone() || call.kind == Call.Query.Kind.CHECK) continue;
+            if (call.pinned != null) continue;
             call.session = null;
             call.wasTried |= mayBeDone;
             // A follower that refuses at once does not count as contact.

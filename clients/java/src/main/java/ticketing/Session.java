@@ -64,6 +64,12 @@ final class Session {
         /** A frame shows that the node accepts the credentials. */
         void accepted(Session session);
 
+        /**
+         * A single server has granted an acquire, or with token 0 timed it out. If the client must not use such a server,
+         * this gives the grant back, fails the call and returns true.
+         */
+        boolean refuseSingleServer(Session session, Call.Acquire call, long token);
+
         /** There is a grant that belongs to no request. */
         void strayGrant(String key, long token);
 
@@ -119,6 +125,12 @@ final class Session {
 
     /** True if the node may have announced itself as the leader, which it does before it serves. */
     private boolean mayHaveLed;
+
+    /** True once the node has named a leader. A cluster's leader does so before it serves, and a single server never. */
+    private boolean hasAnnounced;
+
+    /** The unsent queries that no other connection may take. */
+    private final List<Call> pinned = new ArrayList<>();
 
     /** The reason why the connection ended; null until it has. */
     DisconnectReason endReason;
@@ -182,6 +194,11 @@ final class Session {
         failures.forEach(Runnable::run);
     }
 
+    void writePinned(Call.Query query) {
+        pinned.add(query);
+        write(pinned);
+    }
+
     /**
      * Keeps reading the answer to the call's newest attempt, which the next one is about to replace. The connection is
      * closed if that has not come after {@code patience} ns.
@@ -225,6 +242,7 @@ final class Session {
     /** The bytes of the last write are sent. */
     void written() {
         isWriting = false;
+        if (!pinned.isEmpty()) write(pinned);
         events.writable(this);
         write(List.of());
     }
@@ -297,7 +315,10 @@ final class Session {
             takeGranted(granted);
         } else if (reply instanceof Reply.NotGranted refused) {
             AcquireState.Event answer = refused.isBusy() ? AcquireState.Event.BUSY : AcquireState.Event.TIMED_OUT;
-            takeRefusal(refused.owner(), refused.key(), true, call -> acquireEvents.notGranted(call, answer));
+            takeRefusal(refused.owner(), refused.key(), true, call -> {
+                boolean isRefused = !refused.isBusy() && !hasAnnounced && events.refuseSingleServer(this, call, 0);
+                if (!isRefused) acquireEvents.notGranted(call, answer);
+            });
         } else if (reply instanceof Reply.Answer answer) {
             if (queries.take(answer)) {
                 served();
@@ -314,6 +335,7 @@ final class Session {
             if (queries.take(released)) served();
             else endUnasked();
         } else if (reply instanceof Reply.Leader leader) {
+            hasAnnounced = true;
             mayHaveLed |= events.leaderAnnounced(this, leader.address());
         } else if (reply instanceof Reply.Moved moved) {
             endRefused(moved.address());
@@ -354,14 +376,17 @@ final class Session {
         } else if (call == null) {
             events.strayGrant(granted.key(), granted.token());
             return;
-        } else if (call.isClaimed) {
-            long waited = Math.min(granted.waitedMs() * 1_000_000, time.read().since(call.sentAt));
-            OptionalInt slot = attributes.slot(call.attributes, level);
-            acquireEvents.granted(call, call.request.grant(granted.token(), slot, call.sentAt.plus(waited), call.claim));
-        } else {
-            acquireEvents.granted(call, level1.grant(call, granted.token()));
+        } else if (hasAnnounced || !events.refuseSingleServer(this, call, granted.token())) {
+            acquireEvents.granted(call, grantOf(call, granted));
         }
         served();
+    }
+
+    private Grant grantOf(Call.Acquire call, Reply.Granted granted) {
+        if (!call.isClaimed) return level1.grant(call, granted.token());
+        long waited = Math.min(granted.waitedMs() * 1_000_000, time.read().since(call.sentAt));
+        OptionalInt slot = attributes.slot(call.attributes, level);
+        return call.request.grant(granted.token(), slot, call.sentAt.plus(waited), call.claim);
     }
 
     /** {@code isSettled} is true if the refusal shows that the attempt holds nothing and waits for nothing. */

@@ -71,7 +71,8 @@ public final class Ticket implements AutoCloseable {
      * Returns a future that is completed, with the reason, when the lock is lost: when the lease expires by the
      * client's own clock, a renewal is refused, or the maximum hold is reached. With automatic renewal that is one work
      * budget before the lease expires, but a maximum hold leaves at least one work budget after the grant. After a sleep
-     * of the machine it is noticed within a second. After a release it is not completed any more.
+     * of the machine it is noticed within a second. A release completes it only if it comes from outside
+     * the work: see {@link Loss#RELEASED}.
      */
     public CompletableFuture<Loss> lost() {
         lease.isLost();
@@ -133,7 +134,7 @@ public final class Ticket implements AutoCloseable {
         open.stream().map(Ticket::startRelease).toList().forEach(Answers::beforeExit);
         if (wasSeen) return;
         for (Ticket ticket : open) {
-            if (ticket.lease.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
+            if (ticket.lease.isLostBeforeRelease()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
         }
     }
 

@@ -151,7 +151,7 @@ public class AttributesTest {
             Ticket ticket = client.acquire("k", POOL);
             table.step(new Step(Step.Kind.BEGIN, "k", "v1", "", 1, ticket.lease.grant, 0, Attributes.PEEK), 0).join();
             ticket.release();
-            Check.equal(runAt(client, OnceOptions.id("v1"), 0), "v1 1 -");
+            Check.equal(runAt(client, OnceOptions.id("v1").withRemember(HOUR), 0), "v1 1 -");
         }
     }
 

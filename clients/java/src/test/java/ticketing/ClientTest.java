@@ -104,6 +104,16 @@ public class ClientTest {
         }
     }
 
+    public void testPrintingASettingShowsNoToken() throws Exception {
+        try (Log log = new Log(); Service service = new Service()) {
+            Client.Builder builder = Client.builder(service.address()).authToken("s3cret");
+            try (Client client = builder.build()) {
+                Exception refused = Check.thrown(TicketingException.class, () -> client.acquire("k", LONG));
+                Check.that(!(builder + " " + client + refused).contains("s3cret") && log.count("s3cret") == 0, "it is hidden");
+            }
+        }
+    }
+
     private static void checkNamed(String name, String bad, Consumer<Environment> read) {
         Check.Step reading = () -> read.accept(new Environment(Map.of(name, bad)));
         String message = Check.thrown(IllegalArgumentException.class, reading).getMessage();

@@ -15,7 +15,9 @@ import java.util.Map;
 import java.util.OptionalInt;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
 import java.util.function.Supplier;
@@ -63,6 +65,10 @@ public final class Conformance {
 
     private static final Map<String, Runnable> CANCELLATIONS = new HashMap<>();
     private static final Map<String, Held> HELD = new ConcurrentHashMap<>();
+    private static final Map<String, Leadership> LEADERSHIPS = new ConcurrentHashMap<>();
+
+    /** What lets the work of each block return. */
+    private static final Map<String, CountDownLatch> BLOCKS = new ConcurrentHashMap<>();
 
     public static void main(String[] arguments) throws IOException, InterruptedException {
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
@@ -94,9 +100,14 @@ public final class Conformance {
             }
             case "renew" -> renew(call, HELD.get(call));
             case "remaining" -> report(call, "remaining", HELD.get(call).remainingMs());
-            case "release" -> release(call, HELD.get(call));
+            case "release" -> {
+                if (BLOCKS.containsKey(call)) BLOCKS.get(call).countDown();
+                else release(call, HELD.get(call));
+            }
+            case "resign" -> Threads.background("resign", () -> resign(call)).start();
+            case "close" -> Threads.background("close", client::close).start();
             case "release_token" -> releaseToken(client, call, told);
-            case "acquire_sticky", "renew_sticky", "release_sticky", "once" -> {
+            case "acquire_sticky", "renew_sticky", "release_sticky", "once", "block", "elect" -> {
                 Thread thread = Threads.background("call", () -> block(client, call, told));
                 CANCELLATIONS.put(call, thread::interrupt);
                 thread.start();
@@ -123,6 +134,8 @@ public final class Conformance {
                     long token = Long.parseUnsignedLong(told.getOrDefault("token", "0"));
                     reportRelease(call, client.releaseSticky(key, holder, token), "");
                 }
+                case "block" -> stayInBlock(client, call, told);
+                case "elect" -> lead(client, call, key, lease);
                 default -> once(client, call, told);
             }
         } catch (InterruptedException interrupted) {
@@ -135,6 +148,39 @@ public final class Conformance {
             reportFailure(call, failure);
         } catch (IllegalArgumentException invalid) {
             report(call, "refused", ",\"reason\":" + quoted(invalid.getMessage()));
+        }
+    }
+
+    private static void stayInBlock(Client client, String call, Map<String, String> told) throws InterruptedException {
+        CountDownLatch leave = new CountDownLatch(1);
+        BLOCKS.put(call, leave);
+        client.withLock(told.get("key"), options(told), ticket -> {
+            Held held = new Held(ticket);
+            HELD.put(call, held);
+            report(call, "granted", held.tokens() + held.remainingMs());
+            leave.await();
+            return null;
+        });
+        report(call, "released", ",\"remaining_ms\":0");
+    }
+
+    private static void lead(Client client, String call, String key, Duration lease) throws InterruptedException {
+        try (Leadership leadership = client.elect(key, "", lease)) {
+            LEADERSHIPS.put(call, leadership);
+            String remaining = ",\"remaining_ms\":" + leadership.remaining().toMillis();
+            report(call, "granted", ",\"token\":" + quoted(leadership.token()) + remaining);
+            leadership.lost().join();
+            report(call, "lost", "");
+        }
+    }
+
+    private static void resign(String call) {
+        try {
+            reportRelease(call, LEADERSHIPS.get(call).resign(), ",\"remaining_ms\":0");
+        } catch (InterruptedException impossible) {
+            throw new IllegalStateException(impossible);
+        } catch (TicketingException failure) {
+            reportFailure(call, failure);
         }
     }
 
@@ -163,6 +209,10 @@ public final class Conformance {
             report(call, "working", "");
             if (Boolean.parseBoolean(told.get("fail"))) throw new IOException("the work failed");
             while (Boolean.parseBoolean(told.get("until_stopped")) && !Thread.currentThread().isInterrupted()) LockSupport.park();
+            long end = System.nanoTime() + (told.containsKey("work_s") ? seconds(told, "work_s").toNanos() : 0);
+            while (System.nanoTime() - end < 0 && !Thread.currentThread().isInterrupted()) {
+                LockSupport.parkNanos(end - System.nanoTime());
+            }
             return null;
         });
         report(call, result.ran() ? "ran" : "skipped", result.ran() ? "" : ",\"label\":" + quoted(result.label()));
@@ -176,8 +226,8 @@ public final class Conformance {
     private static AcquireOptions options(Map<String, String> told) {
         return new AcquireOptions(
                 seconds(told, "wait_s"),
-                seconds(told, "lease_s"),
-                Duration.ZERO,
+                told.containsKey("lease_s") ? seconds(told, "lease_s") : null,
+                told.containsKey("work_budget_s") ? seconds(told, "work_budget_s") : null,
                 Boolean.parseBoolean(told.get("retry")),
                 told.getOrDefault("label", "").replace("\\n", "\n"),
                 Integer.parseInt(told.getOrDefault("limit", "1")),
@@ -268,7 +318,11 @@ public final class Conformance {
     }
 
     private static void reportFailure(String call, Throwable failure) {
-        Throwable cause = failure instanceof TicketingException ? failure : failure.getCause();
+        Throwable cause = failure instanceof CompletionException ? failure.getCause() : failure;
+        if (cause instanceof IllegalArgumentException) {
+            report(call, "refused", ",\"reason\":" + quoted(cause.getMessage()));
+            return;
+        }
         TicketingException exception = (TicketingException) cause;
         String outcome =
                 switch (exception.reason()) {

@@ -110,6 +110,7 @@ public class DispatcherTest {
         Check.that(former.isClosed, "it refuses all that follows, too");
         Request second = next.next('A');
         Check.equal(second, first);
+        next.say('L', "b:1");
         next.grant(1, second);
         Check.equal(answerOf(asked.answer), 1L);
     }

@@ -3,11 +3,10 @@ package ticketing;
 import static ticketing.MemoryTest.onBoth;
 
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import ticketing.StickyTest.Node;
@@ -15,7 +14,7 @@ import ticketing.StickyTest.Started;
 
 /** How a run is named, when it is not recorded, and what it logs. */
 public class OnceTest {
-    private static final OnceOptions RUN = OnceOptions.id("v1").withLabel("me");
+    private static final OnceOptions RUN = OnceOptions.id("v1").withRemember(Duration.ofDays(1)).withLabel("me");
     private static final OnceOptions HOURLY = OnceOptions.per(Duration.ofHours(1)).withLabel("me");
 
     public void testAnEarlyCallBelongsToTheNextPeriodButAtIsExact() {
@@ -87,32 +86,37 @@ public class OnceTest {
         }
     }
 
-    public void testWorkThatClearsAnInterruptIsRecordedWithAWarning() throws Exception {
-        try (Client client = new MemoryClient(); Log log = new Log()) {
-            Check.equal(new Swallowing(client).interrupt().get().label(), "me ok");
-            Check.equal(log.count("WARNING the run k@v1 was interrupted"), 1L);
+    public void testWorkThatClearsAnInterruptIsNotRecorded() throws Exception {
+        try (Client client = new MemoryClient()) {
+            Check.thrown(InterruptedException.class, new Swallowing(client).interrupt()::get);
+            Check.equal(client.once("k", RUN.withLabel("next"), Ticket::key).label(), "next ok");
         }
     }
 
-    /** A program whose shutdown hook interrupts one run, and completes another. */
-    public static void main(String[] arguments) throws Exception {
-        Client client = new MemoryClient();
-        Swallowing run = new Swallowing(client);
-        Runtime.getRuntime().addShutdownHook(new Thread(() -> {
-            Check.thrown(InterruptedException.class, run.interrupt()::get);
-            try {
-                System.out.print(client.once("k", RUN.withLabel("next"), Ticket::key).label());
-            } catch (InterruptedException unexpected) {
-                throw new AssertionError(unexpected);
-            }
-        }));
+    public void testAnInterruptIsSeenAfterANestedRun() throws Exception {
+        Thread caller = Thread.currentThread();
+        try (Client client = new MemoryClient()) {
+            Check.thrown(InterruptedException.class, () -> client.once("k", RUN, ticket -> {
+                client.once("step", RUN, Ticket::key);
+                CompletableFuture.runAsync(caller::interrupt).join();
+                return Thread.interrupted();
+            }));
+        }
     }
 
-    public void testWorkThatClearsAnInterruptDuringTheExitIsNotRecorded() throws Exception {
-        String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
-        Process program = new ProcessBuilder(java, "-cp", System.getProperty("java.class.path"), OnceTest.class.getName())
-                .redirectError(ProcessBuilder.Redirect.INHERIT).start();
-        Check.equal(new String(program.getInputStream().readAllBytes(), StandardCharsets.UTF_8), "next ok");
+    public void testAJobMayHandleTheLossOfANestedLock() throws Exception {
+        try (MemoryClient client = new MemoryClient()) {
+            Check.Step nested = () -> client.withLock("step", AcquireOptions.DEFAULT, step -> client.expire("step"));
+            Check.equal(client.once("k", RUN, ticket -> Check.thrown(LockLostException.class, nested)).label(), "me ok");
+        }
+    }
+
+    public void testAnIdNeedsRemember() throws Exception {
+        try (Client client = new MemoryClient()) {
+            var refused = Check.thrown(IllegalArgumentException.class, () -> client.once("k", OnceOptions.id("v1"), Ticket::key));
+            Check.that(refused.getMessage().contains("OnceOptions.id(\"v1\").withRemember("), refused.getMessage());
+            Check.that(client.once("k", RUN, Ticket::key).ran(), "it runs with remember");
+        }
     }
 
     static void pass(Node node, long ms) {
@@ -199,7 +203,7 @@ public class OnceTest {
                         "366 days")) {
                     Check.equal(log.count(words), 1L, words);
                 }
-                Check.equal(log.count("may be repeated") + log.count("was interrupted"), 0L);
+                Check.equal(log.count("may be repeated"), 0L);
             }
         });
     }

@@ -7,8 +7,11 @@ import java.util.stream.IntStream;
 
 /** Renewal and the lost signal, against scripted servers in memory. The lease is 30 s. */
 public class RenewalTest {
+    /** Without a margin, the lost signal shows the end of the lease. */
+    private static final AcquireOptions WRITER = AcquireOptions.DEFAULT.withRenew().withWorkBudget(Duration.ZERO);
+
     /** A reader does not watch its key. */
-    private static final AcquireOptions READER = AcquireOptions.DEFAULT.withShared().withRenew();
+    private static final AcquireOptions READER = WRITER.withShared();
 
     private final Cluster cluster = new Cluster(2, 2);
     private final Peer leader = cluster.connect(0);
@@ -222,7 +225,7 @@ public class RenewalTest {
     }
 
     public void testOnlyARefusedRenewalConfirmsWhatAWatchSays() {
-        Ticket ticket = hold(AcquireOptions.DEFAULT.withRenew());
+        Ticket ticket = hold(WRITER);
         Check.equal(leader.take(), List.of(), "the watch starts late");
         cluster.time.passMs(1000);
         leader.list(leader.next('o'), 1);
@@ -235,14 +238,14 @@ public class RenewalTest {
     }
 
     public void testATicketDoesWithoutAWatchThatIsRefused() {
-        hold(AcquireOptions.DEFAULT.withRenew());
+        hold(WRITER);
         cluster.time.passMs(1000);
         leader.deny(leader.next('o'), Cause.FORBIDDEN);
         renewalAfter(9000);
     }
 
     public void testTicketsLeaveRoomForTheUsersWatches() {
-        IntStream.range(0, 300).forEach(number -> hold(AcquireOptions.DEFAULT.withRenew()));
+        IntStream.range(0, 300).forEach(number -> hold(WRITER));
         cluster.time.passMs(1000);
         Check.equal(leader.take().size(), SentQueries.TICKET_WATCHES_MAX);
         new Client(cluster.dispatcher).watch("mine");

@@ -22,7 +22,7 @@ public class StickyTest {
     private static final AcquireOptions LONG =
             AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60)).withLease(Duration.ofSeconds(240));
     private static final AcquireOptions TRY = LONG.withMaxWait(Duration.ZERO);
-    private static final OnceOptions RUN = OnceOptions.id("v1").withLabel("me");
+    private static final OnceOptions RUN = OnceOptions.id("v1").withRemember(Duration.ofDays(1)).withLabel("me");
 
     /** A blocking call in a thread of its own. */
     record Started<T>(Thread thread, FutureTask<T> task) {
@@ -212,8 +212,8 @@ public class StickyTest {
     public void testBadInputRunsNothing() throws Exception {
         onBoth(client -> {
             for (Check.Step bad : List.<Check.Step>of(
-                    () -> client.once("k", OnceOptions.id("x".repeat(127)), StickyTest::fail),
-                    () -> client.once("k", OnceOptions.id("a b"), StickyTest::fail),
+                    () -> client.once("k", OnceOptions.id("x".repeat(127)).withRemember(HOURS), StickyTest::fail),
+                    () -> client.once("k", OnceOptions.id("a b").withRemember(HOURS), StickyTest::fail),
                     () -> OnceOptions.id("a@b"),
                     () -> OnceOptions.per(Duration.ofMillis(1500)),
                     () -> OnceOptions.per(HOURS).withAt(Instant.ofEpochSecond(-1)),
@@ -227,7 +227,8 @@ public class StickyTest {
                     () -> client.releaseSticky("k", ""))) {
                 Check.thrown(IllegalArgumentException.class, bad);
             }
-            Check.that(client.once("k", OnceOptions.id("x".repeat(126)), Ticket::key).ran(), "the longest id fits");
+            OnceOptions longest = OnceOptions.id("x".repeat(126)).withRemember(HOURS);
+            Check.that(client.once("k", longest, Ticket::key).ran(), "the longest id fits");
         });
     }
 
