@@ -197,6 +197,7 @@ part_proxies() {
 
 part_rust_client() {
     optional "micromamba or rustup" client/check "$server"
+    client rust
 }
 
 # client LANGUAGE: its own tests, the conformance kit, its package, and leaders that are killed.
@@ -244,7 +245,7 @@ part_typescript_client() {
     install npm npm || true
     install tsc node-typescript || true
     client typescript
-    # Debian's compiler is the oldest supported one. A current one also checks the released programs.
+    # Debian's compiler is the oldest supported one.
     if pinned typescript conda typescript=5.9.3; then
         run env PATH="$PATH:$prefix/only/node" clients/typescript/check-types "$prefix/lib/node_modules/typescript/bin/tsc"
     fi

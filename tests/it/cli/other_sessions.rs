@@ -157,7 +157,7 @@ fn the_key_stays_held_for_work_that_continues_and_killing_its_holder_ends_it() {
     let mut running = start(locked(&server, PATIENT, WRAPPED), ":");
     running.process.signal(Signal::TERM);
     running.said("cleaned");
-    let other = ran("lock", &server.address, "--wait 0 job true");
+    let other = ran("lock", &server.address, "--wait 0 job -- true");
     assert_eq!(other.0, code::NOT_ACQUIRED);
     running.process.kill();
     gone(&["work ", "daemon "].map(|word| running.pid(word)));
@@ -218,11 +218,11 @@ fn killed_programs_are_named_and_the_advice_spares_them() {
         once.args(["sh", "-c", job]);
         once
     };
-    let (_, _, error) = result_of(once("--id=1 --kill-after=0.1 job"));
+    let (_, _, error) = result_of(once("--id=1 --remember=1d --kill-after=0.1 job --"));
     let is_helpful = error.contains("(\"sleep\")") && error.contains("`setsid -w JOB`");
     assert!(is_helpful, "{error}");
 
-    let mut running = Running::start(once("--id=2 --kill-after=0.1 job setsid -w"));
+    let mut running = Running::start(once("--id=2 --remember=1d --kill-after=0.1 job -- setsid -w"));
     let code = running.code();
     assert_eq!((code, has_survived(&running, "helper ")), (3, true));
 }
