@@ -17,10 +17,14 @@ public final class Caller {
 
     private Caller() {}
 
-    private static List<Long> work(Client client, String key) throws Exception {
+    private static List<Long> work(Client client, String key, boolean isBlock) throws Exception {
         List<Long> acquires = new ArrayList<>();
         for (long began = System.nanoTime(); System.nanoTime() - began < RUN_NANOS; ) {
             long asked = System.nanoTime();
+            if (isBlock) {
+                client.withLock(key, OPTIONS, ticket -> acquires.add((System.nanoTime() - asked) / 1000));
+                continue;
+            }
             Ticket ticket = client.acquire(key, OPTIONS);
             acquires.add((System.nanoTime() - asked) / 1000);
             ticket.release();
@@ -28,13 +32,13 @@ public final class Caller {
         return acquires;
     }
 
-    private static String rate(Client client, int tasks) throws Exception {
+    private static String rate(Client client, int tasks, boolean isBlock) throws Exception {
         ExecutorService threads = Executors.newFixedThreadPool(tasks);
         long began = System.nanoTime();
         List<Future<List<Long>>> results = new ArrayList<>();
         for (int task = 0; task < tasks; task++) {
             String key = "rate-" + task;
-            results.add(threads.submit(() -> work(client, key)));
+            results.add(threads.submit(() -> work(client, key, isBlock)));
         }
         threads.shutdown();
         List<Long> acquires = new ArrayList<>();
@@ -63,8 +67,10 @@ public final class Caller {
             if (arguments[0].equals("hold")) {
                 System.out.println(hold(client, arguments[1]));
             } else {
-                for (int round = 0; round < WARM_UPS; round++) rate(client, Integer.parseInt(arguments[1]));
-                System.out.println(rate(client, Integer.parseInt(arguments[1])));
+                int tasks = Integer.parseInt(arguments[1]);
+                boolean isBlock = arguments[0].equals("block");
+                for (int round = 0; round < WARM_UPS; round++) rate(client, tasks, isBlock);
+                System.out.println(rate(client, tasks, isBlock));
             }
         }
     }

@@ -13,6 +13,7 @@ import ticketing.blocking
 
 RUN_SECONDS = 1.5
 WAIT_SECONDS = 30
+IS_BLOCK = sys.argv[2] == "block"
 
 # Acquires a key, and returns the function that releases it.
 Acquire = Callable[[str], Callable[[], object]]
@@ -26,6 +27,10 @@ async def rate(client: ticketing.Client, tasks: int) -> dict[str, object]:
     async def work(key: str) -> list[int]:
         acquires = []
         while (asked := time.perf_counter()) - began < RUN_SECONDS:
+            if IS_BLOCK:
+                async with client.lock(key, wait=WAIT_SECONDS):
+                    acquires.append(round(1e6 * (time.perf_counter() - asked)))
+                continue
             ticket = await client.acquire(key, wait=WAIT_SECONDS, lease=WAIT_SECONDS)
             acquires.append(round(1e6 * (time.perf_counter() - asked)))
             await ticket.release()
@@ -69,6 +74,14 @@ async def with_asyncio(mode: str, argument: str) -> dict[str, object]:
 
 def blocking_acquire() -> Acquire:
     client = ticketing.blocking.Client.from_env()
+
+    def enter(key: str) -> Callable[[], object]:
+        block = client.lock(key, wait=WAIT_SECONDS)
+        block.__enter__()
+        return lambda: block.__exit__(None, None, None)
+
+    if IS_BLOCK:
+        return enter
     return lambda key: client.acquire(key, wait=WAIT_SECONDS, lease=WAIT_SECONDS).release
 
 

@@ -7,13 +7,19 @@ import { Client, type Ticket } from "../../clients/typescript/src/index.js";
 
 const RUN_MS = 1500;
 const WAIT_MS = 30_000;
+const IS_BLOCK = process.argv[2] === "block";
 
 async function work(client: Client, key: string): Promise<number[]> {
   const acquires: number[] = [];
   for (const began = performance.now(); performance.now() - began < RUN_MS; ) {
     const asked = performance.now();
+    const note = (): number => acquires.push(Math.round(1000 * (performance.now() - asked)));
+    if (IS_BLOCK) {
+      await client.withLock(key, { waitMs: WAIT_MS }, note);
+      continue;
+    }
     const ticket = await client.acquire(key, { waitMs: WAIT_MS });
-    acquires.push(Math.round(1000 * (performance.now() - asked)));
+    note();
     await ticket.release();
   }
   return acquires;
@@ -39,7 +45,7 @@ async function hold(client: Client, prefix: string): Promise<object> {
 
 async function main(mode: string, argument: string): Promise<void> {
   const client = Client.fromEnv();
-  if (mode === "rate") await rate(client, Number(argument));
+  if (mode !== "hold") await rate(client, Number(argument));
   const result = await (mode === "hold" ? hold(client, argument) : rate(client, Number(argument)));
   process.stdout.write(`${JSON.stringify(result)}\n`);
   await client.close();

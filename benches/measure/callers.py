@@ -4,25 +4,24 @@ import functools
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 from servers import ROOT, TARGET, Servers
 
 from .processes import program
 
-SOURCES = ROOT / "benches/callers"
-PYTHON = [sys.executable, "-B", str(SOURCES / "caller.py")]
+PYTHON = [sys.executable, "-B", str(ROOT / "benches/callers/caller.py")]
 
 
 @functools.cache
-def commands() -> dict[str, list[str]]:
-    """Returns the command of each language."""
-    out = TARGET / "callers"
-    subprocess.run(["go", "build", "-o", out / "go", "."], cwd=SOURCES / "go", check=True)
-    java = ["-d", str(out), "--source-path", str(ROOT / "clients/java/src/main/java")]
-    subprocess.run(["javac", *java, SOURCES / "Caller.java"], check=True)
-    subprocess.run(["tsc", "--project", SOURCES, "--outDir", out], check=True)
+def build(root: Path, out: Path) -> dict[str, list[str]]:
+    """Returns the command of each language but Rust, with the libraries of the tree at `root`."""
+    sources = root / "benches/callers"
+    subprocess.run(["go", "build", "-buildvcs=false", "-o", out / "go", "."], cwd=sources / "go", check=True)
+    java = ["-d", str(out), "--source-path", str(root / "clients/java/src/main/java")]
+    subprocess.run(["javac", *java, sources / "Caller.java"], check=True)
+    subprocess.run(["tsc", "--project", sources, "--outDir", out], check=True)
     return {
-        "Rust": [str(program("caller"))],
         "Go": [str(out / "go")],
         "Java": ["java", "-cp", str(out), "Caller"],
         "TypeScript": ["node", str(out / "benches/callers/caller.js")],
@@ -30,6 +29,11 @@ def commands() -> dict[str, list[str]]:
     }
 
 
-def environment(servers: Servers) -> dict[str, str]:
+def commands() -> dict[str, list[str]]:
+    """Returns the command of each language."""
+    return {"Rust": [str(program("caller"))], **build(ROOT, TARGET / "callers")}
+
+
+def environment(servers: Servers, root: Path = ROOT) -> dict[str, str]:
     addresses = ",".join(f"127.0.0.1:{port}" for port in servers.ports)
-    return {**os.environ, "TICKETING_ADDRS": addresses, "PYTHONPATH": str(ROOT / "clients/python/src")}
+    return {**os.environ, "TICKETING_ADDRS": addresses, "PYTHONPATH": str(root / "clients/python/src")}

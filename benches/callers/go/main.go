@@ -28,6 +28,14 @@ func must[T any](value T, err error) T {
 func work(client *ticketing.Client, key string) (acquires []int64) {
 	for began := time.Now(); time.Since(began) < run; {
 		asked := time.Now()
+		if os.Args[1] == "block" {
+			note := func(context.Context, *ticketing.Ticket) error {
+				acquires = append(acquires, time.Since(asked).Microseconds())
+				return nil
+			}
+			must(0, client.WithLock(context.Background(), key, ticketing.Options{Wait: wait}, note))
+			continue
+		}
 		ticket := must(client.Acquire(context.Background(), key, ticketing.Options{Wait: wait, Lease: wait}))
 		acquires = append(acquires, time.Since(asked).Microseconds())
 		must(ticket.Release(context.Background()))

@@ -222,7 +222,9 @@ fn killed_programs_are_named_and_the_advice_spares_them() {
     let is_helpful = error.contains("(\"sleep\")") && error.contains("`setsid -w JOB`");
     assert!(is_helpful, "{error}");
 
-    let mut running = Running::start(once("--id=2 --remember=1d --kill-after=0.1 job -- setsid -w"));
+    let mut running = Running::start(once(
+        "--id=2 --remember=1d --kill-after=0.1 job -- setsid -w",
+    ));
     let code = running.code();
     assert_eq!((code, has_survived(&running, "helper ")), (3, true));
 }
