@@ -11,42 +11,37 @@ use std::str::from_utf8;
 /// The pairs of quotes that may surround a value. Word processors make the last two.
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
 
-const BYTE_ORDER_MARK: u16 = 0xfeff;
-
-/// The minimum length of a line that looks generated, and so also the bound on a word.
-const GENERATED_BYTES_MIN: usize = 16;
-
-/// From this length on, hex or base64 after a `#` is a token that was commented out.
-const COMMENTED_OUT_BYTES_MIN: usize = 32;
-
-/// Returns the first token in the contents of a token file.
-pub(crate) fn first_token(file: &[u8]) -> Result<Vec<u8>, &'static str> {
-    let text = decode(file);
-    let lines: Vec<&[u8]> = match &text {
-        Some(text) => text.split(['\r', '\n']).map(str::as_bytes).collect(),
-        None if file.iter().filter(|byte| **byte == 0).count() > file.len() / 4 => {
-            return Err("it is UTF-32 or broken UTF-16: save the file as UTF-8");
-        }
-        // Random bytes, or text with a comment in an old encoding.
-        None => {
-            let lines = file.split(|byte| *byte == b'\n');
-            lines
-                .map(|line| line.strip_suffix(b"\r").unwrap_or(line))
-                .collect()
-        }
-    };
-    let first = |wanted| lines.iter().find(|line| kind(line) == wanted);
-    // A server refuses a file with only `#Secret`, but released clients took that as the token.
-    let line = first(LineKind::Token).or_else(|| first(LineKind::ProbablyComment));
-    let line = line.ok_or(
-        "it contains no token: comments and blank lines do not count (put a token that begins \
-         with # in quotes)",
-    )?;
-    // They would hide the `#` of a comment.
-    if from_utf8(line).is_ok_and(|line| line.contains("\u{1b}[")) {
-        return Err("it has terminal colour codes: remove them");
+/// Returns the first token in the contents of a token file. An error never quotes the file.
+pub(crate) fn first_token(file: &[u8]) -> Result<Vec<u8>, String> {
+    let text = decode(file).ok_or("it is not text in UTF-8 or UTF-16: save it as UTF-8")?;
+    if text.contains(|c: char| c.is_ascii_control() && !matches!(c, '\t' | '\r' | '\n')) {
+        return Err("it has control characters: remove them, and save it as UTF-8".into());
     }
-    Ok(clean_token(line).to_vec())
+    let mut first = None;
+    for (line, number) in text.replace("\r\n", "\n").split(['\r', '\n']).zip(1..) {
+        let (line, token) = (trim(line), clean(line));
+        if token.is_empty() || is_comment(line) {
+            continue;
+        }
+        let is_quoted = token != line;
+        if !is_quoted && is_ambiguous(line) {
+            return Err(format!(
+                "line {number} is ambiguous: put a comment on its own line with a space after #, \
+                 put a token in quotes, and remove the fence of a code block"
+            ));
+        }
+        first.get_or_insert_with(|| token.into());
+    }
+    first.ok_or_else(|| "it contains no token: comments and blank lines do not count".into())
+}
+
+fn is_comment(line: &str) -> bool {
+    let is_marked = line.starts_with(['#', ';']) || line.starts_with("//");
+    is_marked && (line.contains(char::is_whitespace) || !line.contains(char::is_alphanumeric))
+}
+
+fn is_ambiguous(line: &str) -> bool {
+    line.starts_with('#') || line.starts_with("```") || line.contains(" #") || line.contains("\t#")
 }
 
 /// Cleans a token that is text. Any other token is taken byte for byte.
@@ -74,74 +69,19 @@ pub(crate) fn list(value: &str) -> impl Iterator<Item = &str> {
     entries.filter(|entry| !entry.is_empty())
 }
 
-/// Decodes UTF-8 or UTF-16. A byte order mark stays, and [`trim`] removes it.
+/// Decodes UTF-8, or UTF-16 if a byte order mark says so. The mark stays, and [`trim`] removes it.
 pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit));
-        let units: Vec<u16> = units.collect::<Option<_>>()?;
-        let is_marked = units.first() == Some(&BYTE_ORDER_MARK);
-        let is_ascii = units.iter().all(|unit| *unit < 0x80);
-        // UTF-32 can begin with the same mark, but every other unit of it is zero.
-        let is_utf16 = (is_marked || is_ascii) && !units.contains(&0);
-        is_utf16.then(|| String::from_utf16(&units).ok())?
+    let unit = match bytes {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8(bytes.to_vec()).ok(),
     };
-    let text = utf16(u16::from_le_bytes).or_else(|| utf16(u16::from_be_bytes));
-    text.or_else(|| String::from_utf8(bytes.to_vec()).ok())
+    let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit));
+    String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
 }
 
 fn is_blank(c: char) -> bool {
     c.is_whitespace()
         || c.is_control()
         || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum LineKind {
-    /// A comment or a blank line.
-    Comment,
-    /// A `#` and one word that does not look generated.
-    ProbablyComment,
-    Token,
-}
-
-fn kind(bytes: &[u8]) -> LineKind {
-    let is_control = |byte: &u8| byte.is_ascii_control() && *byte != b'\t';
-    let line: String = match from_utf8(bytes) {
-        Ok(line) => line.to_owned(),
-        Err(_) if bytes.iter().any(is_control) => return LineKind::Token,
-        // Latin-1 and its relatives.
-        Err(_) => bytes.iter().copied().map(char::from).collect(),
-    };
-    let line = trim(&line);
-    let is_marked = line.starts_with(['#', ';']) || line.starts_with("//");
-    let is_one_word = line.contains(char::is_alphanumeric) && !line.contains(char::is_whitespace);
-    // Three backticks are the fence of a pasted code block.
-    if clean(line).is_empty() || line == "```" || is_marked && !is_one_word {
-        return LineKind::Comment;
-    }
-    match line.strip_prefix('#') {
-        Some(rest) if line.len() < GENERATED_BYTES_MIN || is_words(rest) || is_old_token(rest) => {
-            LineKind::ProbablyComment
-        }
-        _ => LineKind::Token,
-    }
-}
-
-/// Returns true for text such as `TODO` or `rotated-2031-12-01`.
-fn is_words(text: &str) -> bool {
-    let mut words = text.split(['#', '!', '-', '_', '.', ',', ':', '/', '=']);
-    words.all(|word| {
-        let is_lowercase_after_first =
-            word.starts_with(char::is_alphabetic) && word.chars().skip(1).all(char::is_lowercase);
-        let is_word = is_lowercase_after_first
-            || word.chars().all(char::is_uppercase)
-            || word.chars().all(char::is_numeric);
-        is_word && word.len() < GENERATED_BYTES_MIN
-    })
-}
-
-/// Returns true for long hex or base64. A generator that makes `#` would use other signs, too.
-fn is_old_token(text: &str) -> bool {
-    let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/=-_".contains(c);
-    text.len() >= COMMENTED_OUT_BYTES_MIN && text.chars().all(is_base64)
 }

@@ -174,14 +174,12 @@ mod tests {
     }
 
     #[test]
-    fn token_files_that_released_clients_accept_still_work() {
-        for (contents, token) in [
-            ("#Secret\n", "#Secret"),
-            ("#Old\n#New\n", "#Old"),
-            ("secret\n\u{1b}[0m\n", "secret"),
-        ] {
-            assert_eq!(token_of_file(contents.as_bytes()), Some(token.into()));
-        }
+    fn an_ambiguous_line_is_named_by_its_number_and_not_quoted() {
+        let error = input::first_token(b"# c\r\nfirst\r\n#hunter2\r\n").unwrap_err();
+        assert!(
+            error.starts_with("line 3 ") && !error.contains("hunter2"),
+            "{error}"
+        );
     }
 
     #[cfg(unix)]

@@ -141,7 +141,8 @@ fn a_ca_file_may_be_utf_16_and_have_any_line_endings() {
     let (file, (_, pem)) = (tempfile::NamedTempFile::new().unwrap(), acceptor());
     for (mark, line_end) in [("", "\r"), ("\u{feff}", "\r\n"), ("\u{feff}", "\r\r\n")] {
         let text = format!("{mark}{}", pem.replace('\n', line_end));
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+        let marked = format!("\u{feff}{}", &text[mark.len()..]);
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
         let latin1 = [b"f\xfcr", line_end.as_bytes(), text.as_bytes()].concat();
         let utf8 = text.clone().into_bytes();
         for bytes in [
