@@ -56,16 +56,14 @@ pub enum Error {
     /// several keys and watches, or it lacks a later level that the call needs. Nothing was sent.
     #[error("the leader lacks the protocol level for this call: finish upgrading the cluster")]
     Unsupported,
-    /// The leader refused an option that it does not know, or gave a cause that this client does
-    /// not know. The text is its explanation. Nothing was changed.
-    #[error("the leader does not support this call: {0}")]
+    /// The leader refused an option that it does not support yet, or the run of a caller whose
+    /// clock is behind. The text is its explanation. Nothing was changed.
+    #[error("the leader refused this call: {0}")]
     UnsupportedOption(String),
     /// The request may have reached a server, and its outcome is unknown. An acquire may have been
     /// granted: it is withdrawn in the background, or else its lease ends it. A release or a
     /// renewal may have been done. With [`retry`](crate::Acquire::retry), an acquire ends like
     /// this only if no later attempt settles it.
-    // No variant can gain a field, so none of these messages knows which options the call had.
-    // Advice to set one belongs in `AcquireError` and in the log.
     #[error(
         "{UNKNOWN} (the reply was lost, and no retry settled it; repeat a `release_sticky` until \
          it has an answer, and only then acquire under that name again)"

@@ -105,7 +105,8 @@ mod error;
 mod input;
 mod logging;
 
-mod legacy;
+mod level1;
+mod negotiation;
 
 mod call;
 
@@ -118,7 +119,6 @@ mod api;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 
-mod deprecated;
 #[cfg(feature = "testing")]
 pub mod testing;
 
@@ -148,11 +148,6 @@ pub use call::request::ReleaseOutcome;
 pub use connection::memory::{MemoryFuture, MemoryNetwork, MemoryStream};
 #[cfg(feature = "tls-no-provider")]
 pub use connection::tls::Tls;
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use deprecated::broker::{Broker, BrokerAcquire, Builder};
-#[allow(deprecated)]
-pub use deprecated::names::{PERMITS_MAX, Tickets};
 pub use error::{AcquireError, BusyCause, Error, Obstacle};
 pub use lease::held::Loss;
 pub use wire::{Claim, Holder, Key, KeyError, Label, RunOutcome, Token};

@@ -17,7 +17,6 @@ use crate::clock::LONG_TIME;
 use crate::connection::handles::DispatcherHandle;
 use crate::lease::held::LossPolicy;
 use crate::lease::renewal::interval;
-use crate::legacy::semaphore::{any_permit, permit_keys};
 use crate::{AcquireError, Error, ReleaseOutcome, Ticket, TicketSet, logging};
 
 /// The wait of an acquire unless it is set: 10 s.
@@ -61,8 +60,6 @@ pub(super) struct LockRequest {
     pub(super) dispatcher: DispatcherHandle,
     /// The keys in the order of acquiring, or the reason why the caller's values are invalid.
     keys: Result<Vec<Key>, String>,
-    /// The number of keys, if the one key names a semaphore.
-    semaphore: Option<usize>,
     budget: Duration,
     wait: Duration,
     pub(super) lease: Duration,
@@ -107,13 +104,11 @@ impl<Held> Acquire<Held> {
     pub(crate) fn new(
         dispatcher: DispatcherHandle,
         keys: Result<Vec<Key>, String>,
-        semaphore: Option<usize>,
         budget: Duration,
     ) -> Self {
         let request = LockRequest {
             dispatcher,
             keys,
-            semaphore,
             budget,
             wait: DEFAULT_WAIT,
             lease: DEFAULT_LEASE,
@@ -379,11 +374,7 @@ impl IntoFuture for Acquire<TicketSet> {
 impl LockRequest {
     async fn send(self) -> Result<Ticket, AcquireError> {
         let (keys, checked) = self.check()?;
-        let grant = match self.semaphore {
-            None => self.grant(&keys[0], &checked).await?,
-            // Boxed, so that the future of an ordinary lock stays small.
-            Some(permits) => Box::pin(self.ask_for_permit(&keys[0], &checked, permits)).await?,
-        };
+        let grant = self.grant(&keys[0], &checked).await?;
         let mut ticket = self.ticket(grant, &checked);
         self.hand_over(&mut ticket, &checked);
         Ok(ticket)
@@ -485,30 +476,6 @@ impl LockRequest {
         self.loss_policy.unwrap_or(LossPolicy::Notice(notice))
     }
 
-    /// Asks for one of a semaphore's keys, see [`crate::legacy::semaphore`].
-    async fn ask_for_permit(
-        &self,
-        name: &Key,
-        checked: &CheckedAcquire,
-        permits: usize,
-    ) -> Result<Grant, Error> {
-        let dispatcher = self.dispatcher.shared();
-        let keys = permit_keys(name, permits, (dispatcher.settings.random)())?;
-        let ask = |key: Key, immediate: bool| async move {
-            let checked = CheckedAcquire {
-                immediate,
-                // The tries took a part of a second, which the server's wait does not count.
-                await_answer: !immediate,
-                ..checked.clone()
-            };
-            checked.grant(dispatcher, &key).await.map_err(Error::from)
-        };
-        let mut grant = any_permit(keys, !checked.immediate, checked.terms.retries, ask).await?;
-        // Each holder has a key of its own, so all of them would have slot 0.
-        grant.slot = None;
-        Ok(grant)
-    }
-
     pub(super) fn check(&self) -> Result<(&[Key], CheckedAcquire), Error> {
         let started = Instant::now();
         let keys = self.keys.as_deref();
@@ -567,15 +534,13 @@ impl LockRequest {
 
     fn limit(&self) -> Result<Limit, Error> {
         let permits = self.permits;
-        let limit = u16::try_from(permits).ok().map(Limit::new);
-        let fault = match limit {
-            Some(Ok(limit)) if limit == Limit::EXCLUSIVE || self.semaphore.is_none() => {
-                return Ok(limit);
-            }
-            Some(Ok(_)) => "the keys of a semaphore cannot be shared".to_owned(),
-            _ => format!("a key has 1 to {HOLDERS_MAX} permits, not {permits}"),
-        };
-        Err(Error::InvalidInput(fault))
+        let limit = u16::try_from(permits).ok();
+        let limit = limit.and_then(|limit| Limit::new(limit).ok());
+        limit.ok_or_else(|| {
+            invalid(format!(
+                "a key has 1 to {HOLDERS_MAX} permits, not {permits}"
+            ))
+        })
     }
 }
 

@@ -25,7 +25,6 @@ use crate::connection::handles::{DispatcherHandle, TaskGuard};
 use crate::connection::poller;
 use crate::connection::reconnect::{keep_connected, keep_followed, random};
 use crate::lease::renewal::RenewableGrant;
-use crate::legacy::LegacySettings;
 use crate::{
     Acquire, Error, Leaders, Leadership, Obstacle, ReleaseOutcome, Ticket, TicketSet, Watch,
 };
@@ -50,7 +49,7 @@ pub struct ClientBuilder {
     #[cfg(feature = "tls-no-provider")]
     pub(super) tls: CredentialSetting<Tls>,
     pub(super) follow_leader: Option<bool>,
-    pub(crate) legacy: LegacySettings,
+    probing: bool,
     acquires_max: usize,
 }
 
@@ -133,6 +132,18 @@ impl ClientBuilder {
         self
     }
 
+    /// Turns probing on or off; it is on unless set. It matters only at protocol level 1.
+    ///
+    /// With it, the client sends a release of token 0 each second while an acquire waits. It
+    /// changes nothing, but a lease can be counted from the newest one that was answered before the
+    /// grant. Without it, a lease counts from the sending of the acquire, so a long wait can use it
+    /// up. Probing is safe only with servers that answer in the order in which they decide, as
+    /// those of this project do.
+    pub fn probing(mut self, probing: bool) -> Self {
+        self.probing = probing;
+        self
+    }
+
     /// Builds the client, which begins to connect. Its tasks run in the tokio runtime in which this
     /// is called.
     ///
@@ -210,7 +221,7 @@ impl ClientBuilder {
                 has_logged_hint: Default::default(),
             },
             followed_max,
-            legacy: self.legacy,
+            probing: self.probing,
             acquires_max: self.acquires_max,
             clock,
             random,
@@ -238,7 +249,7 @@ impl Client {
             #[cfg(feature = "tls-no-provider")]
             tls: CredentialSetting::of(None),
             follow_leader: None,
-            legacy: LegacySettings::default(),
+            probing: true,
             acquires_max: ACQUIRES_DEFAULT,
         }
     }
@@ -263,7 +274,7 @@ impl Client {
     /// ```
     pub fn lock(&self, key: impl TryInto<Key, Error: Display>, budget: Duration) -> Acquire {
         let keys = check_key(key).map(|key| vec![key]);
-        Acquire::new(self.0.clone(), keys, None, budget)
+        Acquire::new(self.0.clone(), keys, budget)
     }
 
     /// Returns a request for up to [`KEYS_MAX`](crate::KEYS_MAX) locks, all or none, within one
@@ -290,7 +301,7 @@ impl Client {
         budget: Duration,
     ) -> Acquire<TicketSet> {
         let keys = order_keys(keys.into_iter().map(check_key));
-        Acquire::new(self.0.clone(), keys, None, budget)
+        Acquire::new(self.0.clone(), keys, budget)
     }
 
     /// Returns a request that tries for the lock `key` once: if others hold the lock, it ends with

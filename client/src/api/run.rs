@@ -23,7 +23,7 @@ use crate::api::acquire::{check_key, invalid};
 use crate::api::once::{label, unix_seconds};
 use crate::api::run_log::{self, UnrecordedWarning};
 use crate::api::sticky::ask;
-use crate::api::ticket::{CheckedRun, RunTick};
+use crate::api::ticket::CheckedRun;
 use crate::call::carrier::Carrier as _;
 use crate::call::request::{RELEASE_TIMEOUT, StickyAnswer};
 use crate::clock::LONG_TIME;
@@ -344,9 +344,7 @@ impl Ticket {
             None => RunStep::Begin,
         };
         let timeout = self.remaining().max(RELEASE_TIMEOUT);
-        let older = begin_attributes(&run, None).before_format_5();
-        let attributes = (begin_attributes(&run, run.tick), older);
-        let begun = self.step(&run, step, "started", attributes, timeout);
+        let begun = self.step(&run, step, "started", begin_attributes(&run), timeout);
         let answer = begun.await?;
         let (record, details) = (record(answer.reply)?, answer.attributes.unwrap_or_default());
         run.facts.attempt = details.parse(name::ATTEMPT);
@@ -369,19 +367,17 @@ impl Ticket {
             Ok(_) => outcome,
             Err(_) => ended(outcome).as_str(),
         };
-        let older = attributes.before_format_5();
-        self.step(run, RunStep::Finish, outcome, (attributes, older), timeout)
+        self.step(run, RunStep::Finish, outcome, attributes, timeout)
             .await
     }
 
-    /// Sends one step, whose label ends with `outcome`. A cluster before format version 5 gets the
-    /// `older` attributes.
+    /// Sends one step, whose label ends with `outcome`.
     async fn step(
         &self,
         run: &CheckedRun,
         step: RunStep,
         outcome: &str,
-        (attributes, older): (Attributes, Attributes),
+        attributes: Attributes,
         timeout: Duration,
     ) -> Result<StickyAnswer, Error> {
         // Work that was stopped at its maximum hold counts as lost, and may still report that.
@@ -401,16 +397,8 @@ impl Ticket {
             label: label(run.runner.as_str(), &format!(" {outcome}"))?,
         }));
         let deadline = Instant::now() + timeout;
-        let send = async |attributes| {
-            let request = Envelope::new(request.clone(), attributes);
-            Ok(ask(&self.dispatcher, self.key().clone(), request, deadline).await?)
-        };
-        // A refusal changes nothing, so the step can be repeated.
-        let is_newer = attributes != older;
-        match send(attributes).await {
-            Err(Error::UnsupportedOption(_)) if is_newer => send(older).await,
-            answer => answer,
-        }
+        let request = Envelope::new(request, attributes);
+        Ok(ask(&self.dispatcher, self.key().clone(), request, deadline).await?)
     }
 }
 
@@ -433,8 +421,9 @@ async fn sleep_if_early(dispatcher: &Dispatcher, run: &CheckedRun) -> Result<(),
     Ok(())
 }
 
-fn begin_attributes(run: &CheckedRun, tick: Option<RunTick>) -> Attributes {
-    // A step without any attribute is taken for an old client's, and removes the due time.
+fn begin_attributes(run: &CheckedRun) -> Attributes {
+    let tick = run.tick;
+    // A step without any attribute counts as one of level 3, which removes the due time.
     let mut attributes = Attributes::default().with(name::DETAILS, "");
     if let Some(due) = run.facts.due {
         attributes = attributes.with(name::DUE, tick.map_or(unix_seconds(due), |tick| tick.due));

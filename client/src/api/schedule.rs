@@ -48,7 +48,10 @@ impl Once {
         };
         let due = answer.parse(name::DUE).and_then(wall_time);
         let remember = answer.parse(name::REMEMBER).map(Duration::from_secs);
-        let (Some(id), Some(due), Some(_)) = (answer.get(name::ID), due, remember) else {
+        let ticks = answer.parse(name::TICK).zip(answer.parse(name::NEXT));
+        let (Some(id), Some(due), Some(_), Some(ticks)) =
+            (answer.get(name::ID), due, remember, ticks)
+        else {
             return Err(Error::Protocol);
         };
         let tick = answer.parse(name::NOT_BEFORE).and_then(wall_time);
@@ -59,10 +62,7 @@ impl Once {
         let wait = self.wait.unwrap_or(until_due);
         self.id = RunId::Text(id.to_owned());
         self.remember = self.remember.or(remember);
-        // A server of 0.3.0 sends no tick.
-        if let Some(ticks) = answer.parse(name::TICK).zip(answer.parse(name::NEXT)) {
-            self = self.ticks(ticks, answer.parse(name::LATE).unwrap_or(0));
-        }
+        self = self.ticks(ticks, answer.parse(name::LATE).unwrap_or(0));
         self.due = self.due.or(Some(due));
         Ok(self.wait(wait.saturating_sub(started.elapsed())))
     }

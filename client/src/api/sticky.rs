@@ -53,7 +53,7 @@ impl Client {
     /// becomes of this process. If the name holds the key already, the call returns the same token
     /// and never shortens the lease. So two processes that use one name both hold the lock.
     /// A request that is stricter than the name's lock, exclusive after shared or with fewer
-    /// permits, fails with [`Error::HeldByName`]. A server of release 0.2.0 does not check that.
+    /// permits, fails with [`Error::HeldByName`].
     ///
     /// The request always [retries](Acquire::retry), and takes a wait, a label and permits. It
     /// cannot be [renewed](Acquire::renew) automatically. After [`Error::Indeterminate`], or if the
@@ -79,7 +79,7 @@ impl Client {
         lease: Duration,
     ) -> Acquire<StickyGrant> {
         let keys = check_key(key).map(|key| vec![key]);
-        let mut acquire = Acquire::new(self.0.clone(), keys, None, Duration::ZERO);
+        let mut acquire = Acquire::new(self.0.clone(), keys, Duration::ZERO);
         acquire.request.holder = Some(holder.to_owned());
         acquire.request.level = Level::Three;
         // The request by name takes a part of a second, which the server's wait does not count.
@@ -164,7 +164,6 @@ impl Client {
         let permit = Arc::new(dispatcher.limits.admit_renewal()?);
         let _place = dispatcher.limits.admit_release(deadline).await?;
         let look_up = Request::Stick(Box::new(Stick {
-            // A server of release 0.2.0 renews by this much, so it is the shortest lease.
             lease: StickyLease::from_seconds(1).ok(),
             owner: Owner::default(),
             short: StickForm::LookUp.short(),
@@ -174,20 +173,16 @@ impl Client {
         }));
         let found = send(dispatcher, key.clone(), look_up, deadline, permit.clone()).await;
         let token = match found.map(|answer| answer.reply) {
-            Ok(Reply::Sticky { token: held, .. }) if token.is_none_or(|own| own == held) => {
-                Some(held)
-            }
+            Ok(Reply::Sticky { token: held, .. }) if token.is_none_or(|own| own == held) => held,
             Ok(_) => return Ok((ReleaseOutcome::NotCurrent, false)),
             Err(failure) => match failure.error {
                 Error::HeldByName => return Ok((ReleaseOutcome::NotCurrent, true)),
-                // On a server of release 0.2.0 a look-up needs the right `acquire`.
-                Error::Forbidden => token,
                 error => return Err(error),
             },
         };
         let unstick = Request::Unstick(Box::new(Unstick {
             owner: Owner::default(),
-            token,
+            token: Some(token),
             key: key.clone(),
             holder,
         }));

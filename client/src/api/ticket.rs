@@ -51,8 +51,7 @@ pub(super) struct RunTick {
     pub(super) at: u64,
     /// The tick of the following run.
     pub(super) next: u64,
-    /// The due time that follows from the run. [`Run::due`] follows the caller's clock, and is sent
-    /// instead to a cluster that does not order runs.
+    /// The due time that follows from the run. [`Run::due`] follows the caller's clock instead.
     pub(super) due: u64,
     /// The seconds by which a schedule's call came after `at`.
     pub(super) late: u64,

@@ -39,8 +39,3 @@ pub use self::election::{Leaders, Leadership};
 pub use self::ticket::Ticket;
 pub use self::ticket_set::TicketSet;
 pub use self::watch::Watch;
-#[allow(deprecated)]
-pub use crate::deprecated::blocking_names::Tickets;
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use crate::deprecated::broker::blocking::Broker;

@@ -15,7 +15,8 @@ use crate::call::request::{AcquireCall, LATE_ANSWER_TIMEOUT, Permit, SentFrame};
 use crate::call::state::{AcquireAction, AcquireEvent, AcquireFailure, AcquireState, react};
 use crate::clock::ClockReading;
 use crate::error::DisconnectReason;
-use crate::legacy::Adapter;
+use crate::level1;
+use crate::negotiation::Negotiation;
 
 /// The longest round trip for which a caller waits after its deadline.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
@@ -192,7 +193,7 @@ impl PendingAcquires {
         out: &mut Vec<u8>,
         now: Instant,
         sent: SentFrame,
-        legacy: &Adapter,
+        negotiation: &Negotiation,
     ) {
         // A call that left for another leader and came back has two places in the queue.
         let entry = self.entries.get_mut(&owner);
@@ -211,7 +212,7 @@ impl PendingAcquires {
             let _ = self.happen(owner, event, now);
             return;
         }
-        if legacy.sends_claims() && !entry.claim.open(call.attempt) {
+        if negotiation.has_claims() && !entry.claim.open(call.attempt) {
             let _ = self.happen(owner, AcquireEvent::Closing, now);
             return;
         }
@@ -228,16 +229,17 @@ impl PendingAcquires {
         };
         let mut request = Envelope::from(match entry.claim.terms.holder.clone() {
             Some(holder) => Request::Named(Box::new(Named { acquire, holder })),
-            None => legacy.request(acquire),
+            None if negotiation.has_claims() => Request::Claim(acquire),
+            None => level1::unclaimed(acquire),
         });
-        if legacy.has_attributes() {
+        if negotiation.has_attributes() {
             request.attributes = entry.claim.terms.attributes(call.attempt);
         }
         let wait_over = now + Duration::from_secs(wait.0.into());
         let deadline = call.await_answer.then(|| wait_over.max(call.deadline));
         entry.sent = Some(sent);
         entry.wait_over = wait_over;
-        entry.is_claimed = legacy.sends_claims();
+        entry.is_claimed = negotiation.has_claims();
         self.unclaimed += usize::from(entry.is_unclaimed());
         encode_request(&request, out);
         if let Some(deadline) = deadline {

@@ -30,8 +30,7 @@ use crate::connection::holdings::Holdings;
 use crate::connection::lifecycle::{ClientPhase, Lifecycle};
 use crate::connection::queue::CallQueue;
 use crate::connection::routes::{Route, Routes, SessionMessage, SessionSender};
-use crate::error::{BusyCause, DisconnectReason};
-use crate::legacy::LegacySettings;
+use crate::error::DisconnectReason;
 use crate::{Error, Obstacle, logging};
 
 /// The longest time that closing takes.
@@ -48,7 +47,8 @@ const TICK: Duration = Duration::from_millis(5);
 /// The settings of a client.
 pub(crate) struct ClientSettings {
     pub(crate) dialer: Dialer,
-    pub(crate) legacy: LegacySettings,
+    /// See [`ClientBuilder::probing`](crate::ClientBuilder::probing).
+    pub(crate) probing: bool,
     /// The most addresses of leaders that are dialled beside the configured ones.
     pub(crate) followed_max: usize,
     pub(crate) acquires_max: usize,
@@ -80,8 +80,6 @@ pub(crate) struct Dispatcher {
     /// Ends the long pauses before dials when a call comes.
     demand: Notify,
     next_owner: AtomicU64,
-    /// See [`Client::busy_cause`](crate::Client::busy_cause).
-    busy_cause: Mutex<Option<BusyCause>>,
 }
 
 struct RoutesAndQueue {
@@ -114,7 +112,6 @@ impl Dispatcher {
             wake: Notify::new(),
             changed: watch::Sender::new(()),
             next_owner: AtomicU64::new(1),
-            busy_cause: Mutex::new(None),
         }
     }
 
@@ -139,13 +136,6 @@ impl Dispatcher {
             sent: false,
             _permit: permit,
         }));
-    }
-
-    /// Returns the cause of the newest refusal by a busy server, to read or to set it.
-    pub(crate) fn busy_cause(&self) -> MutexGuard<'_, Option<BusyCause>> {
-        self.busy_cause
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Releases a grant and returns the outcome.

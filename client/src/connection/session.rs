@@ -38,7 +38,7 @@ use crate::connection::dial::{Connection, Stream};
 use crate::connection::dispatcher::Dispatcher;
 use crate::connection::pending::{NodeNews, PendingRequests};
 use crate::connection::routes::SessionMessage;
-use crate::error::{BusyCause, DisconnectReason};
+use crate::error::DisconnectReason;
 use crate::logging;
 
 /// The size of the input buffer, until a long list of holders needs more.
@@ -78,7 +78,7 @@ pub(crate) async fn run(
         pending: PendingRequests::new(
             Arc::<Dispatcher>::clone(&dispatcher),
             settings.clock,
-            settings.legacy,
+            settings.probing,
             connection.round_trip,
             Instant::now(),
         ),
@@ -262,12 +262,6 @@ impl Session {
         match &reply.message {
             Reply::Moved(address) => self.dispatcher.moved(self.index, address),
             Reply::Error(Reason::NoLeader) => self.dispatcher.no_leader_known(),
-            Reply::Busy { .. } => *self.dispatcher.busy_cause() = None,
-            Reply::Refused { cause, .. } => {
-                if let Some(cause) = BusyCause::of(*cause) {
-                    *self.dispatcher.busy_cause() = Some(cause);
-                }
-            }
             _ => {}
         }
         match self.pending.reply(reply, now)? {

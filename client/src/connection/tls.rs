@@ -21,9 +21,9 @@ use crate::{Error, input};
 /// Without one, it uses ring if the feature `tls` is on, and otherwise cannot be created.
 #[derive(Clone)]
 pub struct Tls {
-    pub(crate) config: Arc<ClientConfig>,
-    /// The authorities in `config`, if this crate made it.
-    pub(crate) roots: Option<Arc<RootCertStore>>,
+    config: Arc<ClientConfig>,
+    /// The authorities in `config`.
+    roots: Arc<RootCertStore>,
 }
 
 impl Tls {
@@ -40,7 +40,8 @@ impl Tls {
         Self::from_roots(roots, "on this system")
     }
 
-    /// Trusts the certificate authorities in this PEM text, which may be UTF-8 or UTF-16.
+    /// Trusts the certificate authorities in this PEM text, which may be UTF-8, or UTF-16 with a
+    /// byte order mark.
     ///
     /// # Errors
     ///
@@ -69,7 +70,7 @@ impl Tls {
             .with_no_client_auth();
         Ok(Self {
             config: Arc::new(config),
-            roots: Some(roots),
+            roots,
         })
     }
 
@@ -88,8 +89,7 @@ impl Tls {
     }
 
     pub(crate) fn trusts_the_same(&self, other: &Self) -> bool {
-        self.roots.as_ref().map(|store| &store.roots)
-            == other.roots.as_ref().map(|store| &store.roots)
+        self.roots.roots == other.roots.roots
     }
 
     /// Returns whether a handshake failed on the server's certificate.
@@ -128,7 +128,7 @@ fn provider() -> Result<Arc<CryptoProvider>, Error> {
     match CryptoProvider::get_default() {
         Some(installed) => Ok(Arc::clone(installed)),
         #[cfg(feature = "tls")]
-        #[allow(deprecated, reason = "released programs rely on this fallback")]
+        #[allow(deprecated, reason = "it is the documented fallback")]
         None => Ok(Arc::new(rustls::crypto::ring::default_provider())),
         #[cfg(not(feature = "tls"))]
         None => Err(Error::InvalidInput(

@@ -67,7 +67,11 @@ pub(super) fn name_run(question: &Attributes) -> Option<Attributes> {
     question.get(name::SCHEDULE)?;
     let minute = |name| Some((question.parse::<u64>(name)? + EARLY_SECONDS) / 60);
     let now = minute(name::NOW)?;
-    let answer = Attributes::default().with(name::ID, utc(minute(name::AT).unwrap_or(now)));
+    let own = minute(name::AT).unwrap_or(now);
+    let answer = Attributes::default().with(name::ID, utc(own));
+    let answer = answer
+        .with(name::TICK, own * 60)
+        .with(name::NEXT, (own + 1) * 60);
     let answer = answer.with(name::REMEMBER, REMEMBER_SECONDS);
     Some(answer.with(name::DUE, (now + 1) * 60))
 }

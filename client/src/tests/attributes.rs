@@ -2,25 +2,12 @@
 
 use std::time::UNIX_EPOCH;
 
-use wire::{Envelope, Level};
+use wire::Envelope;
+use wire::Level::{Four, Three};
 
-use super::level2::{Attempt, Cause, Reply2, Request};
+use super::level2::{Attempt, Cause, Request, accept_at, connected_at};
 use super::*;
 use crate::{Once, OnceOutcome, Run};
-
-async fn accept(server: &mut Server, level: u8) -> Peer {
-    let mut peer = Peer::authenticate(server.connection().await).await;
-    assert_eq!(peer.request2().await, Request::Hello);
-    peer.raw(&[b'H', level, b'\n']).await;
-    peer
-}
-
-async fn connected_at(level: u8) -> (Server, Client, Peer) {
-    let mut server = Server::alone();
-    let client = server.client();
-    let peer = accept(&mut server, level).await;
-    (server, client, peer)
-}
 
 /// Starts work that returns its run.
 fn start(client: &Client, once: Once) -> JoinHandle<Result<OnceOutcome<Run>, Error>> {
@@ -33,7 +20,7 @@ fn start(client: &Client, once: Once) -> JoinHandle<Result<OnceOutcome<Run>, Err
 impl Peer {
     async fn attributed(&mut self) -> (Request, String) {
         loop {
-            let next = soon("a request", self.next_at(Level::Four)).await;
+            let next = soon("a request", self.next_at(Four)).await;
             let Envelope {
                 message,
                 attributes,
@@ -64,16 +51,16 @@ impl Peer {
         let (owner, key) = (run.owner, run.key.job().clone());
         self.raw(answer.unwrap_or_default().as_bytes()).await;
         let reply = match answer {
-            Ok(_) => Reply2::Run {
+            Ok(_) => Reply::Run {
                 owner,
                 recorded: false,
                 durable: true,
                 key,
                 label: Default::default(),
             },
-            Err(cause) => Reply2::Refused { owner, cause, key },
+            Err(cause) => Reply::Refused { owner, cause, key },
         };
-        self.say2(reply).await;
+        self.say(reply).await;
         sent
     }
 }
@@ -85,20 +72,26 @@ async fn each_attempt_has_only_the_attributes_that_it_needs() {
     let announced: Set = |it| it.wait_forever().announce_wait();
     // The level, the request, its two attempts, the grant's attributes, and the slot.
     for (level, set, sent, reply, slot) in [
-        (3, pool, ["", ""], "", None),
-        (3, announced, ["", ""], "", None),
-        (4, Acquire::retry, ["", ""], "", Some(0)),
-        (4, Acquire::wait_forever, ["", "+forever"], "", Some(0)),
-        (4, announced, ["+forever"; 2], "", Some(0)),
-        (4, Acquire::urgent, ["+urgent"; 2], "", Some(0)),
-        (4, Acquire::shared, ["+details"; 2], "", None),
-        (4, pool, ["+details+forever"; 2], "+x\n+slot 2\n", Some(2)),
+        (Three, pool, ["", ""], "", None),
+        (Three, announced, ["", ""], "", None),
+        (Four, Acquire::retry, ["", ""], "", Some(0)),
+        (Four, Acquire::wait_forever, ["", "+forever"], "", Some(0)),
+        (Four, announced, ["+forever"; 2], "", Some(0)),
+        (Four, Acquire::urgent, ["+urgent"; 2], "", Some(0)),
+        (Four, Acquire::shared, ["+details"; 2], "", None),
+        (
+            Four,
+            pool,
+            ["+details+forever"; 2],
+            "+x\n+slot 2\n",
+            Some(2),
+        ),
     ] {
         let (mut server, client, mut peer) = connected_at(level).await;
         let call = ask_with(&client, "k", 0, move |it| set(it).retry());
         peer.attempt_with(sent[0]).await;
         drop(peer);
-        let mut peer = accept(&mut server, level).await;
+        let mut peer = accept_at(&mut server, level).await;
         let attempt = peer.attempt_with(sent[1]).await;
         peer.raw(reply.as_bytes()).await;
         peer.grant_attempt(7, &attempt).await;
@@ -112,7 +105,7 @@ async fn a_named_cause_ends_a_call_that_retries() {
         ("bad_attribute", r#"InvalidInput("why")"#),
         ("of_tomorrow", r#"UnsupportedOption("why")"#),
     ] {
-        let (_server, client, mut peer) = connected_at(4).await;
+        let (_server, client, mut peer) = connected_at(Four).await;
         let call = ask_with(&client, "k", 0, |it| it.urgent().retry());
         let attempt = peer.attempt_with("+urgent").await;
         let attributes = format!("+cause {cause}\n+message why\n");
@@ -124,7 +117,7 @@ async fn a_named_cause_ends_a_call_that_retries() {
 
 #[tokio::test(start_paused = true)]
 async fn level_3_is_sent_nothing_that_it_would_misread() {
-    let (_server, client, mut peer) = connected_at(3).await;
+    let (_server, client, mut peer) = connected_at(Three).await;
     let urgent = ask_with(&client, "k", 0, Acquire::urgent);
     peer.expect_probe().await;
     assert_error!(failure(urgent).await, Error::Unsupported);
@@ -140,14 +133,14 @@ async fn level_3_is_sent_nothing_that_it_would_misread() {
 #[tokio::test(start_paused = true)]
 async fn a_failure_that_is_to_be_retried_is_reported_or_else_released() {
     let details = "+details+due 200000000000+grace 2+tick 0+next 100000000000";
-    for (level, begin) in [(3, ""), (4, details)] {
+    for (level, begin) in [(Three, ""), (Four, details)] {
         let (_server, client, mut peer) = connected_at(level).await;
         let once = Once::per(Duration::from_secs(100_000_000_000)).grace(ms(1500));
         let fail = async |_: &Ticket| Err::<(), _>(Error::Busy);
         let (failed, ()) = tokio::join!(client.once("k", once.retry_failed(), fail), async {
             peer.grant_job().await;
             assert_eq!(without_clock(&peer.answer_step(Ok("")).await), begin);
-            if level == 4 {
+            if level == Four {
                 return assert_eq!(peer.answer_step(Ok("")).await, "+outcome failed+retry");
             }
             peer.expect_probe().await;
@@ -167,37 +160,38 @@ fn without_clock(attributes: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_tick_of_a_schedule_is_passed_on_unless_the_server_does_not_know_it() {
-    let (_server, client, mut peer) = connected_at(4).await;
+async fn a_begin_with_an_unknown_attribute_fails_with_the_servers_message() {
+    let (_server, client, mut peer) = connected_at(Four).await;
     let call = start(&client, Once::schedule("@daily", "UTC").wait(ms(20_000)));
     let named = "+id x\n+remember 300\n+due 900\n+tick 5\n+next 9\n+late 3\n";
     peer.answer_step(Ok(named)).await;
     peer.grant_job().await;
-    peer.raw(b"+cause unknown_attribute\n").await;
+    peer.raw(b"+cause unknown_attribute\n+message why\n").await;
     let begin = peer.answer_step(Err(Cause::Forbidden)).await;
     assert_eq!(without_clock(&begin), "+details+due 9+tick 5+next 9+late 3");
-    assert_eq!(peer.answer_step(Ok("")).await, "+details+due 900");
-    assert_eq!(peer.answer_step(Ok("")).await, "+outcome ok");
-    assert!(matches!(call.await.unwrap(), Ok(OnceOutcome::Ran(_))));
+    peer.expect_claimed_release(7).await;
+    let error = call.await.unwrap().unwrap_err();
+    assert_eq!(error.to_string(), "the leader refused this call: why");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_schedule_is_named_through_a_failover_and_a_busy_leader() {
-    let (mut server, client, mut peer) = connected_at(4).await;
+    let (mut server, client, mut peer) = connected_at(Four).await;
     let call = start(&client, Once::schedule("@daily", "UTC").wait(ms(20_000)));
     let (_, question) = peer.attributed().await;
     assert!(question.ends_with("+schedule @daily+tz UTC"), "{question}");
     tokio::time::sleep(ms(3000)).await;
     drop(peer);
-    let mut peer = accept(&mut server, 4).await;
-    for answer in [Err(Cause::Limit), Ok("+id x\n+remember 300\n+due 9\n")] {
+    let mut peer = accept_at(&mut server, Four).await;
+    let named = "+id x\n+remember 300\n+due 9\n+tick 5\n+next 9\n";
+    for answer in [Err(Cause::Limit), Ok(named)] {
         assert_eq!(peer.answer_step(answer).await, question);
     }
     let attempt = peer.attempt_with("").await;
     assert_eq!(attempt.wait.0, 17, "naming counts towards the wait");
     peer.grant_attempt(7, &attempt).await;
     let begin = peer.answer_step(Ok("+attempt 2\n+last_success w\n"));
-    assert_eq!(begin.await, "+details+due 9");
+    assert_eq!(without_clock(&begin.await), "+details+due 9+tick 5+next 9");
     assert_eq!(peer.answer_step(Ok("")).await, "+outcome ok");
     let run = Run {
         id: "x".into(),
@@ -225,12 +219,13 @@ async fn naming_gives_up_after_the_wait_or_five_minutes() {
 
 #[tokio::test(start_paused = true)]
 async fn an_early_call_sleeps_until_its_tick_and_then_begins_to_wait() {
-    let (_server, client, mut peer) = connected_at(4).await;
+    let (_server, client, mut peer) = connected_at(Four).await;
     let tick = UNIX_EPOCH.elapsed().unwrap().as_secs() + 30;
     let (once, started) = (Once::schedule("@daily", "UTC"), Instant::now());
     let call = start(&client, once.remember(ms(5000)));
     let due = tick + 60;
     let named = format!("+id x\n+remember 300\n+due {due}\n+not_before {tick}\n");
+    let named = format!("{named}+tick {tick}\n+next {due}\n");
     peer.answer_step(Ok(&named)).await;
     tokio::time::sleep(ms(20_000)).await;
     let attempt = peer.attempt_with("").await;

@@ -124,8 +124,6 @@ async fn connection(peer: &mut Peer, script: Script, model: &Shared) {
             *model.asked.entry(acquire.owner.0).or_default() += 1;
         }
         match (script, request) {
-            // All permits of the semaphore are held at first.
-            (_, Request::Acquire(acquire)) if acquire.wait.0 == 0 => peer.time_out(&acquire).await,
             (Script::Move, _) if scripted && is_first => {
                 model.lock().unwrap().asked.clear();
                 return peer.say(Reply::Moved("a:1".into())).await;
@@ -211,15 +209,12 @@ async fn run_until(future: impl Future, drop: Drop) -> bool {
 enum Call {
     Acquire,
     WithLock,
-    Semaphore,
-    Campaign,
     Release,
     WaitReady,
     Close,
 }
 
 /// Makes one run. Returns whether the call ended before it was dropped.
-#[allow(deprecated, reason = "the deprecated names must keep working")]
 async fn run(call: Call, script: Script, drop: Drop) -> bool {
     let case = format!("{call:?}, {script:?}, {drop:?}");
     let server = Server::alone();
@@ -233,14 +228,6 @@ async fn run(call: Call, script: Script, drop: Drop) -> bool {
         Call::WithLock => {
             let work = asked.run(async |_| steps(20).await);
             run_until(work, drop).await
-        }
-        Call::Semaphore => {
-            let permit = client.semaphore("k", 3, ms(1000)).wait(ms(1000));
-            run_until(permit.into_future(), drop).await
-        }
-        Call::Campaign => {
-            let campaign = client.campaign("k", ms(30_000), ms(1000));
-            run_until(tokio::time::timeout(ms(1500), campaign), drop).await
         }
         Call::Release => {
             // A key whose acquire is answered whatever the script says, which is for the release.
@@ -264,8 +251,7 @@ async fn run(call: Call, script: Script, drop: Drop) -> bool {
         Err(error) => panic!("{case}: {error:?}"),
     }
     // Longer than every time limit.
-    let is_campaign = matches!(call, Call::Campaign);
-    tokio::time::sleep(ms(if is_campaign { 300_000 } else { 20_000 })).await;
+    tokio::time::sleep(ms(20_000)).await;
     assert!(
         client.dispatcher().limits.is_idle(),
         "{case}: something is left"
@@ -306,16 +292,6 @@ async fn an_acquire_can_be_dropped_at_any_moment() {
 #[tokio::test(start_paused = true)]
 async fn work_under_a_lock_can_be_dropped_at_any_moment() {
     drop_at_every_step(Call::WithLock).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_request_for_a_permit_can_be_dropped_at_any_moment() {
-    drop_at_every_step(Call::Semaphore).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_campaign_can_be_dropped_at_any_moment() {
-    drop_at_every_step(Call::Campaign).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -127,7 +127,6 @@ async fn closing_waits_for_the_withdrawals() {
 }
 
 #[tokio::test(start_paused = true)]
-#[allow(deprecated, reason = "`busy_cause` must keep working")]
 async fn refusals_are_told_apart_and_need_no_withdrawal() {
     let (_server, client, mut peer) = connected2().await;
     for (cause, busy) in [
@@ -135,11 +134,12 @@ async fn refusals_are_told_apart_and_need_no_withdrawal() {
         (Cause::Quarantine, BusyCause::Quarantine),
         (Cause::DiskFull, BusyCause::DiskFull),
     ] {
-        let call = ask(&client, "k", 5000);
+        let call = tokio::spawn(client.lock("k", ms(0)).detailed());
         let attempt = peer.attempt().await;
         peer.refuse(attempt.owner, &attempt.key, cause).await;
-        assert_error!(failure(call).await, Error::Busy);
-        assert_eq!(client.busy_cause(), Some(busy));
+        let failure = call.await.unwrap().unwrap_err();
+        assert_error!(failure.error, Error::Busy);
+        assert_eq!(failure.busy_cause, Some(busy));
     }
     let call = retrying(&client, 5000);
     let attempt = peer.attempt().await;
@@ -232,7 +232,6 @@ async fn a_wait_without_end_outlasts_an_outage_and_works_at_level_1() {
 }
 
 #[tokio::test(start_paused = true)]
-#[allow(deprecated, reason = "`semaphore` must keep working")]
 async fn invalid_options_are_refused_before_anything_is_sent() {
     let (_server, client, mut peer) = connected2().await;
     let lock = || client.lock("k", ms(0));
@@ -242,7 +241,6 @@ async fn invalid_options_are_refused_before_anything_is_sent() {
         lock().permits(0),
         lock().permits(1025),
         lock().permits(65_537),
-        client.semaphore("k", 2, ms(0)).shared(),
     ] {
         assert_error!(request.await.unwrap_err(), Error::InvalidInput(_));
     }

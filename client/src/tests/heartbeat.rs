@@ -18,12 +18,12 @@ async fn pings_are_sent_only_while_an_acquire_has_no_answer() {
     for is_first in [true, false] {
         let (started, call) = (Instant::now(), ask(&client, "k", 9000));
         if is_first {
-            assert_eq!(peer.request2().await, Request::Ping);
+            assert_eq!(peer.request().await, Request::Ping);
         }
         let attempt = peer.attempt().await;
         // Probes take the places of the second and the eighth.
         for ping in [1, 3, 4, 5, 6, 7, 9, 10] {
-            assert_eq!(peer.request2().await, Request::Ping);
+            assert_eq!(peer.request().await, Request::Ping);
             assert_eq!(started.elapsed(), ms(500 * ping));
         }
         peer.grant_attempt(7, &attempt).await;
@@ -38,7 +38,7 @@ async fn a_dropped_waiter_returns_at_once_and_its_caller_does_not_notice() {
     for set in [|request| request, retrying] as [fn(Acquire) -> Acquire; 2] {
         let (_server, client, mut peer) = connected3().await;
         let (started, call) = (Instant::now(), ask_with(&client, "k", 0, set));
-        assert_eq!(peer.request2().await, Request::Ping);
+        assert_eq!(peer.request().await, Request::Ping);
         let first = peer.attempt().await;
         peer.refuse(first.owner, &first.key, Cause::Silent).await;
         let second = peer.attempt().await;
@@ -53,7 +53,7 @@ async fn a_dropped_waiter_returns_at_once_and_its_caller_does_not_notice() {
 async fn a_waiter_that_is_dropped_after_its_wait_has_timed_out() {
     let (_server, client, mut peer) = connected3().await;
     let call = ask(&client, "k", 5000);
-    assert_eq!(peer.request2().await, Request::Ping);
+    assert_eq!(peer.request().await, Request::Ping);
     let attempt = peer.attempt().await;
     peer.refuse(attempt.owner, &attempt.key, Cause::Silent)
         .await;

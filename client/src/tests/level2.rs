@@ -3,26 +3,34 @@
 use std::sync::Arc;
 
 pub(super) use wire::{
-    Cause, ClaimedAcquire as Attempt, Holders, Level, Renew, Reply as Reply2, Request, Version,
-    Watch as Poll, Withdraw,
+    Cause, ClaimedAcquire as Attempt, Holders, Level, Renew, Request, Version, Watch as Poll,
+    Withdraw,
 };
 use wire::{Key, Owner};
 
 use super::*;
 
-/// Accepts a connection and offers level 2.
-pub(super) async fn accept(server: &mut Server) -> Peer {
+/// Accepts a connection and offers `level`.
+pub(super) async fn accept_at(server: &mut Server, level: Level) -> Peer {
     let mut peer = Peer::authenticate(server.connection().await).await;
-    peer.offer(Level::Two).await;
+    peer.offer(level).await;
     peer
 }
 
-/// Makes a server at level 2, a client with its address, and the server's end of their connection.
-pub(super) async fn connected2() -> (Server, Client, Peer) {
+pub(super) async fn accept(server: &mut Server) -> Peer {
+    accept_at(server, Level::Two).await
+}
+
+/// Makes a server at `level`, a client with its address, and the server's end of their connection.
+pub(super) async fn connected_at(level: Level) -> (Server, Client, Peer) {
     let mut server = Server::alone();
     let client = server.client();
-    let peer = accept(&mut server).await;
+    let peer = accept_at(&mut server, level).await;
     (server, client, peer)
+}
+
+pub(super) async fn connected2() -> (Server, Client, Peer) {
+    connected_at(Level::Two).await
 }
 
 /// Makes two nodes at level 2, of which the first leads.
@@ -48,7 +56,7 @@ pub(super) async fn hold(
 impl Peer {
     /// Returns the next request, however long it takes.
     pub(super) async fn any_request(&mut self) -> Request {
-        let request = tokio::time::timeout(Duration::from_secs(400), self.next2()).await;
+        let request = tokio::time::timeout(Duration::from_secs(400), self.next()).await;
         request.expect("a request").expect("an open connection")
     }
 
@@ -79,7 +87,7 @@ impl Peer {
 
     /// Expects the withdrawal of the claim of `attempt`, and answers it.
     pub(super) async fn expect_withdrawal(&mut self, attempt: &Attempt) {
-        let Request::Withdraw(withdraw) = self.request2().await else {
+        let Request::Withdraw(withdraw) = self.request().await else {
             panic!("expected a withdrawal");
         };
         let (owner, key) = (withdraw.owner, withdraw.key);
@@ -87,7 +95,7 @@ impl Peer {
             (&key, withdraw.claim, withdraw.token),
             (&attempt.key, attempt.claim, None)
         );
-        self.say2(Reply2::Withdrawn {
+        self.say(Reply::Withdrawn {
             owner,
             released: false,
             key,
@@ -97,7 +105,7 @@ impl Peer {
 
     /// Returns the next request, which must release this token under a claim.
     pub(super) async fn claimed_release(&mut self, token: u64) -> Withdraw {
-        match self.request2().await {
+        match self.request().await {
             Request::Withdraw(release) if release.token == Some(Token::new(token)) => release,
             other => panic!("expected a release of {token} with its claim, got {other:?}"),
         }
@@ -105,7 +113,7 @@ impl Peer {
 
     pub(super) async fn withdrawn(&mut self, withdraw: Withdraw, released: bool) {
         let (owner, key) = (withdraw.owner, withdraw.key);
-        self.say2(Reply2::Withdrawn {
+        self.say(Reply::Withdrawn {
             owner,
             released,
             key,
@@ -121,7 +129,7 @@ impl Peer {
 
     /// Expects that the connection stays open and silent for this long.
     pub(super) async fn expect_silence(&mut self, millis: u64) {
-        let request = tokio::time::timeout(ms(millis), self.next2()).await;
+        let request = tokio::time::timeout(ms(millis), self.next()).await;
         assert!(request.is_err(), "{request:?}");
     }
 
@@ -131,7 +139,7 @@ impl Peer {
 
     pub(super) async fn grant_after(&mut self, token: u64, attempt: &Attempt, waited_ms: u32) {
         let (token, owner, key) = (Token::new(token), attempt.owner, attempt.key.clone());
-        self.say2(Reply2::Claimed {
+        self.say(Reply::Claimed {
             token,
             owner,
             waited_ms,
@@ -147,7 +155,7 @@ impl Peer {
 
     pub(super) async fn refuse(&mut self, owner: Owner, key: &Key, cause: Cause) {
         let key = key.clone();
-        self.say2(Reply2::Refused { owner, cause, key }).await;
+        self.say(Reply::Refused { owner, cause, key }).await;
     }
 
     pub(super) async fn renewed(&mut self, renew: &Renew) {
@@ -157,7 +165,7 @@ impl Peer {
 
     pub(super) async fn renewed_for(&mut self, renew: &Renew, lease_ms: u32) {
         let (owner, key) = (renew.owner, renew.key.clone());
-        self.say2(Reply2::Renewed {
+        self.say(Reply::Renewed {
             owner,
             lease_ms,
             key,
@@ -172,7 +180,7 @@ impl Peer {
         let holders = tokens.zip(labels.iter().map(String::as_str));
         let holders = Arc::new(Holders::new(Version(version), holders));
         let (owner, key) = (poll.owner, poll.key.clone());
-        self.say2(Reply2::Holders {
+        self.say(Reply::Holders {
             owner,
             holders,
             key,

@@ -28,7 +28,7 @@ async fn one_probe_serves_all_waiters_and_an_idle_connection_sends_none() {
     let attempts = [peer.attempt().await, peer.attempt().await];
     for due_ms in [1000, 4000, 7000, 10_000] {
         assert_eq!(probe(&mut peer, started).await, ms(due_ms));
-        peer.say2(Reply2::Level(Level::Two)).await;
+        peer.say(Reply::Level(Level::Two)).await;
     }
     for (call, attempt) in calls.into_iter().zip(&attempts) {
         peer.grant_attempt(7, attempt).await;

@@ -37,7 +37,6 @@ mod reports;
 #[cfg(feature = "testing")]
 mod runs;
 mod runtimes;
-mod semaphore;
 mod several_keys;
 mod sticky;
 mod surface;

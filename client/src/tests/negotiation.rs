@@ -13,8 +13,14 @@ const NEED_LEVEL2: [fn(Acquire) -> Acquire; 4] = [
 ];
 
 async fn refuse_hello(peer: &mut Peer, refusal: Reply) {
-    assert_eq!(peer.request2().await, Request::Hello);
+    peer.expect_hello().await;
     peer.say(refusal).await;
+}
+
+/// Answers the hello as a release of token 0, like a server that knows only level 1.
+async fn decline_hello(peer: &mut Peer) {
+    let (token, key) = (Token::new(0), wire::HELLO_KEY.parse().unwrap());
+    peer.say(Reply::NotCurrent { token, key }).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -22,10 +28,10 @@ async fn an_older_leader_serves_plain_calls_and_is_sent_nothing_else() {
     let mut server = Server::alone();
     let client = server.client();
     let mut peer = Peer::authenticate(server.connection().await).await;
-    let hello = peer.release().await;
+    peer.expect_hello().await;
     let call = ask_with(&client, "k", 0, |request| request.label("dropped"));
     peer.expect_silence(500).await;
-    peer.not_current(&hello).await;
+    decline_hello(&mut peer).await;
     let acquire = peer.acquire().await;
     peer.grant(1, &acquire).await;
     let ticket = outcome(call).await.unwrap();
@@ -68,7 +74,7 @@ async fn a_level_that_rises_is_used_on_the_same_connection() {
     assert_error!(failure(call).await, Error::Unsupported);
     let _earlier = ask(&client, "earlier", 5000);
     peer.acquire().await;
-    peer.say2(Reply2::Level(Level::Two)).await;
+    peer.say(Reply::Level(Level::Two)).await;
     // The request of level 1 still needs probes for the start of its lease.
     peer.expect_probe().await;
     let _call = ask_with(&client, "k", 0, Acquire::shared);
@@ -86,8 +92,8 @@ async fn an_older_follower_is_greeted_again_only_when_it_leads() {
         peer.expect_silence(60_000).await;
         peer.say(Reply::Leader(follower.address.clone())).await;
         let _call = ask(&client, "k", 5000);
-        let hello = peer.release().await;
-        peer.not_current(&hello).await;
+        peer.expect_hello().await;
+        decline_hello(&mut peer).await;
         peer.acquire().await;
     }
 }

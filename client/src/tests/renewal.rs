@@ -62,7 +62,7 @@ async fn unanswered_renewals_extend_nothing_and_their_connection_is_replaced() {
     let (ticket, _) = hold(&client, &mut peer, Acquire::renew).await;
     let started = Instant::now();
     peer.renewal().await;
-    assert_eq!(peer.next2().await, None);
+    assert_eq!(peer.next().await, None);
     assert_eq!(started.elapsed(), ms(20_000));
     let mut peer = accept(&mut server).await;
     peer.renewal().await;

@@ -171,7 +171,7 @@ async fn a_loss_a_nested_acquire_and_a_name_of_another_identity_are_logged_once(
     drop(tickets);
 
     let (_server, client, mut peer) = connected2().await;
-    peer.say2(Reply2::Level(Level::Three)).await;
+    peer.say(Reply::Level(Level::Three)).await;
     peer.expect_silence(1).await;
     let (released, ()) = tokio::join!(client.release_sticky("log-foreign", "me", None), async {
         let Request::Stick(look_up) = peer.any_request().await else {

@@ -178,7 +178,7 @@ async fn a_run_that_waits_at_a_leader_with_another_name_does_not_warn() {
     let run = timeout(ms(100_000), succeed(&client, "alias", Once::id("1")));
     tokio::select! {
         run = run => drop(run.unwrap_err()),
-        () = async { while peer.next2().await.is_some() {} } => panic!("the connection was closed"),
+        () = async { while peer.next().await.is_some() {} } => panic!("the connection was closed"),
     }
     assert_logged("alias", &[]);
 }

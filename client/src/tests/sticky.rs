@@ -6,19 +6,6 @@ use super::level2::*;
 use super::*;
 use crate::{FOREVER, Once, OnceOutcome, ReleaseOutcome, StickyGrant};
 
-async fn accept_at(server: &mut Server, level: Level) -> Peer {
-    let mut peer = Peer::authenticate(server.connection().await).await;
-    peer.offer(level).await;
-    peer
-}
-
-async fn connected3() -> (Server, Client, Peer) {
-    let mut server = Server::alone();
-    let client = server.client();
-    let peer = accept_at(&mut server, Level::Three).await;
-    (server, client, peer)
-}
-
 fn acquire(client: &Client) -> JoinHandle<Result<StickyGrant, Error>> {
     tokio::spawn(client.acquire_sticky("k", "me", FOREVER).into_future())
 }
@@ -74,7 +61,7 @@ impl Peer {
     }
 
     async fn stuck(&mut self, stick: Stick, left_ms: u64) {
-        self.say2(Reply2::Sticky {
+        self.say(Reply::Sticky {
             owner: stick.owner,
             token: Token::new(7),
             left_ms,
@@ -84,7 +71,7 @@ impl Peer {
         .await;
     }
 
-    /// Returns the next request, a look-up that changes as little as possible on an old server.
+    /// Returns the next request, which must be a look-up.
     async fn look_up(&mut self) -> Stick {
         let stick = self.stick().await;
         assert_eq!(StickForm::of(stick.short), StickForm::LookUp);
@@ -98,30 +85,30 @@ impl Peer {
     /// Answers a look-up with a token or a refusal, as a server in single mode.
     async fn finds(&mut self, found: Result<u64, Cause>) {
         let Stick { owner, key, .. } = self.look_up().await;
-        self.say2(match found {
-            Ok(token) => Reply2::Sticky {
+        self.say(match found {
+            Ok(token) => Reply::Sticky {
                 owner,
                 token: Token::new(token),
                 left_ms: 1000,
                 durable: false,
                 key,
             },
-            Err(cause) => Reply2::Refused { owner, cause, key },
+            Err(cause) => Reply::Refused { owner, cause, key },
         })
         .await;
     }
 
     /// Expects an `x` with this token, and answers it if `released` is given.
-    async fn unstick(&mut self, expected: Option<u64>, released: Option<bool>) {
+    async fn unstick(&mut self, expected: u64, released: Option<bool>) {
         let Request::Unstick(unstick) = self.after_pings().await else {
             panic!("expected an `x`");
         };
         let Unstick {
             owner, token, key, ..
         } = *unstick;
-        assert_eq!(token, expected.map(Token::new));
+        assert_eq!(token, Some(Token::new(expected)));
         if let Some(released) = released {
-            self.say2(Reply2::Withdrawn {
+            self.say(Reply::Withdrawn {
                 owner,
                 released,
                 key,
@@ -137,7 +124,7 @@ impl Peer {
         };
         assert_eq!(run.step, step);
         if let Some(recorded) = recorded {
-            self.say2(Reply2::Run {
+            self.say(Reply::Run {
                 owner: run.owner,
                 recorded,
                 durable: true,
@@ -166,7 +153,7 @@ async fn a_leader_below_level_3_is_sent_nothing() {
             assert_error!(error, Error::Unsupported, level);
         }
         peer.expect_silence(1000).await;
-        peer.say2(Reply2::Level(Level::Three)).await;
+        peer.say(Reply::Level(Level::Three)).await;
         peer.expect_silence(1).await;
         let _call = acquire(&client);
         peer.named().await;
@@ -187,7 +174,7 @@ async fn a_follower_that_still_offers_level_2_does_not_decide() {
 
 #[tokio::test(start_paused = true)]
 async fn a_convert_that_ended_starts_over_and_the_lease_counts_from_the_request() {
-    let (_server, client, mut peer) = connected3().await;
+    let (_server, client, mut peer) = connected_at(Level::Three).await;
     let call = acquire(&client);
     let first = peer.convert().await;
     peer.refuse(first.owner, &first.key, Cause::Ended).await;
@@ -202,7 +189,7 @@ async fn a_convert_that_ended_starts_over_and_the_lease_counts_from_the_request(
 
 #[tokio::test(start_paused = true)]
 async fn a_convert_that_is_refused_or_cancelled_gives_the_short_grant_back() {
-    let (_server, client, mut peer) = connected3().await;
+    let (_server, client, mut peer) = connected_at(Level::Three).await;
     let call = acquire(&client);
     let convert = peer.convert().await;
     peer.refuse(convert.owner, &convert.key, Cause::Forbidden)
@@ -218,7 +205,7 @@ async fn a_convert_that_is_refused_or_cancelled_gives_the_short_grant_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_convert_whose_first_reply_is_lost_is_not_reported_as_refused() {
-    let (mut server, client, mut peer) = connected3().await;
+    let (mut server, client, mut peer) = connected_at(Level::Three).await;
     let call = acquire(&client);
     let first = peer.convert().await;
     drop(peer);
@@ -232,7 +219,7 @@ async fn a_convert_whose_first_reply_is_lost_is_not_reported_as_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn an_ordinary_limit_is_retried_and_the_sticky_limit_is_not() {
-    let (_server, client, mut peer) = connected3().await;
+    let (_server, client, mut peer) = connected_at(Level::Three).await;
     let call = acquire(&client);
     let first = peer.named().await;
     peer.refuse(first.owner, &first.key, Cause::Limit).await;
@@ -251,13 +238,13 @@ async fn an_ordinary_limit_is_retried_and_the_sticky_limit_is_not() {
 
 #[tokio::test(start_paused = true)]
 async fn a_repeated_release_that_finds_nothing_is_over() {
-    let (mut server, client, mut peer) = connected3().await;
+    let (mut server, client, mut peer) = connected_at(Level::Three).await;
     let call = release(&client, None);
     peer.finds(Ok(7)).await;
-    peer.unstick(Some(7), None).await;
+    peer.unstick(7, None).await;
     drop(peer);
     let mut peer = accept_at(&mut server, Level::Three).await;
-    peer.unstick(Some(7), Some(false)).await;
+    peer.unstick(7, Some(false)).await;
     assert_eq!(call.await.unwrap().unwrap(), (ReleaseOutcome::Over, false));
 }
 
@@ -270,7 +257,7 @@ async fn an_acquire_names_its_limit_and_is_not_retried_after_a_refusal() {
             "maximum hold, which counts from the grant",
         ),
     ] {
-        let (_server, client, mut peer) = connected3().await;
+        let (_server, client, mut peer) = connected_at(Level::Three).await;
         let call = tokio::spawn(
             client
                 .acquire_sticky("k", "me", FOREVER)
@@ -294,7 +281,7 @@ async fn an_acquire_names_its_limit_and_is_not_retried_after_a_refusal() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stricter_acquire_is_refused_definitively_after_a_lost_reply() {
-    let (mut server, client, mut peer) = connected3().await;
+    let (mut server, client, mut peer) = connected_at(Level::Three).await;
     let call = acquire(&client);
     peer.stick().await;
     drop(peer);
@@ -310,22 +297,15 @@ async fn a_release_acts_on_the_answer_to_its_look_up() {
     use ReleaseOutcome::{NotCurrent, Released};
     // The caller's token, the answer, the token in the `x` if one follows, and the result.
     for (given, found, sent, expected) in [
-        (None, Ok(7), Some(Some(7)), (Released, false)),
-        (Some(7), Ok(7), Some(Some(7)), (Released, false)),
+        (None, Ok(7), Some(7), (Released, false)),
+        (Some(7), Ok(7), Some(7), (Released, false)),
         (Some(6), Ok(7), None, (NotCurrent, false)),
         (None, Err(Cause::Ended), None, (NotCurrent, false)),
         (None, Err(Cause::HeldByName), None, (NotCurrent, true)),
-        (None, Err(Cause::Forbidden), Some(None), (Released, false)),
-        (
-            Some(6),
-            Err(Cause::Forbidden),
-            Some(Some(6)),
-            (Released, false),
-        ),
     ] {
         // A look-up changes nothing, so a lost reply to an earlier one makes no difference.
         for is_repeat in [false, true] {
-            let (mut server, client, mut peer) = connected3().await;
+            let (mut server, client, mut peer) = connected_at(Level::Three).await;
             let call = release(&client, given);
             if is_repeat {
                 peer.look_up().await;
@@ -347,28 +327,37 @@ async fn a_release_acts_on_the_answer_to_its_look_up() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_release_whose_look_up_is_forbidden_fails() {
+    let (_server, client, mut peer) = connected_at(Level::Three).await;
+    let call = release(&client, None);
+    peer.finds(Err(Cause::Forbidden)).await;
+    peer.expect_silence(1000).await;
+    assert_error!(call.await.unwrap(), Err(Error::Forbidden));
+}
+
 /// Whichever frame is delayed, it is a look-up or names the token of the old grant.
 #[tokio::test(start_paused = true)]
 async fn a_release_that_gives_up_leaves_no_frame_that_could_end_a_later_grant() {
-    let (_server, client, mut peer) = connected3().await;
+    let (_server, client, mut peer) = connected_at(Level::Three).await;
     let call = release(&client, None);
     peer.look_up().await;
     assert_error!(call.await.unwrap().unwrap_err(), Error::NoLeader);
-    assert_eq!(peer.next2().await, None);
+    assert_eq!(peer.next().await, None);
 
-    let (_server, client, mut peer) = connected3().await;
+    let (_server, client, mut peer) = connected_at(Level::Three).await;
     let (call, started) = (release(&client, None), Instant::now());
     tokio::time::sleep(ms(4000)).await;
     peer.finds(Ok(7)).await;
-    peer.unstick(Some(7), None).await;
+    peer.unstick(7, None).await;
     assert_error!(call.await.unwrap().unwrap_err(), Error::Indeterminate);
     assert_eq!(started.elapsed(), ms(9000), "each step has 5 s");
-    assert_eq!(peer.next2().await, None);
+    assert_eq!(peer.next().await, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn closing_finishes_a_release_and_cancelling_stops_it() {
-    let (_server, client, mut peer) = connected3().await;
+    let (_server, client, mut peer) = connected_at(Level::Three).await;
     let cancelled = release(&client, None);
     let look_up = peer.look_up().await;
     cancelled.abort();
@@ -380,14 +369,14 @@ async fn closing_finishes_a_release_and_cancelling_stops_it() {
     tokio::join!(client.close(), async {
         peer.expect_silence(1000).await;
         peer.stuck(look_up, 1000).await;
-        peer.unstick(Some(7), Some(true)).await;
+        peer.unstick(7, Some(true)).await;
     });
     assert_eq!(call.await.unwrap().unwrap().0, ReleaseOutcome::Released);
 }
 
 #[tokio::test(start_paused = true)]
 async fn work_does_not_start_if_the_lock_was_lost_during_the_begin() {
-    let (_server, client, mut peer) = connected3().await;
+    let (_server, client, mut peer) = connected_at(Level::Three).await;
     // This is the part that the blocking client shares.
     let begin = client.begin_once(Ok("k".parse().unwrap()), Once::id("1").max_hold(ms(1000)));
     let (begun, ()) = tokio::join!(begin, async {
@@ -404,7 +393,7 @@ async fn work_does_not_start_if_the_lock_was_lost_during_the_begin() {
 #[tokio::test(start_paused = true)]
 async fn a_finish_outlasts_a_silent_connection_and_ends_5_s_after_the_lease() {
     for is_answered in [true, false] {
-        let (mut server, client, mut peer) = connected3().await;
+        let (mut server, client, mut peer) = connected_at(Level::Three).await;
         let (call, started) = (tokio::spawn(succeed(client)), Instant::now());
         let Request::Claim(attempt) = peer.after_pings().await else {
             panic!("expected an acquire");
@@ -425,7 +414,7 @@ async fn a_finish_outlasts_a_silent_connection_and_ends_5_s_after_the_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn sticky_locks_and_runs_stay_out_of_the_backlog() {
-    let (mut server, client, mut peer) = connected3().await;
+    let (mut server, client, mut peer) = connected_at(Level::Three).await;
     let sticky = acquire(&client);
     peer.convert().await;
     let waiting = tokio::spawn(succeed(client.clone()));

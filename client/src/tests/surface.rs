@@ -102,8 +102,6 @@ async fn types_are_send_and_sync_and_futures_are_send() {
         let (text, key) = ("k".to_owned(), Key::try_from("k").unwrap());
         client.wait_ready(ms(0)).await?;
         let _ = client.lock(&text, ms(0)).await?.release().await?;
-        #[allow(deprecated, reason = "it must keep working")]
-        let _ = client.campaign(&key, ms(1), ms(0)).await?.resign().await?;
         client.with_lock("k", ms(0), async |_| ()).await?;
         let _ = client.release(text, Token::new(1)).await?;
         let tickets = client.lock_all(["a", "b"], ms(0)).await?;
@@ -112,7 +110,11 @@ async fn types_are_send_and_sync_and_futures_are_send() {
             tickets.lost().await,
             tickets.release().await,
         );
-        let _ = client.elect(&key, "me", ms(1), ms(0)).await?;
+        let _ = client
+            .elect(&key, "me", ms(1), ms(0))
+            .await?
+            .resign()
+            .await?;
         let _ = (client.leader("k").await, client.leaders("k").next().await);
         let _ = client.acquire_sticky("k", "me", ms(1)).await?;
         let _ = client.renew_sticky("k", "me", None).await?;

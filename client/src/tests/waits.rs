@@ -156,7 +156,7 @@ async fn a_wait_in_a_leaders_queue_was_one_for_others_though_the_leader_stopped(
 }
 
 /// Asks as [`ask`] does, and again if the connection is lost.
-fn ask_again(client: &Client, wait_ms: u64) -> JoinHandle<Result<Ticket, Error>> {
+fn retrying(client: &Client, wait_ms: u64) -> JoinHandle<Result<Ticket, Error>> {
     ask_with(client, "k", 1000, move |acquire| {
         acquire.wait(ms(wait_ms)).retry()
     })
@@ -167,7 +167,7 @@ async fn a_call_that_asks_again_survives_its_leader() {
     let ([mut former, mut next], client) = clients();
     let (mut old, mut new) = (former.accept().await, next.accept().await);
     old.say(Reply::Leader(former.address.clone())).await;
-    let call = ask_again(&client, 5000);
+    let call = retrying(&client, 5000);
     let lost = old.acquire().await;
     tokio::time::sleep(ms(900)).await;
     drop((old, former));
@@ -183,7 +183,7 @@ async fn a_call_that_asks_again_survives_its_leader() {
 async fn a_lock_that_the_lost_request_may_hold_is_not_said_to_be_held_by_others() {
     let mut server = Server::alone();
     let client = server.client();
-    let call = ask_again(&client, 2000);
+    let call = retrying(&client, 2000);
     // It is granted, and the leader dies before it says so.
     server.accept().await.acquire().await;
     let mut peer = server.accept().await;
@@ -197,7 +197,7 @@ async fn a_call_that_asks_again_ends_with_its_wait_and_forgets_no_lost_request()
     let mut server = Server::alone();
     let client = server.client();
     let started = Instant::now();
-    let call = ask_again(&client, 2000);
+    let call = retrying(&client, 2000);
     for _ in 0..3 {
         server.accept().await.acquire().await;
     }

@@ -7,9 +7,10 @@ use std::future::Future;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use wire::envelope::decode_request;
 use wire::{
     Acquire, AuthToken, DIGEST_BYTES, Decode, Envelope, Level, Nonce, Release, Reply, Request,
-    Token, decode_request, encode_reply, verify,
+    Token, encode_reply, verify,
 };
 
 /// The time limit for all that must happen.
@@ -24,7 +25,7 @@ pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
 pub(crate) struct Peer<S> {
     stream: S,
     buffer: Vec<u8>,
-    offered: Option<Level>,
+    offered: Level,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
@@ -35,53 +36,48 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         peer
     }
 
-    /// Expects a hello and answers it.
-    pub(crate) async fn offer(&mut self, level: Level) {
-        assert_eq!(self.request2().await, wire::Request::Hello);
-        self.say2(wire::Reply::Level(level)).await;
-        self.offered = Some(level);
+    pub(crate) async fn expect_hello(&mut self) {
+        let hello = soon("the hello", self.next_at(Level::Two)).await;
+        assert_eq!(hello.map(|hello| hello.message), Some(Request::Hello));
     }
 
-    /// Returns the next request of either level. It answers a repeated hello itself.
-    pub(crate) async fn request2(&mut self) -> wire::Request {
-        let request = soon("a request", self.next2()).await;
+    /// Expects a hello and answers it.
+    pub(crate) async fn offer(&mut self, level: Level) {
+        self.expect_hello().await;
+        self.say(Reply::Level(level)).await;
+    }
+
+    /// Returns the next request, which the offered level must allow. It answers a repeated hello itself.
+    pub(crate) async fn request(&mut self) -> Request {
+        let request = soon("a request", self.next()).await;
         request.expect("the client closed the connection")
     }
 
     /// Does the same without a time limit. Returns `None` at the end of the stream.
-    pub(crate) async fn next2(&mut self) -> Option<wire::Request> {
+    pub(crate) async fn next(&mut self) -> Option<Request> {
         loop {
-            let request = self.next_at(wire::Level::Three).await?.message;
-            match (request, self.offered) {
-                (wire::Request::Hello, Some(level)) => {
-                    self.say2(wire::Reply::Level(level)).await;
-                }
-                (request, _) => return Some(request),
+            match self.next_at(self.offered).await?.message {
+                Request::Hello => self.say(Reply::Level(self.offered)).await,
+                request => return Some(request),
             }
         }
     }
 
     /// Returns the very next request, as a server of this level decodes it.
-    pub(crate) async fn next_at(&mut self, level: wire::Level) -> Option<Envelope<wire::Request>> {
+    pub(crate) async fn next_at(&mut self, level: Level) -> Option<Envelope<Request>> {
         loop {
-            match wire::envelope::decode_request(&self.buffer, level) {
-                wire::Decode::Complete(request, consumed) => {
+            match decode_request(&self.buffer, level) {
+                Decode::Complete(request, consumed) => {
                     self.buffer.drain(..consumed);
                     return Some(request);
                 }
-                wire::Decode::Incomplete(_) => {}
-                wire::Decode::Refused(reason) => panic!("the client sent {reason}"),
+                Decode::Incomplete(_) => {}
+                Decode::Refused(reason) => panic!("the client sent {reason}"),
             }
             if self.stream.read_buf(&mut self.buffer).await.unwrap_or(0) == 0 {
                 return None;
             }
         }
-    }
-
-    pub(crate) async fn say2(&mut self, reply: wire::Reply) {
-        let mut bytes = Vec::new();
-        wire::encode_reply(&reply, &mut bytes);
-        self.raw(&bytes).await;
     }
 
     /// Challenges the client and checks its digest.
@@ -100,29 +96,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         Self {
             stream,
             buffer: Vec::new(),
-            offered: None,
-        }
-    }
-
-    pub(crate) async fn request(&mut self) -> Request {
-        let request = soon("a request", self.next()).await;
-        request.expect("the client closed the connection")
-    }
-
-    /// Returns the next request, or `None` at the end of the stream.
-    pub(crate) async fn next(&mut self) -> Option<Request> {
-        loop {
-            match decode_request(&self.buffer, Level::One) {
-                Decode::Complete(request, consumed) => {
-                    self.buffer.drain(..consumed);
-                    return Some(request);
-                }
-                Decode::Incomplete(_) => {}
-                Decode::Refused(reason) => panic!("the client sent {reason}"),
-            }
-            if self.stream.read_buf(&mut self.buffer).await.unwrap_or(0) == 0 {
-                return None;
-            }
+            offered: Level::One,
         }
     }
 
@@ -157,6 +131,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     pub(crate) async fn say(&mut self, reply: Reply) {
+        if let Reply::Level(level) = reply {
+            self.offered = level;
+        }
         self.raw(&bytes_of(&reply)).await;
     }
 

@@ -45,15 +45,13 @@ fn calls_block_and_releases_go_on_in_the_background() {
 }
 
 #[test]
-#[allow(deprecated, reason = "the deprecated names must keep working")]
-fn work_permits_and_leadership_block_too() {
+fn work_under_a_lock_blocks_too() {
     let runtime = Runtime::new().unwrap();
     let (listener, address) = runtime.block_on(listener());
     let server = runtime.spawn(async move {
         let mut peer = Peer::handshake(listener.accept().await.unwrap().0).await;
-        for (token, key) in [(1, "k"), (2, "k#1"), (3, "k")] {
+        for token in [1, 2] {
             let acquire = peer.acquire().await;
-            assert_eq!(acquire.key.as_str(), key);
             peer.grant(token, &acquire).await;
             let release = peer.release().await;
             match token {
@@ -68,13 +66,8 @@ fn work_permits_and_leadership_block_too() {
     let budget = Duration::ZERO;
     let token = client.with_lock("k", budget, |ticket| ticket.token());
     assert_eq!(token.unwrap(), Token::new(1));
-    let lost = client.semaphore("k", 1, budget).run(|_| ());
+    let lost = client.lock("k", budget).run(|_| ());
     assert!(matches!(lost, Err(Error::LockLost)), "{lost:?}");
-    let leadership = client
-        .campaign("k", Duration::from_secs(60), budget)
-        .unwrap();
-    assert!(!leadership.is_lost());
-    assert_eq!(leadership.resign().unwrap(), ReleaseOutcome::Released);
     runtime.block_on(server).unwrap();
 }
 

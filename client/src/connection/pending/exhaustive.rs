@@ -160,11 +160,12 @@ impl Trial {
         let mut table = PendingRequests::new(
             background.clone(),
             Clock::Paused(now),
-            LegacySettings::default(),
+            true,
             round_trip,
             now,
         );
-        table.legacy.settle(level);
+        table.negotiation.offered(level);
+        table.negotiation.declined();
         let withdrawals = Arc::<Withdrawals>::default();
         let claims = [false, true].map(|retries| {
             let terms = ClaimTerms {

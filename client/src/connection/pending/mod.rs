@@ -4,7 +4,7 @@
 //!
 //! Four rules hold here:
 //!
-//! - Only releases by token are written before the server's level is known ([`Adapter`]).
+//! - Only releases by token are written before the server's level is known ([`Negotiation`]).
 //! - An acquire counts as sent from the moment at which its frame is made, just before it is
 //!   written. When the connection ends, a frame of which the socket took no byte counts as unsent
 //!   after all. The rest is decided by the table in [`call::state`](crate::call::state).
@@ -40,7 +40,8 @@ use crate::call::request::{BackgroundRelease, Call, Grant, ReleaseOutcome, SentF
 use crate::call::state::{AcquireAction, AcquireEvent, AcquireState, react};
 use crate::clock::{Clock, ClockReading, LeaseValidity};
 use crate::error::DisconnectReason;
-use crate::legacy::{Adapter, LegacySettings, Placement};
+use crate::level1::{PROBE_KEY, Probes};
+use crate::negotiation::{Negotiation, Placement};
 use crate::{Error, logging};
 
 /// The number of ended calls whose place in the queue may be left over, besides one for each call
@@ -68,7 +69,8 @@ enum UnwrittenRequest {
 pub(crate) struct PendingRequests {
     releaser: Arc<dyn BackgroundRelease>,
     clock: Clock,
-    legacy: Adapter,
+    negotiation: Negotiation,
+    probes: Probes,
     heartbeat: Heartbeat,
     liveness: Liveness,
     keep_alive: KeepAlive,
@@ -89,14 +91,15 @@ impl PendingRequests {
     pub(crate) fn new(
         releaser: Arc<dyn BackgroundRelease>,
         clock: Clock,
-        legacy: LegacySettings,
+        probing: bool,
         round_trip: Duration,
         now: Instant,
     ) -> Self {
         Self {
             releaser,
             clock,
-            legacy: Adapter::new(legacy, now),
+            negotiation: Negotiation::default(),
+            probes: Probes::new(probing, now),
             heartbeat: Heartbeat::default(),
             liveness: Liveness::default(),
             keep_alive: KeepAlive::default(),
@@ -112,13 +115,13 @@ impl PendingRequests {
 
     /// Asks for the server's level. Otherwise the first call that needs to know it does.
     pub(crate) fn greet(&mut self, now: Instant) {
-        self.legacy
+        self.negotiation
             .greet(asker(&mut self.releases, &mut self.queue, now));
     }
 
     /// Returns whether the hello has no answer.
     pub(crate) fn is_greeting(&self) -> bool {
-        self.legacy.is_greeting()
+        self.negotiation.is_greeting()
     }
 
     /// Adds a call.
@@ -126,7 +129,7 @@ impl PendingRequests {
         let unwritten = match call {
             Call::Acquire(call) => {
                 if !self.acquires.has_callers() {
-                    self.legacy.restart_timer(now);
+                    self.probes.restart_timer(now);
                 }
                 let owner = call.owner;
                 self.acquires.insert(call);
@@ -157,7 +160,7 @@ impl PendingRequests {
             UnwrittenRequest::Repeatable(owner) => self.repeatables.needed_level(owner),
         };
         let ask = asker(&mut self.releases, &mut self.queue, now);
-        match self.legacy.place(needed, ask) {
+        match self.negotiation.place(needed, ask) {
             Placement::Send => self.queue.push_back(unwritten),
             Placement::Hold => self.held.push_back(unwritten),
             Placement::Unsupported => self.fail_unsupported(&unwritten),
@@ -258,7 +261,7 @@ impl PendingRequests {
 
     /// Returns whether there is anything to write at `now`.
     pub(crate) fn has_output(&self, now: Instant) -> bool {
-        let timers = [self.next_legacy_tick(), self.next_ping()];
+        let timers = [self.next_probe(), self.next_ping()];
         !self.queue.is_empty()
             || self.liveness.is_probe_due()
             || self.keep_alive.is_due()
@@ -274,10 +277,9 @@ impl PendingRequests {
         offset: u64,
         now: Instant,
     ) {
-        if self.next_legacy_tick().is_some_and(|due| due <= now) {
+        if self.next_probe().is_some_and(|due| due <= now) {
             self.remove_leftovers();
-            self.legacy
-                .tick(asker(&mut self.releases, &mut self.queue, now));
+            asker(&mut self.releases, &mut self.queue, now)(PROBE_KEY);
         }
         let at = self.clock.now();
         while out.len() < bytes_max {
@@ -290,20 +292,22 @@ impl PendingRequests {
             };
             match self.queue.pop_front() {
                 Some(UnwrittenRequest::Acquire(owner)) => {
-                    self.acquires.encode(owner, out, now, sent, &self.legacy);
-                    if self.legacy.sends_claims() {
+                    self.acquires
+                        .encode(owner, out, now, sent, &self.negotiation);
+                    if self.negotiation.has_claims() {
                         self.liveness.start(now);
                     }
                 }
                 Some(UnwrittenRequest::Repeatable(owner)) => {
-                    self.repeatables.encode(owner, out, now, sent, &self.legacy);
+                    self.repeatables
+                        .encode(owner, out, now, sent, &self.negotiation);
                     if self.repeatables.is_watch(owner) {
                         self.liveness.start(now);
                     }
                 }
                 Some(UnwrittenRequest::Release(number)) => {
                     if self.releases.encode(number, out, sent) {
-                        self.legacy.restart_timer(now);
+                        self.probes.restart_timer(now);
                     }
                 }
                 None => break,
@@ -321,11 +325,12 @@ impl PendingRequests {
             .filter(|_| self.acquires.len() > 0)
     }
 
-    /// Returns the time at which the adapter has something to write, if it does.
-    fn next_legacy_tick(&self) -> Option<Instant> {
+    /// Returns the time of the next probe of level 1, if one is needed.
+    fn next_probe(&self) -> Option<Instant> {
         let only_waits = self.releases.len() == 0 && self.acquires.has_callers();
-        let due = self.legacy.next_tick(self.acquires.has_unclaimed());
-        due.filter(|_| only_waits)
+        // An acquire may have been sent before the level rose.
+        let has_unclaimed = self.acquires.has_unclaimed() || !self.negotiation.has_claims();
+        self.probes.next().filter(|_| only_waits && has_unclaimed)
     }
 
     /// Returns the time after `now` at which there is something to do without a new event.
@@ -333,11 +338,11 @@ impl PendingRequests {
         let acquire = self.acquires.next_deadline();
         let release = self.releases.next_deadline();
         // If the time of these two has come, they wait for the socket.
-        let legacy = self.next_legacy_tick().filter(|due| *due > now);
+        let probe = self.next_probe().filter(|due| *due > now);
         let ping = self.next_ping().filter(|due| *due > now);
         let repeatable = self.repeatables.next_deadline();
         let liveness = self.liveness.next_tick();
-        [acquire, release, repeatable, legacy, ping, liveness]
+        [acquire, release, repeatable, probe, ping, liveness]
             .into_iter()
             .flatten()
             .chain(self.keep_alive.next_tick())
@@ -353,7 +358,7 @@ impl PendingRequests {
         let ticked = ticked.and_then(|()| self.releases.tick(now));
         let ticked = ticked.and_then(|()| self.repeatables.tick(now));
         // A hello that was dropped unsent will never be answered.
-        let ticked = ticked.and_then(|()| match self.legacy.awaited() {
+        let ticked = ticked.and_then(|()| match self.negotiation.awaited() {
             Some(number) if !self.releases.contains(number) => Err(DisconnectReason::Lost),
             _ => Ok(()),
         });
@@ -378,7 +383,10 @@ impl PendingRequests {
         now: Instant,
     ) -> Result<NodeNews, DisconnectReason> {
         let reply = reply.into();
-        let attributes = self.legacy.has_attributes().then_some(reply.attributes);
+        let attributes = self
+            .negotiation
+            .has_attributes()
+            .then_some(reply.attributes);
         let reply = reply.message;
         match reply {
             Reply::Granted { token, owner, key } => self.granted(token, owner, key, None, None)?,
@@ -441,7 +449,7 @@ impl PendingRequests {
                 let _ = self
                     .releases
                     .answer(Token::new(0), &hello, ReleaseOutcome::NotCurrent);
-                self.legacy.offered(level);
+                self.negotiation.offered(level);
                 self.heartbeat.offered(level);
                 self.negotiated(now);
                 return Ok(NodeNews::Nothing);
@@ -457,9 +465,9 @@ impl PendingRequests {
             }
             Reply::NotCurrent { token, key } => {
                 self.release_answered(token, &key, ReleaseOutcome::NotCurrent)?;
-                let awaited = self.legacy.awaited();
+                let awaited = self.negotiation.awaited();
                 if awaited.is_some_and(|number| !self.releases.contains(number)) {
-                    self.legacy.declined();
+                    self.negotiation.declined();
                     self.negotiated(now);
                 }
             }
@@ -516,7 +524,7 @@ impl PendingRequests {
         };
         let since = match is_claimed {
             true => sent.at,
-            false => self.legacy.lease_start(sent.at),
+            false => self.probes.lease_start(sent.at),
         };
         // The lease cannot have begun after its grant arrived, whatever the server says.
         let waited = waited.map(|waited| waited.min(self.clock.now().since(sent.at)));
@@ -564,7 +572,7 @@ impl PendingRequests {
         outcome: ReleaseOutcome,
     ) -> Result<(), DisconnectReason> {
         let sent = self.releases.answer(token, key, outcome)?;
-        self.legacy.release_answered(sent.at);
+        self.probes.release_answered(sent.at);
         self.note_answer(sent);
         Ok(())
     }
@@ -595,7 +603,7 @@ impl PendingRequests {
     }
 }
 
-/// Returns the function with which the [`Adapter`] queues a release of token 0.
+/// Returns a function that queues a release of token 0.
 fn asker(
     releases: &mut PendingReleases,
     queue: &mut VecDeque<UnwrittenRequest>,
@@ -639,7 +647,7 @@ mod tests {
         let mut pending = PendingRequests::new(
             Arc::new(NoReleases),
             Clock::System,
-            LegacySettings::default(),
+            true,
             Duration::ZERO,
             now,
         );

@@ -94,7 +94,9 @@ impl PendingReleases {
     /// Adds a release of token 0, which changes nothing, and returns its number.
     pub(super) fn insert_no_op(&mut self, key: &str, now: Instant) -> u64 {
         self.insert_entry(PendingRelease {
-            key: key.parse().expect("the adapter's keys are valid"),
+            key: key
+                .parse()
+                .expect("the keys of the hello and the probe are valid"),
             token: Token::new(0),
             claim: None,
             deadline: now + RELEASE_TIMEOUT,

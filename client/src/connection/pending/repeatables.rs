@@ -20,7 +20,7 @@ use crate::call::request::{
 };
 use crate::clock::{Clock, LeaseValidity};
 use crate::error::DisconnectReason;
-use crate::legacy::Adapter;
+use crate::negotiation::Negotiation;
 
 struct PendingRepeatable {
     key: Key,
@@ -132,7 +132,7 @@ impl PendingRepeatables {
         out: &mut Vec<u8>,
         now: Instant,
         frame: SentFrame,
-        legacy: &Adapter,
+        negotiation: &Negotiation,
     ) {
         let Some(mut entry) = self.remove(owner) else {
             return;
@@ -179,7 +179,7 @@ impl PendingRepeatables {
                 ref attributes,
                 ..
             } => {
-                if legacy.has_attributes() {
+                if negotiation.has_attributes() {
                     out.extend_from_slice(attributes.frames().as_bytes());
                 }
                 patience = Some(RELEASE_TIMEOUT);
