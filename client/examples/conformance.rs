@@ -11,8 +11,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use ticketing_client::{
-    Acquire, Client, ClientBuilder, Error, FOREVER, Holder, Once, OnceOutcome, ReleaseOutcome,
-    Ticket, Token,
+    Acquire, Client, ClientBuilder, DEFAULT_LEASE, Error, FOREVER, Holder, Once, OnceOutcome,
+    ReleaseOutcome, Ticket, Token,
 };
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::task::JoinSet;
@@ -44,6 +44,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 tokio::spawn(sticky(client, name, instruction, orders))
             }
             "once" => tokio::spawn(once(client, name, instruction, orders)),
+            "block" => tokio::spawn(block(client, name, instruction, orders)),
+            "elect" => tokio::spawn(elect(client, name, instruction, orders)),
+            "close" => {
+                tokio::spawn(async move { client.close().await });
+                continue;
+            }
             _ => {
                 // A call that has ended by itself needs no more instructions.
                 let send = |call: &mpsc::UnboundedSender<_>| call.send(instruction["do"].clone());
@@ -96,10 +102,7 @@ async fn acquire(client: Client, call: String, instruction: Value, mut orders: O
             return report_error(&client, &call, &failure.error);
         }
     };
-    let mut granted = remaining(ticket.remaining());
-    granted["token"] = ticket.token().to_string().into();
-    granted["slot"] = ticket.slot().into();
-    report(&call, "granted", granted);
+    report_ticket(&call, &ticket);
     let (mut renewals, mut is_lost) = (JoinSet::new(), false);
     loop {
         tokio::select! {
@@ -120,6 +123,58 @@ async fn acquire(client: Client, call: String, instruction: Value, mut orders: O
     renewals.shutdown().await;
     let ticket = Arc::into_inner(ticket).expect("the renewals have ended");
     report_release(&client, &call, ticket.release().await);
+}
+
+fn report_ticket(call: &str, ticket: &Ticket) {
+    let mut granted = remaining(ticket.remaining());
+    granted["token"] = ticket.token().to_string().into();
+    granted["slot"] = ticket.slot().into();
+    report(call, "granted", granted);
+}
+
+/// Stays in the scoped form until it is told to leave, or the lock is lost.
+async fn block(client: Client, call: String, instruction: Value, mut orders: Orders) {
+    let seconds = |name: &str| instruction[name].as_u64().map(Duration::from_secs);
+    let lease = seconds("lease_s");
+    let budget = seconds("work_budget_s").unwrap_or(lease.unwrap_or(DEFAULT_LEASE) / 3);
+    let request = client.lock(instruction["key"].as_str().expect("a key"), budget);
+    let mut request = request.wait(seconds("wait_s").expect("a wait"));
+    if let Some(lease) = lease {
+        request = request.lease(lease);
+    }
+    if instruction["renew"] == true {
+        request = request.renew();
+    }
+    let work = async |ticket: &Ticket| {
+        report_ticket(&call, ticket);
+        orders.recv().await;
+    };
+    match request.run(work).await {
+        Ok(()) => report(&call, "released", json!({})),
+        Err(error) => report_error(&client, &call, &error),
+    }
+}
+
+/// Leads until it is told to resign. Its work, in another task, waits for the lost signal.
+async fn elect(client: Client, call: String, instruction: Value, mut orders: Orders) {
+    let key = instruction["key"].as_str().expect("a key");
+    let lease = Duration::from_secs(instruction["lease_s"].as_u64().expect("a lease"));
+    let leadership = match client.elect(key, "adapter", lease, Duration::ZERO).await {
+        Ok(leadership) => leadership,
+        Err(error) => return report_error(&client, &call, &error),
+    };
+    // A leadership does not tell what is left of its lease.
+    let mut granted = remaining(Duration::ZERO);
+    granted["token"] = leadership.token().to_string().into();
+    report(&call, "granted", granted);
+    let (lost, name) = (leadership.lost(), call.clone());
+    tokio::spawn(async move {
+        lost.await;
+        report(&name, "lost", json!({}));
+    });
+    if orders.recv().await.is_some() {
+        report_release(&client, &call, leadership.resign().await);
+    }
 }
 
 async fn renew(call: String, ticket: Arc<Ticket>) {
@@ -252,6 +307,9 @@ async fn once(client: Client, call: String, instruction: Value, mut orders: Orde
         report(&call, "working", json!({}));
         if instruction["until_stopped"] == true {
             ticket.lost().await;
+        }
+        if let Some(seconds) = instruction["work_s"].as_u64() {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
         }
         (instruction["fail"] != true).then_some(()).ok_or(None)
     };

@@ -89,14 +89,14 @@ pub enum Error {
         max: Duration,
     },
     /// An argument other than a duration is invalid; the text says which and why. Nothing was sent,
-    /// unless only a server can check the argument, as with a schedule.
+    /// unless only a server can tell: a bad schedule, or a single server among several addresses.
     #[error("{0}")]
     InvalidInput(String),
     /// No server accepts the auth token.
     #[error("the auth token was refused")]
     Auth,
     /// The lock was lost before the work under it was done, so the work was cancelled. Work that
-    /// can outlast its lease needs [`renew`](crate::Acquire::renew).
+    /// can outlast a lease of its own choice needs [`renew`](crate::Acquire::renew).
     /// [`is_lock_lost`](Self::is_lock_lost) covers this and [`Error::LockLost`].
     #[error("{LEASE_OVER} (it was not renewed, or could not be)")]
     LeaseOver,

@@ -53,6 +53,7 @@
 //! does until its upgrade is complete. With one:
 //!
 //! - Renewal, shared locks, several keys and watches fail with [`Error::Unsupported`].
+//! - [`Client::with_lock`] and [`Acquire::run`] get a plain lease, unless they ask for renewal.
 //! - Labels are dropped, and a ticket has no [claim](Ticket::claim).
 //! - [`Error::Busy`] has no cause and may also mean [`Error::Forbidden`], so it is not retried.
 //! - A grant whose reply was lost stays until its lease expires. A call that retries after such a

@@ -62,7 +62,8 @@ pub(super) struct LockRequest {
     keys: Result<Vec<Key>, String>,
     budget: Duration,
     wait: Duration,
-    pub(super) lease: Duration,
+    /// `None` unless the caller has chosen one.
+    pub(super) lease: Option<Duration>,
     await_answer: bool,
     retries: bool,
     /// True for the lock of [`Client::once`](crate::Client::once).
@@ -78,10 +79,19 @@ pub(super) struct LockRequest {
     permits: usize,
     is_urgent: bool,
     announces_wait: bool,
-    pub(super) renew: bool,
+    pub(super) renewal: Renewal,
     max_hold: Option<Duration>,
     /// `None` unless the caller has chosen one.
     loss_policy: Option<LossPolicy>,
+}
+
+/// Whether the tickets of a request renew automatically.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Renewal {
+    Off,
+    /// The caller did not ask for it, so a server at level 1 may grant a plain lease.
+    IfSupported,
+    Required,
 }
 
 // Not derived, which would require `Held: Clone`.
@@ -111,7 +121,7 @@ impl<Held> Acquire<Held> {
             keys,
             budget,
             wait: DEFAULT_WAIT,
-            lease: DEFAULT_LEASE,
+            lease: None,
             await_answer: false,
             retries: false,
             is_run: false,
@@ -123,7 +133,7 @@ impl<Held> Acquire<Held> {
             permits: 1,
             is_urgent: false,
             announces_wait: false,
-            renew: false,
+            renewal: Renewal::Off,
             max_hold: None,
             loss_policy: None,
         };
@@ -141,9 +151,10 @@ impl<Held> Acquire<Held> {
         self
     }
 
-    /// Sets how long the grant lasts without a renewal: 1 to 250 s, fractions rounded up.
+    /// Sets how long the grant lasts without a renewal: 1 to 250 s, fractions rounded up. Without
+    /// [`renew`](Self::renew), it is then also the time limit of [`run`](Acquire::run).
     pub fn lease(mut self, lease: Duration) -> Self {
-        self.request.lease = lease;
+        self.request.lease = Some(lease);
         self
     }
 
@@ -222,7 +233,7 @@ impl<Held> Acquire<Held> {
     /// # Ok(()) }
     /// ```
     pub fn renew(mut self) -> Self {
-        self.request.renew = true;
+        self.request.renewal = Renewal::Required;
         self
     }
 
@@ -234,7 +245,7 @@ impl<Held> Acquire<Held> {
     /// caller has had it for one work budget. The same applies to the identity's maximum hold.
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.request.max_hold = Some(max_hold);
-        self.request.renew = true;
+        self.request.renewal = Renewal::Required;
         self
     }
 
@@ -287,6 +298,23 @@ impl<Held> Acquire<Held> {
         self.request.announces_wait = true;
         self
     }
+
+    /// Renews as [`renew`](Self::renew) does, but takes a plain lease at level 1. Call it after the
+    /// other options for renewal. For the command line, and no part of the public API.
+    #[doc(hidden)]
+    pub fn renew_if_supported(mut self) -> Self {
+        self.request.renewal = Renewal::IfSupported;
+        self
+    }
+
+    /// Applies the default for a lock that lasts as long as a closure: it renews, unless the caller
+    /// has chosen a lease.
+    pub(crate) fn scoped(self) -> Self {
+        match (self.request.lease, self.request.renewal) {
+            (None, Renewal::Off) => self.renew_if_supported(),
+            _ => self,
+        }
+    }
 }
 
 impl Acquire {
@@ -300,6 +328,9 @@ impl Acquire {
     }
 
     /// Asks for the lock, does `work` under it, and releases it.
+    ///
+    /// The lock [renews](Self::renew) while the work lasts, unless the request has a
+    /// [`lease`](Self::lease) or the server is [old](crate#older-servers).
     ///
     /// The work is cancelled (its future is dropped) when the lock is [lost](Ticket::lost).
     /// So it never outlasts the lease, unless it blocks its thread. What it has done by
@@ -315,7 +346,7 @@ impl Acquire {
     ///
     /// A release that fails after work within the lease is no error: the lease ends the grant.
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Ticket) -> T) -> Result<T, Error> {
-        let ticket = self.request.send().await?;
+        let ticket = self.scoped().request.send().await?;
         let over = ticket.lease_over();
         let done = tokio::select! {
             biased;
@@ -343,7 +374,7 @@ impl Acquire<TicketSet> {
     ///
     /// Those of [`Acquire::run`].
     pub async fn run<T>(self, work: impl AsyncFnOnce(&TicketSet) -> T) -> Result<T, Error> {
-        let tickets = self.request.send_all().await?;
+        let tickets = self.scoped().request.send_all().await?;
         let done = tokio::select! {
             biased;
             _ = tickets.lost() => return Err(Error::LeaseOver),
@@ -447,33 +478,35 @@ impl LockRequest {
 
     /// Sets the lost signal and the renewals of a ticket that the caller is about to get.
     fn hand_over(&self, ticket: &mut Ticket, checked: &CheckedAcquire) {
-        if self.renew || self.loss_policy.is_some() {
-            ticket.set_loss_policy(self.loss_policy(checked), self.budget);
+        let renews = self.renewal != Renewal::Off && ticket.claim().is_some();
+        if renews || self.loss_policy.is_some() {
+            ticket.set_loss_policy(self.loss_policy(checked, renews), self.budget);
         }
-        match self.renew {
+        match renews {
             true => self.keep_renewed(ticket, checked),
             false => ticket.stop_renewing(),
         }
     }
 
     fn keep_renewed(&self, ticket: &mut Ticket, checked: &CheckedAcquire) {
-        let notice = self.loss_policy(checked).notice();
+        let notice = self
+            .loss_policy(checked, self.renewal != Renewal::Off)
+            .notice();
         let lease = Duration::from_nanos(checked.lease.nanos());
         // A budget above the notice counts, too: its holder may rely on that much being left.
         let interval = interval(lease, self.budget.max(notice));
         ticket.keep_renewed(interval, self.permits == 1);
     }
 
-    fn loss_policy(&self, checked: &CheckedAcquire) -> LossPolicy {
+    fn loss_policy(&self, checked: &CheckedAcquire, renews: bool) -> LossPolicy {
         let lease = Duration::from_nanos(checked.lease.nanos());
         // At most half, so that a budget which is close to the lease leaves time to renew.
         let half = self.max_hold.map_or(lease, |hold| hold.min(lease)) / 2;
-        let notice = if self.renew {
-            self.budget.min(half)
-        } else {
-            Duration::ZERO
-        };
-        self.loss_policy.unwrap_or(LossPolicy::Notice(notice))
+        match (self.loss_policy, renews) {
+            (Some(policy @ LossPolicy::Notice(_)), _) | (Some(policy), true) => policy,
+            (None, true) => LossPolicy::Notice(self.budget.min(half)),
+            (_, false) => LossPolicy::Notice(Duration::ZERO),
+        }
     }
 
     pub(super) fn check(&self) -> Result<(&[Key], CheckedAcquire), Error> {
@@ -484,7 +517,7 @@ impl LockRequest {
             true if self.wait > FRAME_WAIT_MAX => self.wait.min(LONG_TIME),
             _ => Duration::from_secs(seconds(self.wait, "wait", 0, u8::MAX)?.into()),
         };
-        let lease = check_lease(self.lease)?;
+        let lease = check_lease(self.lease.unwrap_or(DEFAULT_LEASE))?;
         let budget_seconds = seconds(self.budget, "work budget", 0, LEASE_SECONDS_MAX)?;
         let is_hold_too_short = |hold: Duration| hold.is_zero() || hold < self.budget;
         let is_notice_too_long = matches!(
@@ -499,7 +532,8 @@ impl LockRequest {
         }
         let limit = self.limit()?;
         let label = Label::try_from(self.label.as_deref().unwrap_or_default());
-        let needs_claim = self.renew || limit != Limit::EXCLUSIVE || keys.len() > 1;
+        let needs_claim =
+            self.renewal == Renewal::Required || limit != Limit::EXCLUSIVE || keys.len() > 1;
         let has_backlog = self.retries && self.holder.is_none() && !self.is_run;
         let terms = ClaimTerms {
             limit,

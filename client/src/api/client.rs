@@ -35,6 +35,9 @@ pub const ADDRESSES_MAX: usize = 16;
 /// The most addresses of leaders that a client keeps beside the configured ones.
 const FOLLOWED_MAX: usize = 8;
 
+/// Where `ticketing dev` listens.
+pub(super) const DEV_ADDRESSES: [&str; 3] = ["127.0.0.1:5225", "127.0.0.1:5226", "127.0.0.1:5227"];
+
 /// A client of one server or cluster. It is cheap to clone. When the last clone and the last ticket
 /// are dropped, it finishes the releases under way and closes its connections.
 #[derive(Clone)]
@@ -57,6 +60,9 @@ impl ClientBuilder {
     /// Sets the addresses of the nodes: 1 to [`ADDRESSES_MAX`], each as `host:port` and spelled as
     /// in the cluster's own configuration. No other address is dialled without
     /// [`follow_leader`](Self::follow_leader). A name is resolved again for each dial.
+    ///
+    /// Several addresses must be those of a cluster. If a single server answers an acquire at one
+    /// of them, the call fails with [`Error::InvalidInput`].
     pub fn addresses(mut self, addresses: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.addresses = addresses.into_iter().map(Into::into).collect();
         self
@@ -211,6 +217,11 @@ impl ClientBuilder {
         // A certificate proves that the announced address belongs to the cluster.
         let follows = self.follow_leader.unwrap_or(transport.is_verified());
         let followed_max = if follows { FOLLOWED_MAX } else { 0 };
+        // The default list also serves a developer who starts one single server.
+        let is_default = count == DEV_ADDRESSES.len()
+            && addresses
+                .iter()
+                .all(|address| DEV_ADDRESSES.contains(&address.as_str()));
         let settings = ClientSettings {
             dialer: Dialer {
                 transport,
@@ -222,6 +233,7 @@ impl ClientBuilder {
             },
             followed_max,
             probing: self.probing,
+            requires_cluster: count > 1 && !is_default,
             acquires_max: self.acquires_max,
             clock,
             random,
@@ -259,7 +271,7 @@ impl Client {
     /// `budget` is the longest time that the work under the lock takes: 0 s to the lease. It is the
     /// sum of the critical work, the longest pause to be expected in it, and its commit or
     /// rollback. If less than that is left of the lease when the grant arrives, the grant is
-    /// released.
+    /// released. For a lock that [renews](Acquire::renew), it is the time that the work needs to stop.
     ///
     /// # Examples
     ///
@@ -324,7 +336,7 @@ impl Client {
         self.lock(key, budget).wait(Duration::ZERO)
     }
 
-    /// Does `work` under the lock `key`, with the default wait and lease. See [`Acquire::run`].
+    /// Does `work` under the lock `key`, which renews meanwhile. See [`Acquire::run`].
     ///
     /// # Errors
     ///
@@ -443,7 +455,8 @@ impl Client {
             claim,
             lease,
         };
-        let renewed = grant.request(self.dispatcher(), lease, Duration::ZERO, RELEASE_TIMEOUT);
+        let (dispatcher, permit) = (self.dispatcher(), self.0.limits.admit_renewal()?);
+        let renewed = grant.request(dispatcher, lease, Duration::ZERO, RELEASE_TIMEOUT, permit);
         Ok(renewed.await?.remaining())
     }
 
@@ -537,9 +550,12 @@ impl Client {
     /// [`Error::Indeterminate`]. Releases and withdrawals are finished, over new connections if
     /// necessary. Then the connections are closed. Renewals stop, so locks that are still held end
     /// with their leases.
+    ///
+    /// A job that is running under [`once`](Self::once) keeps its lock and records its end. This
+    /// does not wait for it, and the connections stay open until the last such job has ended.
     pub async fn close(&self) {
         self.dispatcher().close();
-        self.dispatcher().tasks_ended().await;
+        self.dispatcher().close_ended().await;
     }
 
     pub(crate) fn dispatcher(&self) -> &Dispatcher {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wire::{Holder, Token};
 
-use crate::clock::timeout_at;
+use crate::call::carrier::Carrier as _;
 use crate::connection::dispatcher::Dispatcher;
 use crate::{Acquire, Error, Loss, ReleaseOutcome, Ticket, Watch};
 
@@ -38,7 +38,11 @@ impl Leadership {
         loop {
             let next = Instant::now() + CAMPAIGN_INTERVAL;
             match request.clone().notice(notice).await_answer().await {
-                Ok(ticket) => return Ok(Self { ticket }),
+                Ok(ticket) => {
+                    // The work may run in another task than the one that resigns.
+                    ticket.held.signal_release();
+                    return Ok(Self { ticket });
+                }
                 Err(
                     Error::Timeout
                     | Error::Busy
@@ -50,7 +54,7 @@ impl Leadership {
                 ) => {}
                 Err(error) => return Err(error),
             }
-            timeout_at(&dispatcher.settings.runtime, next, dispatcher.closed()).await;
+            dispatcher.pause_until(next).await;
         }
     }
 
@@ -70,13 +74,13 @@ impl Leadership {
         self.ticket.loss()
     }
 
-    /// Returns a future that ends when [`is_lost`](Self::is_lost) becomes true. It needs no server
-    /// for that. Otherwise it is like [`Ticket::lease_over`].
+    /// Returns a future that ends when [`is_lost`](Self::is_lost) becomes true, or when this
+    /// resigns or is dropped. It needs no server for that, and can move to another task.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         self.ticket.lease_over()
     }
 
-    /// Lets the next candidate lead at once.
+    /// Ends the futures of [`lost`](Self::lost), and then lets the next candidate lead at once.
     ///
     /// # Errors
     ///

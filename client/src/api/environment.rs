@@ -2,11 +2,9 @@
 
 use std::ffi::OsString;
 
+use crate::api::client::DEV_ADDRESSES;
 use crate::connection::credentials::{file_source, read_token};
 use crate::{Client, ClientBuilder, Error, input};
-
-/// Where `ticketing dev` listens.
-const DEV_ADDRESSES: &str = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227";
 
 impl ClientBuilder {
     /// Returns settings from the same variables as the command line. An empty one counts as unset.
@@ -36,9 +34,10 @@ fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<ClientBui
         }
         Some(Err(_)) => Err(invalid(name, "it is not UTF-8")),
     };
-    let list = variable("TICKETING_ADDRS")?;
-    let list = list.as_deref().unwrap_or(DEV_ADDRESSES);
-    let mut builder = Client::builder().addresses(input::list(list));
+    let mut builder = match variable("TICKETING_ADDRS")? {
+        Some(list) => Client::builder().addresses(input::list(&list)),
+        None => Client::builder().addresses(DEV_ADDRESSES),
+    };
 
     let (direct, file) = ("TICKETING_AUTH_TOKEN", "TICKETING_AUTH_TOKEN_FILE");
     // Unlike the other values, a token need not be text.

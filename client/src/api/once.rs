@@ -13,13 +13,15 @@ use crate::api::acquire::{check_key, invalid};
 use crate::api::sticky::check_finite;
 use crate::api::ticket::{CheckedRun, Run, RunTick};
 use crate::call::request::whole_seconds;
+use crate::clock::LONG_TIME;
 use crate::{DEFAULT_LEASE, Error};
 
 /// The shortest default time for which the run of a period is remembered.
 const REMEMBER_PERIOD_MIN: Duration = Duration::from_secs(5 * 60);
 
-/// The default time for which a run with an id is remembered.
-const REMEMBER_ID: Duration = Duration::from_secs(24 * 3600);
+/// The shortest time for which a finish is resent. A job may end during an outage, and the
+/// cluster that returns still has its grant, because leases do not count the time without a leader.
+const FINISH_TIMEOUT_MIN: Duration = Duration::from_secs(600);
 
 /// The longest time for which a run can be remembered.
 const REMEMBER_MAX: Duration = Duration::from_secs(STICKY_SECONDS_MAX as u64);
@@ -121,7 +123,7 @@ impl Once {
     }
 
     /// Names the run by a text without a space, newline or `@`, such as a release. The job's key,
-    /// an `@` and the id have at most 128 bytes together.
+    /// an `@` and the id have at most 128 bytes together. It needs [`remember`](Self::remember).
     pub fn id(id: impl Into<String>) -> Self {
         Self {
             id: RunId::Text(id.into()),
@@ -150,8 +152,9 @@ impl Once {
         self
     }
 
-    /// Sets how long the record is kept: 1 s to 366 days. Unless set, it is two ticks or periods
-    /// and at least five minutes, or a day for an id. More than 250 s needs the right `sticky`.
+    /// Sets how long the record is kept: 1 s to 366 days. An id needs it. Otherwise it is two
+    /// ticks or periods unless set, and at least five minutes. More than 250 s needs the right
+    /// `sticky`.
     pub fn remember(mut self, remember: Duration) -> Self {
         self.remember = Some(remember);
         self
@@ -216,7 +219,8 @@ impl Once {
     }
 
     /// Sets how long the call waits while another runner holds the job's key. Unless set, it is one
-    /// period, until the next tick, or without a limit for an id.
+    /// period, until the next tick, or without a limit for an id. The end of the run is also sent
+    /// for this long, and for at least ten minutes, until a leader answers.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = Some(wait);
         self
@@ -256,7 +260,9 @@ impl Once {
         if let RunId::Schedule { .. } = self.id {
             return Err(invalid("only a server can name the run of a schedule"));
         }
-        let run = self.check(check_key(key).map_err(invalid)?)?;
+        // The record has the same key however long it lasts.
+        let once = self.clone().remember(self.remember.unwrap_or(REMEMBER_MAX));
+        let run = once.check(check_key(key).map_err(invalid)?)?;
         Ok(run.key.record().clone())
     }
 
@@ -270,7 +276,8 @@ impl Once {
         matches!(self.id, RunId::Period(period) if period > REMEMBER_MAX)
     }
 
-    /// Checks the options. The id of a schedule is `-` until a server has named the run.
+    /// Checks the options. The id and the defaults of a schedule are placeholders until a server has
+    /// named the run.
     pub(super) fn check(&self, job: Key) -> Result<CheckedRun, Error> {
         let mut due = self.due.map(unix_seconds);
         let (mut not_before, mut tick) = (self.not_before, self.tick);
@@ -312,11 +319,25 @@ impl Once {
                 own.to_string()
             }
         };
+        let remember = match (self.remember, &self.id) {
+            (Some(remember), _) => remember,
+            (None, RunId::Schedule { .. }) => REMEMBER_PERIOD_MIN,
+            (None, _) => {
+                return Err(invalid(
+                    "an id needs the time for which it must not run again: add for example \
+                     `.remember(Duration::from_secs(30 * 86_400))`",
+                ));
+            }
+        };
         let runner = self.label.clone().unwrap_or_else(host_and_process);
         Ok(CheckedRun {
             max_attempts: self.check_attempts()?,
             key: RunKey::new(job, &id).map_err(invalid)?,
-            remember: check_finite(self.remember.unwrap_or(REMEMBER_ID), "remember")?,
+            remember: check_finite(remember, "remember")?,
+            finish_timeout: self
+                .wait
+                .unwrap_or(LONG_TIME)
+                .clamp(FINISH_TIMEOUT_MIN, LONG_TIME),
             runner: label(&runner, "")?,
             grace_seconds: self.grace.map(check_grace).transpose()?,
             not_before,

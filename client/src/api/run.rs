@@ -7,6 +7,10 @@
 //! Handles: a caller that waits for so long that the record of its run has expired. Once `remember`
 //! has passed, a missing record proves nothing, so the call fails and does not work.
 //!
+//! Handles: work that ends during an outage, and would be repeated. Its finish is resent for at
+//! least ten minutes, whatever is left of the lease. That is safe, because the cluster refuses a
+//! finish whose grant has ended. Work that ended after the loss sends none.
+//!
 //! Handles: work that would begin before its tick or period, and so read yesterday's date. An early
 //! call sleeps, and continues as if it had been made on time.
 
@@ -68,6 +72,9 @@ impl Client {
     /// that panics, is dropped, or is cancelled because the lock is lost, is not. So a crash before
     /// the record is written repeats the work; see [`Once::at_most_once`] for the other choice.
     ///
+    /// If the work ends during an outage, the call waits to record it; see [`Once::wait`]. A run
+    /// that has begun also continues when the client is [closed](Self::close).
+    ///
     /// To cancel a run, drop this future. Work that watches a shutdown signal itself and returns
     /// early cannot be told from work that is done, so select on that signal around this call.
     ///
@@ -83,10 +90,11 @@ impl Client {
     /// # Examples
     ///
     /// ```no_run
+    /// # use std::time::Duration;
     /// # use ticketing_client::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let announce = async |ticket: &Ticket| Ok::<_, Error>(ticket.token());
-    /// let once = Once::id("v2").retry_failed();
+    /// let once = Once::id("v2").remember(Duration::from_secs(30 * 86_400)).retry_failed();
     /// if let OnceOutcome::Skipped(by) = client.once("announce", once, announce).await? {
     ///     println!("done before: {by}");
     /// }
@@ -122,7 +130,8 @@ impl Client {
         let (began, called) = (clock.now(), Instant::now());
         let job = key.map_err(invalid)?;
         // The tick or period is the one of this moment, however long the wait takes.
-        let once = once.named(&self.0, &job).await?;
+        let wait = once.wait;
+        let once = once.named(&self.0, &job, wait).await?;
         let run = once.check(job)?;
         let key = run.key.clone();
         let remember = Duration::from_secs(run.remember.seconds().expect("it is finite").into());
@@ -193,8 +202,9 @@ impl Ticket {
     /// Those of [`Once::record_key`] and [`renew`](Self::renew), [`Error::StickyLimit`], and
     /// [`Error::Busy`]: the identity has no room for another key, or `key@id` is held as a lock.
     pub async fn begin_run(&mut self, once: Once) -> Result<Option<Label>, Error> {
-        let once = once.wait(self.remaining());
-        let once = once.named(&self.dispatcher, self.key()).await?;
+        let once = once
+            .named(&self.dispatcher, self.key(), Some(self.remaining()))
+            .await?;
         let run = once.check(self.key().clone())?;
         sleep_if_early(&self.dispatcher, &run).await?;
         let key = run.key.clone();
@@ -235,9 +245,10 @@ impl Ticket {
     }
 
     /// Records the run that has [begun](Self::begin_run) and releases the lock, in one step. The
-    /// `outcome` ends the record's label: `ok`, `failed`, `exit N` or `signal N`. It is tried until
-    /// 5 s after the lease ends. To leave a run unrecorded, call [`fail_run`](Self::fail_run), or
-    /// [`release`](Self::release) the ticket, which counts as an interruption.
+    /// `outcome` ends the record's label: `ok`, `failed`, `exit N` or `signal N`. It is resent until a
+    /// leader answers: for ten minutes, or for the run's [wait](Once::wait) if that is longer. Drop
+    /// the future to give up earlier. To leave a run unrecorded, call [`fail_run`](Self::fail_run),
+    /// or [`release`](Self::release) the ticket, which counts as an interruption.
     ///
     /// # Errors
     ///
@@ -263,9 +274,7 @@ impl Ticket {
     async fn record_run(mut self, outcome: &str, attributes: Attributes) -> Result<(), Error> {
         // The finish ends the grant, which the renewals would report as a loss.
         self.retire();
-        // The grant can outlast the client's estimate, and a repeat confirms an earlier finish.
-        let timeout = self.remaining() + RELEASE_TIMEOUT;
-        let finished = self.finish(outcome, attributes, timeout).await;
+        let finished = self.finish(outcome, attributes).await;
         let finished = finished.and_then(|answer| record(answer.reply));
         finished.map_err(|error| Error::NotRecorded(Box::new(error)))?;
         self.grant.disarm();
@@ -274,7 +283,8 @@ impl Ticket {
 
     /// Reports the run that has [begun](Self::begin_run) as failed, leaves it to the next caller,
     /// and releases the lock. Under [`Once::max_attempts`], `outcome` ends the record's label:
-    /// `failed`, `exit N` or `signal N`. Below level 4 this only releases.
+    /// `failed`, `exit N` or `signal N`. It is resent as a [finish](Self::finish_run) is. Below
+    /// level 4 this only releases.
     ///
     /// # Errors
     ///
@@ -298,7 +308,7 @@ impl Ticket {
     ) -> Result<ReleaseOutcome, Error> {
         self.retire();
         let attributes = attributes.with(name::OUTCOME, RunOutcome::Failed);
-        let finished = self.finish(outcome, attributes.with(name::RETRY, ""), RELEASE_TIMEOUT);
+        let finished = self.finish(outcome, attributes.with(name::RETRY, ""));
         let answer = match finished.await {
             Ok(answer) => answer,
             // A release would wait for a leader again. The drop sends it in the background.
@@ -349,16 +359,17 @@ impl Ticket {
         let (record, details) = (record(answer.reply)?, answer.attributes.unwrap_or_default());
         run.facts.attempt = details.parse(name::ATTEMPT);
         run.facts.last_success = details.parse(name::LAST_SUCCESS);
-        self.run = record.is_none().then(|| Box::new(run));
+        self.run = None;
+        if record.is_none() {
+            // Set first, so that no renewal is refused once the job counts as running.
+            self.held.set_running_job();
+            self.running = Some(self.dispatcher.lifecycle.start_job().ok_or(Error::Closed)?);
+            self.run = Some(Box::new(run));
+        }
         Ok((record, details.parse(name::WARNING)))
     }
 
-    async fn finish(
-        &self,
-        outcome: &str,
-        attributes: Attributes,
-        timeout: Duration,
-    ) -> Result<StickyAnswer, Error> {
+    async fn finish(&self, outcome: &str, attributes: Attributes) -> Result<StickyAnswer, Error> {
         let Some(run) = &self.run else {
             return Err(invalid("no run has begun under this ticket"));
         };
@@ -366,6 +377,11 @@ impl Ticket {
         let outcome = match label("", &format!(" {outcome}")) {
             Ok(_) => outcome,
             Err(_) => ended(outcome).as_str(),
+        };
+        // After a loss, it only reports why the work was stopped.
+        let timeout = match self.is_lost() {
+            true => RELEASE_TIMEOUT,
+            false => run.finish_timeout,
         };
         self.step(run, RunStep::Finish, outcome, attributes, timeout)
             .await
@@ -398,7 +414,18 @@ impl Ticket {
         }));
         let deadline = Instant::now() + timeout;
         let request = Envelope::new(request, attributes);
-        Ok(ask(&self.dispatcher, self.key().clone(), request, deadline).await?)
+        let permit = match step {
+            RunStep::Finish => self.dispatcher.limits.admit_for_job()?,
+            _ => self.dispatcher.limits.admit_renewal()?,
+        };
+        Ok(ask(
+            &self.dispatcher,
+            self.key().clone(),
+            request,
+            deadline,
+            permit,
+        )
+        .await?)
     }
 }
 

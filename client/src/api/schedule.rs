@@ -25,8 +25,14 @@ use crate::{Error, Once};
 const NAMING_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 impl Once {
-    /// Replaces a schedule by the id and the defaults of its current run.
-    pub(super) async fn named(mut self, dispatcher: &Dispatcher, job: &Key) -> Result<Self, Error> {
+    /// Replaces a schedule by the id and the defaults of its current run. The request for them is
+    /// retried for `timeout`, if there is one.
+    pub(super) async fn named(
+        mut self,
+        dispatcher: &Dispatcher,
+        job: &Key,
+        timeout: Option<Duration>,
+    ) -> Result<Self, Error> {
         let RunId::Schedule { cron, tz } = &self.id else {
             return Ok(self);
         };
@@ -40,7 +46,7 @@ impl Once {
             let pushed = question.push(name, value);
             pushed.map_err(|fault| invalid(format!("{name}: {fault}")))?;
         }
-        let timeout = self.wait.unwrap_or(NAMING_TIMEOUT).min(LONG_TIME);
+        let timeout = timeout.unwrap_or(NAMING_TIMEOUT).min(LONG_TIME);
         let answer = tokio::select! {
             biased;
             answer = ask_leader(dispatcher, &key, question, timeout) => answer?,
@@ -92,7 +98,15 @@ async fn ask_leader(
         end
     };
     loop {
-        let answer = ask(dispatcher, key.job().clone(), request.clone(), deadline).await;
+        let permit = dispatcher.limits.admit_renewal()?;
+        let answer = ask(
+            dispatcher,
+            key.job().clone(),
+            request.clone(),
+            deadline,
+            permit,
+        )
+        .await;
         let next = Instant::now() + pause;
         match answer.map_err(Error::from) {
             // The next try needs time for its reply, too.

@@ -20,7 +20,7 @@ use wire::{
     Stick, StickForm, StickyLease, Token, Unstick, name,
 };
 
-use crate::api::acquire::{check_key, invalid};
+use crate::api::acquire::{Renewal, check_key, invalid};
 use crate::call::carrier::Carrier as _;
 use crate::call::request::{
     Permit, RELEASE_TIMEOUT, Repeatable, StickyAnswer, slot, whole_seconds,
@@ -218,10 +218,11 @@ impl Acquire<StickyGrant> {
     /// Those of [`Acquire`], [`Error::HeldByName`] and [`Error::StickyLimit`].
     pub async fn detailed(self) -> Result<StickyGrant, AcquireError> {
         let mut request = self.request;
-        if request.renew {
+        if request.renewal != Renewal::Off {
             return Err(invalid("a sticky lock is not renewed automatically").into());
         }
-        let lease = check_lease(std::mem::replace(&mut request.lease, SHORT_LEASE))?;
+        let lease = request.lease.replace(SHORT_LEASE);
+        let lease = check_lease(lease.expect("it was made with one"))?;
         let (keys, checked) = request.check()?;
         let dispatcher = request.dispatcher.shared();
         let by_name = Stick {
@@ -281,7 +282,8 @@ async fn stick(
     if !is_exclusive {
         request.attributes = request.attributes.with(name::DETAILS, "");
     }
-    let answer = ask(dispatcher, key, request, deadline).await?;
+    let permit = dispatcher.limits.admit_renewal()?;
+    let answer = ask(dispatcher, key, request, deadline, permit).await?;
     let Reply::Sticky { token, left_ms, .. } = answer.reply else {
         return Ok(None);
     };
@@ -301,9 +303,9 @@ pub(super) async fn ask(
     key: Key,
     request: Envelope<Request>,
     deadline: Instant,
+    permit: Permit,
 ) -> Result<StickyAnswer, AcquireError> {
-    let permit = Arc::new(dispatcher.limits.admit_renewal()?);
-    let answer = send(dispatcher, key, request, deadline, permit).await?;
+    let answer = send(dispatcher, key, request, deadline, Arc::new(permit)).await?;
     if let Reply::Sticky { durable: false, .. } | Reply::Run { durable: false, .. } = answer.reply {
         dispatcher.volatile_warning.call_once(|| {
             logging::warn!(

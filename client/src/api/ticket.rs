@@ -11,6 +11,7 @@ use wire::{Claim, Key, Label, Lease, Limit, RunKey, StickyLease, Token};
 use crate::Error;
 use crate::call::request::{Grant, RELEASE_TIMEOUT, ReleaseOutcome};
 use crate::connection::handles::DispatcherHandle;
+use crate::connection::lifecycle::RunningJob;
 use crate::lease::held::{HeldLease, Loss, LossPolicy};
 use crate::lease::renewal::{RenewableGrant, Renewer};
 
@@ -21,17 +22,22 @@ pub struct Ticket {
     renewer: Option<Renewer>,
     pub(super) grant: Grant,
     lease: Lease,
-    held: Arc<HeldLease>,
+    pub(super) held: Arc<HeldLease>,
     /// Keeps the connections open for the release.
     pub(super) dispatcher: DispatcherHandle,
     /// The run that has begun under this lock.
     pub(super) run: Option<Box<CheckedRun>>,
+    /// Keeps a closed client working for that run. It is dropped after the grant, whose release
+    /// the client then still sends.
+    pub(super) running: Option<RunningJob>,
 }
 
 /// The arguments of a run, checked.
 pub(super) struct CheckedRun {
     pub(super) key: RunKey,
     pub(super) remember: StickyLease,
+    /// How long its finish is resent.
+    pub(super) finish_timeout: Duration,
     pub(super) runner: Label,
     pub(super) grace_seconds: Option<u64>,
     /// With a limit, the begin writes the record, which counts the attempts.
@@ -97,6 +103,7 @@ impl Ticket {
             lease,
             dispatcher,
             run: None,
+            running: None,
         }
     }
 
@@ -113,6 +120,10 @@ impl Ticket {
                 is_exclusive,
             ));
         }
+    }
+
+    pub(crate) fn is_renewed(&self) -> bool {
+        self.renewer.is_some()
     }
 
     pub(crate) fn stop_renewing(&mut self) {

@@ -53,6 +53,13 @@ impl TicketSet {
         self.iter().filter_map(Ticket::hold_remaining).min()
     }
 
+    /// Returns whether the locks renew automatically. For the command line, and no part of the
+    /// public API.
+    #[doc(hidden)]
+    pub fn is_renewed(&self) -> bool {
+        self.iter().all(Ticket::is_renewed)
+    }
+
     /// Returns why a lock was lost, or `None` while all are held.
     pub fn loss(&self) -> Option<Loss> {
         self.iter().find_map(Ticket::loss)

@@ -110,6 +110,11 @@ impl<Held> Acquire<Held> {
         self.request = self.request.urgent();
         self
     }
+
+    fn scoped(mut self) -> Self {
+        self.request = self.request.scoped();
+        self
+    }
 }
 
 impl Acquire {
@@ -137,14 +142,15 @@ impl Acquire {
         })
     }
 
-    /// Asks for the lock, does `work` under it, and releases it. A thread can't be cancelled, so
-    /// long work must itself stop before [`remaining`](crate::Ticket::remaining) is zero.
+    /// Asks for the lock, does `work` under it, and releases it. It renews as in
+    /// [`crate::Acquire::run`]. A thread can't be cancelled, so long work must itself stop once the
+    /// lock [is lost](crate::Ticket::is_lost).
     ///
     /// # Errors
     ///
     /// Those of [`crate::Acquire::run`], except [`Error::LeaseOver`].
     pub fn run<T>(self, work: impl FnOnce(&Ticket) -> T) -> Result<T, Error> {
-        let held = self.acquire()?;
+        let held = self.scoped().acquire()?;
         let done = work(&held);
         held.runtime.run(release_after_work(held.ticket))?;
         Ok(done)
@@ -182,7 +188,7 @@ impl Acquire<crate::TicketSet> {
     ///
     /// Those of [`Acquire::run`].
     pub fn run<T>(self, work: impl FnOnce(&TicketSet) -> T) -> Result<T, Error> {
-        let held = self.acquire()?;
+        let held = self.scoped().acquire()?;
         let done = work(&held);
         held.runtime.run(release_all_after_work(held.tickets))?;
         Ok(done)

@@ -69,7 +69,7 @@ impl Client {
         self.lock(key, budget).wait(Duration::ZERO)
     }
 
-    /// Does `work` under the lock `key`, with the default wait and lease. See [`Acquire::run`].
+    /// Does `work` under the lock `key`, which renews meanwhile. See [`Acquire::run`].
     ///
     /// # Errors
     ///

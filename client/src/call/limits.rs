@@ -46,6 +46,8 @@ pub(crate) struct CallLimits {
     releases: Arc<Semaphore>,
     background_releases: Arc<Semaphore>,
     renewals: Arc<Semaphore>,
+    /// The renewals and finishes of running jobs, which closing does not end.
+    for_jobs: Arc<Semaphore>,
     look_ups: Arc<Semaphore>,
     watches: Arc<Semaphore>,
     ticket_watches: Arc<Semaphore>,
@@ -61,6 +63,7 @@ impl CallLimits {
             releases: Arc::new(Semaphore::new(RELEASES_MAX)),
             background_releases: Arc::new(Semaphore::new(BACKGROUND_RELEASES_MAX)),
             renewals: Arc::new(Semaphore::new(RENEWALS_MAX)),
+            for_jobs: Arc::new(Semaphore::new(RENEWALS_MAX)),
             look_ups: Arc::new(Semaphore::new(LOOK_UPS_MAX)),
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             ticket_watches: Arc::new(Semaphore::new(TICKET_WATCHES_MAX)),
@@ -80,11 +83,16 @@ impl CallLimits {
 
     /// Returns a place for one more renewal. It never waits.
     pub(crate) fn admit_renewal(&self) -> Result<Permit, Error> {
-        let permit = Arc::clone(&self.renewals).try_acquire_owned();
-        permit.map_err(|_| match self.renewals.is_closed() {
-            true => Error::Closed,
-            false => Error::ClientCapacity,
-        })
+        admit_at_once(&self.renewals)
+    }
+
+    /// Does the same for a renewal or the finish of a running job.
+    pub(crate) fn admit_for_job(&self) -> Result<Permit, Error> {
+        admit_at_once(&self.for_jobs)
+    }
+
+    pub(crate) fn is_for_job(&self, permit: &Permit) -> bool {
+        Arc::ptr_eq(permit.semaphore(), &self.for_jobs)
     }
 
     /// Waits for a place for one more look-up. Closing does not wait for it.
@@ -117,8 +125,8 @@ impl CallLimits {
         places.try_acquire_owned().ok()
     }
 
-    /// Admits no acquire, renewal or watch any more. Those that wait for a place end with
-    /// [`Error::Closed`].
+    /// Admits no acquire, renewal or watch any more, except for running jobs. Those that wait for a
+    /// place end with [`Error::Closed`].
     pub(crate) fn close_acquires(&self) {
         self.acquires.close();
         self.renewals.close();
@@ -129,6 +137,7 @@ impl CallLimits {
     /// Admits no release with a caller any more, nor an acquire.
     pub(crate) fn close(&self) {
         self.close_acquires();
+        self.for_jobs.close();
         self.releases.close();
     }
 
@@ -136,6 +145,7 @@ impl CallLimits {
     pub(crate) fn has_calls(&self) -> bool {
         !self.is_idle()
             || self.renewals.available_permits() < RENEWALS_MAX
+            || self.for_jobs.available_permits() < RENEWALS_MAX
             || self.watches.available_permits() < WATCHES_MAX
     }
 
@@ -145,4 +155,12 @@ impl CallLimits {
             && self.releases.available_permits() == RELEASES_MAX
             && self.background_releases.available_permits() == BACKGROUND_RELEASES_MAX
     }
+}
+
+fn admit_at_once(places: &Arc<Semaphore>) -> Result<Permit, Error> {
+    let permit = Arc::clone(places).try_acquire_owned();
+    permit.map_err(|_| match places.is_closed() {
+        true => Error::Closed,
+        false => Error::ClientCapacity,
+    })
 }

@@ -41,7 +41,7 @@ pub(crate) enum AcquireCaller {
     /// The caller is gone. Its place under the limit stays taken, as the server still has the
     /// request.
     Gone {
-        _permit: Arc<Permit>,
+        permit: Arc<Permit>,
     },
 }
 
@@ -79,6 +79,15 @@ impl PendingAcquire {
     pub(crate) fn settle(&self) {
         if self.is_claimed {
             self.claim.settle();
+        }
+    }
+
+    /// Returns a share in its place under the limit.
+    pub(crate) fn permit(&self) -> Arc<Permit> {
+        match &self.caller {
+            AcquireCaller::Waiting(AcquireCall { permit, .. }) | AcquireCaller::Gone { permit } => {
+                Arc::clone(permit)
+            }
         }
     }
 
@@ -359,7 +368,7 @@ impl PendingAcquires {
         };
         if let AcquireCaller::Waiting(call) = entry.caller {
             entry.caller = AcquireCaller::Gone {
-                _permit: call.answer(Err(Error::Indeterminate)),
+                permit: call.answer(Err(Error::Indeterminate)),
             };
             entry.deadline = now + LATE_ANSWER_TIMEOUT;
         }

@@ -17,6 +17,7 @@ use wire::{
 use crate::Error;
 use crate::call::backlog::{Backlog, EndingClaim};
 use crate::call::claim::CallClaim;
+use crate::call::limits::CallLimits;
 use crate::clock::{ClockReading, LeaseValidity};
 
 /// The time for which a release is tried, reconnects included.
@@ -279,7 +280,7 @@ pub(crate) struct RepeatableCall {
     pub(crate) deadline: Instant,
     /// True if a byte of it may have been sent, on any connection.
     pub(crate) sent: bool,
-    pub(crate) _permit: Arc<Permit>,
+    pub(crate) permit: Arc<Permit>,
 }
 
 impl RepeatableCall {
@@ -291,6 +292,11 @@ impl RepeatableCall {
             Repeatable::Sticky { reply, .. } => reply.is_closed(),
             Repeatable::Withdraw { .. } | Repeatable::Backlogged { .. } => false,
         }
+    }
+
+    /// Returns whether it continues while a closed client works only for its running jobs.
+    pub(crate) fn outlasts_close(&self, limits: &CallLimits) -> bool {
+        limits.is_for_job(&self.permit) || matches!(self.request, Repeatable::Withdraw { .. })
     }
 
     /// Returns whether an earlier try may have changed something. A watch or look-up only reads.

@@ -49,6 +49,8 @@ pub(crate) struct ClientSettings {
     pub(crate) dialer: Dialer,
     /// See [`ClientBuilder::probing`](crate::ClientBuilder::probing).
     pub(crate) probing: bool,
+    /// True if a single server at one of the addresses is a mistake.
+    pub(crate) requires_cluster: bool,
     /// The most addresses of leaders that are dialled beside the configured ones.
     pub(crate) followed_max: usize,
     pub(crate) acquires_max: usize,
@@ -134,7 +136,7 @@ impl Dispatcher {
             request,
             deadline,
             sent: false,
-            _permit: permit,
+            permit,
         }));
     }
 
@@ -193,7 +195,6 @@ impl Dispatcher {
         }
     }
 
-    #[cfg(feature = "tracing")]
     pub(crate) fn address(&self, index: usize) -> String {
         self.state().routes.address(index).to_owned()
     }
@@ -341,10 +342,15 @@ impl Dispatcher {
         self.notify();
     }
 
-    /// Returns once the client is closed and its tasks have ended.
-    pub(crate) async fn tasks_ended(&self) {
+    /// Returns once the client is closed and its tasks have ended, or work only for running jobs.
+    pub(crate) async fn close_ended(&self) {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
-        let ended = self.lifecycle.tasks_ended();
+        let ended = async {
+            self.lifecycle.reached(ClientPhase::FinishingJobs).await;
+            if self.is_closed() {
+                self.lifecycle.tasks_ended().await;
+            }
+        };
         let _ = timeout_at(&self.settings.runtime, deadline, ended).await;
     }
 
@@ -371,25 +377,52 @@ impl Dispatcher {
                 Arc::new(place),
             );
         });
-        tokio::pin!(closing, backlog);
+        tokio::select! {
+            biased;
+            () = closing => {}
+            never = backlog => never,
+            never = self.serve_queue() => never,
+        }
+        self.end_queued(
+            || SessionMessage::Close,
+            |call| matches!(call, Call::Acquire(_)),
+        );
+        self.finish_releases().await;
+        if self.lifecycle.has_jobs() {
+            self.lifecycle.advance(ClientPhase::FinishingJobs);
+            self.end_queued(
+                || SessionMessage::KeepOnlyJobs,
+                |call| matches!(call, Call::Repeatable(call) if !call.outlasts_close(&self.limits)),
+            );
+            tokio::select! {
+                biased;
+                () = self.lifecycle.jobs_ended() => {}
+                never = self.serve_queue() => never,
+            }
+            self.finish_releases().await;
+        }
+        self.end_all();
+    }
+
+    async fn serve_queue(&self) -> ! {
         loop {
             let now = Instant::now();
             let next = self.tick(now);
             tokio::select! {
                 biased;
-                () = &mut closing => break,
-                never = &mut backlog => never,
                 () = self.wake.notified() => {}
                 () = tokio::time::sleep_until(next.unwrap_or(now)), if next.is_some() => {}
             }
         }
-        self.end_acquires();
+    }
+
+    /// Serves the queue until the calls that closing waits for have ended, or their time has.
+    async fn finish_releases(&self) {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while !self.limits.is_idle() && Instant::now() < deadline {
             self.tick(Instant::now());
             tokio::time::sleep(TICK).await;
         }
-        self.end_all();
     }
 
     /// Ends all calls and sessions.
@@ -398,27 +431,24 @@ impl Dispatcher {
         self.lifecycle.advance(ClientPhase::Closed);
         self.notify();
         // A session that connects after this sees that the client is closed.
-        let mut queue = {
-            let mut state = self.state();
-            state.routes.tell_all(|| SessionMessage::End);
-            std::mem::take(&mut state.queue)
-        };
-        while let Some(call) = queue.pop() {
-            fail(call, Error::Closed);
-        }
+        self.end_queued(|| SessionMessage::End, |_| true);
     }
 
-    /// Ends the acquires, in the queue and in the sessions.
-    fn end_acquires(&self) {
-        let mut acquires = Vec::new();
+    /// Ends the queued calls that `is_meant` selects. `message` makes the sessions end theirs.
+    fn end_queued(&self, message: fn() -> SessionMessage, is_meant: impl Fn(&Call) -> bool) {
+        let mut ended = Vec::new();
         {
             let mut state = self.state();
-            state.routes.tell_all(|| SessionMessage::Close);
-            while let Some(acquire) = state.queue.pop_acquire() {
-                acquires.push(acquire);
+            state.routes.tell_all(message);
+            let mut queue = std::mem::take(&mut state.queue);
+            while let Some(call) = queue.pop() {
+                match is_meant(&call) {
+                    true => ended.push(call),
+                    false => state.queue.push(call),
+                }
             }
         }
-        for call in acquires {
+        for call in ended {
             fail(call, Error::Closed);
         }
     }
@@ -501,7 +531,10 @@ impl Carrier for Dispatcher {
                 ClientPhase::Closed,
                 release.claim.as_ref().and(Some(&mut release.owner)),
             ),
-            Call::Repeatable(call) => (ClientPhase::Closed, Some(&mut call.owner)),
+            Call::Repeatable(call) => match call.outlasts_close(&self.limits) {
+                true => (ClientPhase::Closed, Some(&mut call.owner)),
+                false => (ClientPhase::FinishingJobs, Some(&mut call.owner)),
+            },
         };
         if let Some(owner) = owner {
             match self.next_owner() {

@@ -8,14 +8,26 @@ pub(crate) enum ClientPhase {
     Open,
     /// No acquire is accepted any more; releases are finished.
     Closing,
+    /// Only the jobs that were running are still served. It is skipped if there are none.
+    FinishingJobs,
     /// Every call has ended, and all tasks end.
     Closed,
 }
 
-/// The phase of a client and the number of its tasks.
+/// The phase of a client and the number of its tasks and running jobs.
 pub(crate) struct Lifecycle {
     phase: watch::Sender<ClientPhase>,
     tasks: watch::Sender<usize>,
+    jobs: watch::Sender<usize>,
+}
+
+/// Counts a running job until it is dropped.
+pub(crate) struct RunningJob(watch::Sender<usize>);
+
+impl Drop for RunningJob {
+    fn drop(&mut self) {
+        self.0.send_modify(|jobs| *jobs -= 1);
+    }
 }
 
 impl Lifecycle {
@@ -23,6 +35,7 @@ impl Lifecycle {
         Self {
             phase: watch::Sender::new(ClientPhase::Open),
             tasks: watch::Sender::new(0),
+            jobs: watch::Sender::new(0),
         }
     }
 
@@ -44,6 +57,24 @@ impl Lifecycle {
         let mut phases = self.phase.subscribe();
         // The sender lives as long as `self`.
         let _ = phases.wait_for(|current| *current >= phase).await;
+    }
+
+    /// Counts a job as running, unless the client is being closed.
+    pub(crate) fn start_job(&self) -> Option<RunningJob> {
+        // Counted before the check, so that a close either sees the job or prevents it.
+        self.jobs.send_modify(|jobs| *jobs += 1);
+        let job = RunningJob(self.jobs.clone());
+        (self.phase() == ClientPhase::Open).then_some(job)
+    }
+
+    pub(crate) fn has_jobs(&self) -> bool {
+        *self.jobs.borrow() > 0
+    }
+
+    /// Returns once no job is running.
+    pub(crate) async fn jobs_ended(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.jobs.subscribe().wait_for(|jobs| *jobs == 0).await;
     }
 
     pub(crate) fn task_started(&self) {

@@ -88,12 +88,6 @@ impl<C: QueuedCall> CallQueue<C> {
         self.remove_number(*number)
     }
 
-    /// Removes an acquire.
-    pub(crate) fn pop_acquire(&mut self) -> Option<C> {
-        let (_, number) = self.acquires.first_key_value()?;
-        self.remove_number(*number)
-    }
-
     /// Removes the acquire of this owner.
     pub(crate) fn remove(&mut self, owner: Owner) -> Option<C> {
         let number = self.acquires.get(&owner)?;
@@ -163,8 +157,7 @@ mod tests {
         assert_eq!(queue.pop(), Some(item(Some(3), 50)));
         assert_eq!(queue.remove(Owner(3)), None, "it is gone");
         assert_eq!(queue.remove(Owner(2)), Some(item(Some(2), 30)));
-        assert_eq!(queue.pop_acquire(), Some(item(Some(1), 40)));
-        assert_eq!(queue.pop_acquire(), None);
+        assert_eq!(queue.remove(Owner(1)), Some(item(Some(1), 40)));
         assert_eq!(queue.next_deadline(), Some(later));
         assert_eq!(queue.pop(), Some(item(None, 20)));
         assert!(queue.is_empty() && queue.next_deadline().is_none());
@@ -175,10 +168,9 @@ mod tests {
         type Remove = fn(&mut CallQueue<Item>, u64, Instant) -> Option<Item>;
         const CALLS: u64 = 1000;
         let far = Instant::now() + Duration::from_secs(1);
-        let removals: [Remove; 4] = [
+        let removals: [Remove; 3] = [
             |queue, owner, _| queue.remove(Owner(owner)),
             |queue, _, _| queue.pop(),
-            |queue, _, _| queue.pop_acquire(),
             |queue, _, far| queue.pop_expired(far),
         ];
         for remove in removals {

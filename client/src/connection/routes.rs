@@ -64,6 +64,8 @@ pub(crate) enum SessionMessage {
     ReplaceIfIdle,
     /// The client is being closed: no caller waits for an acquire any more.
     Close,
+    /// The client is closed, and works only for its running jobs.
+    KeepOnlyJobs,
     /// End the session.
     End,
 }

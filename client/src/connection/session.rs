@@ -101,6 +101,10 @@ pub(crate) async fn run(
         input_ended: false,
         dispatcher,
     };
+    if session.dispatcher.settings.requires_cluster {
+        let address = session.dispatcher.address(index);
+        session.pending.require_cluster(address);
+    }
     if greets {
         session.pending.greet(Instant::now());
     }
@@ -303,6 +307,9 @@ impl Session {
                     SessionMessage::Close => {
                         self.pending.close(now);
                         self.closing = true;
+                    }
+                    SessionMessage::KeepOnlyJobs => {
+                        self.pending.keep_only_jobs(&self.dispatcher.limits)
                     }
                     // Calls in later messages end with this session.
                     SessionMessage::End => return Err(DisconnectReason::Closed),

@@ -90,6 +90,10 @@ struct LeaseState {
     is_capped: bool,
     /// True if the lease is renewed automatically.
     is_renewing: bool,
+    /// True if a job runs under it, so that it is still renewed after the client was closed.
+    has_running_job: bool,
+    /// True if a release fires the lost signal.
+    signals_release: bool,
     renewals: u64,
     loss: Option<Loss>,
     /// `None` once the lease is lost or its ticket is gone.
@@ -151,6 +155,8 @@ impl HeldLease {
                 holding: Some(dispatcher.holdings.add(&grant.key, limit)),
                 is_capped: false,
                 is_renewing: false,
+                has_running_job: false,
+                signals_release: false,
                 renewals: 0,
                 loss: None,
             }),
@@ -196,6 +202,14 @@ impl HeldLease {
         self.state().is_renewing = is_renewing;
     }
 
+    pub(crate) fn set_running_job(&self) {
+        self.state().has_running_job = true;
+    }
+
+    pub(crate) fn has_running_job(&self) -> bool {
+        self.state().has_running_job
+    }
+
     /// Notes that the ticket is released, dropped or detached. Returns whether it was lost before.
     /// The lease still runs out for those that wait for its end, but that is no loss to log.
     pub(crate) fn retire(&self) -> bool {
@@ -203,7 +217,19 @@ impl HeldLease {
         if let Some(holding) = state.holding.take() {
             self.dispatcher.holdings.remove(holding);
         }
-        state.loss.is_some()
+        let was_lost = state.loss.is_some();
+        if state.signals_release && !was_lost {
+            // Only a leadership does this, and no one can ask it for the reason afterwards.
+            state.loss = Some(Loss::Refused);
+            drop(state);
+            self.changed.notify_waiters();
+        }
+        was_lost
+    }
+
+    /// Makes [`retire`](Self::retire) fire the lost signal, which it does before the release is sent.
+    pub(crate) fn signal_release(&self) {
+        self.state().signals_release = true;
     }
 
     /// Ends the lease after `length` from now at the latest.

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use wire::{Claim, Key, Lease, Token};
 
 use crate::call::carrier::Carrier as _;
-use crate::call::request::{RELEASE_TIMEOUT, Repeatable};
+use crate::call::request::{Permit, RELEASE_TIMEOUT, Repeatable};
 use crate::clock::LeaseValidity;
 use crate::connection::dispatcher::Dispatcher;
 use crate::connection::poller::KeyPoller;
@@ -48,9 +48,9 @@ impl RenewableGrant {
         lease: Lease,
         notice: Duration,
         timeout: Duration,
+        permit: Permit,
     ) -> Result<LeaseValidity, Error> {
         let deadline = Instant::now() + timeout;
-        let permit = dispatcher.limits.admit_renewal()?;
         let length = Duration::from_nanos(lease.nanos());
         let (reply, answer) = oneshot::channel();
         let request = Repeatable::Renew {
@@ -75,8 +75,12 @@ impl RenewableGrant {
             return Err(Error::LockLost);
         }
         let lease = held.next_lease(self.lease);
+        let permit = match held.has_running_job() {
+            true => dispatcher.limits.admit_for_job()?,
+            false => dispatcher.limits.admit_renewal()?,
+        };
         match self
-            .request(dispatcher, lease, held.notice(), timeout)
+            .request(dispatcher, lease, held.notice(), timeout, permit)
             .await
         {
             Ok(renewed) => held.extend(renewed, lease),
@@ -143,7 +147,7 @@ async fn keep_renewed(
             .await
         {
             Ok(_) => {}
-            Err(Error::Closed) => return,
+            Err(Error::Closed) if dispatcher.is_closed() || !held.has_running_job() => return,
             Err(error) => {
                 logging::debug!(key = ?grant.key, %error, "renewal failed");
                 sleep(INTERVAL_MIN).await;

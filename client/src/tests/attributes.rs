@@ -7,7 +7,7 @@ use wire::Level::{Four, Three};
 
 use super::level2::{Attempt, Cause, Request, accept_at, connected_at};
 use super::*;
-use crate::{Once, OnceOutcome, Run};
+use crate::{OnceOutcome, Run};
 
 /// Starts work that returns its run.
 fn start(client: &Client, once: Once) -> JoinHandle<Result<OnceOutcome<Run>, Error>> {
@@ -121,10 +121,7 @@ async fn level_3_is_sent_nothing_that_it_would_misread() {
     let urgent = ask_with(&client, "k", 0, Acquire::urgent);
     peer.expect_probe().await;
     assert_error!(failure(urgent).await, Error::Unsupported);
-    for once in [
-        Once::schedule("@daily", "UTC"),
-        Once::id("1").max_attempts(2),
-    ] {
+    for once in [Once::schedule("@daily", "UTC"), by_id().max_attempts(2)] {
         assert_error!(start(&client, once).await.unwrap(), Err(Error::Unsupported));
     }
     peer.expect_silence(1000).await;

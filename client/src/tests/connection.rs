@@ -11,8 +11,11 @@ async fn requests_go_to_the_node_of_the_newest_announcement() {
     let (mut servers, client) = clients::<3>();
     let mut peers = Vec::new();
     for server in &mut servers {
-        peers.push(server.accept().await);
+        let mut peer = server.accept().await;
+        peer.say(Reply::Leader("a:1".into())).await;
+        peers.push(peer);
     }
+    tokio::time::sleep(ms(1)).await;
     peers[0]
         .say(Reply::Leader(servers[1].address.clone()))
         .await;
@@ -40,6 +43,7 @@ async fn a_moved_call_goes_on_at_the_leader_with_the_same_owner() {
     let mut peer = Peer::handshake(challenged_late).await;
     let acquire = peer.acquire().await;
     assert_eq!(acquire.owner, refused.owner);
+    peer.say(Reply::Leader(leader.address.clone())).await;
     peer.grant(3, &acquire).await;
     assert_eq!(outcome(call).await.unwrap().token(), Token::new(3));
 }
@@ -182,6 +186,7 @@ async fn news_that_a_node_leads_ends_its_pause() {
     peer.say(Reply::Leader(servers[1].address.clone())).await;
     let mut leader = servers[1].accept().await;
     assert_eq!(started.elapsed(), ms(0));
+    leader.say(Reply::Leader(servers[1].address.clone())).await;
     assert_serves(&client, &mut leader, 1).await;
 }
 

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::testing::{Fault, Server};
-use crate::{BusyCause, FOREVER, Loss, Once, OnceOutcome, ReleaseOutcome};
+use crate::{BusyCause, FOREVER, Loss, OnceOutcome, ReleaseOutcome};
 
 #[tokio::test(start_paused = true)]
 async fn leases_expire_unless_renewed_and_a_long_wait_keeps_its_place() {
@@ -178,7 +178,7 @@ fn the_blocking_client_has_sticky_locks_and_runs() {
     let released = client.release_sticky("k", "me", None);
     assert_eq!(released.unwrap(), ReleaseOutcome::Released);
 
-    let once = Once::id("1").label("me");
+    let once = by_id().label("me");
     let lost = client.once("job", once.clone(), |ticket| {
         server.release_by_force("job");
         ticket.lost()

@@ -37,7 +37,9 @@ mod reports;
 #[cfg(feature = "testing")]
 mod runs;
 mod runtimes;
+mod scoped;
 mod several_keys;
+mod single_server;
 mod sticky;
 mod surface;
 mod waits;
@@ -52,12 +54,17 @@ use wire::{Reply, Token};
 
 use self::network::{Network, Server};
 use self::peer::{bytes_of, granted, soon};
-use crate::{Acquire, Client, ClientBuilder, Error, Ticket};
+use crate::{Acquire, Client, ClientBuilder, Error, Once, Ticket};
 
 type Peer = peer::Peer<DuplexStream>;
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
+}
+
+/// Describes the run `1`.
+fn by_id() -> Once {
+    Once::id("1").remember(ms(86_400_000))
 }
 
 /// Makes a server, a client with its address, and the server's end of their connection.

@@ -6,9 +6,10 @@ use super::level2::*;
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn calls_leave_a_silent_node_that_served_without_announcing_itself() {
+async fn calls_leave_a_silent_node_that_served_under_another_name() {
     let (mut servers, client) = network::client::<2>();
     let (mut old, mut new) = (accept(&mut servers[0]).await, accept(&mut servers[1]).await);
+    old.say(Reply::Leader("alias:1".into())).await;
     let (ticket, _) = hold(&client, &mut old, |request| request.shared().renew()).await;
     let _waiting = ask_with(&client, "other", 0, Acquire::wait_forever);
     old.attempt().await;

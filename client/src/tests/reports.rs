@@ -201,7 +201,7 @@ async fn only_a_lock_without_renewal_is_advised_to_renew() {
     let logged = capture_log();
     for (key, renews) in [("log-plain", false), ("log-kept-alive", true)] {
         let (_server, client, mut peer) = connected2().await;
-        let request = client.lock(key, ms(0));
+        let request = client.lock(key, ms(0)).lease(ms(30_000));
         let request = if renews { request.renew() } else { request };
         let (ended, ()) = tokio::join!(request.run(async |_| sleep(ms(600_000)).await), async {
             let attempt = peer.attempt().await;

@@ -5,7 +5,7 @@ use std::future::pending;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::{Once, OnceOutcome, testing};
+use crate::{OnceOutcome, testing};
 
 async fn succeed(client: &Client, key: &str, once: Once) -> Result<OnceOutcome<()>, Error> {
     client.once(key, once.label("me"), async |_| Ok(())).await
@@ -17,7 +17,7 @@ async fn hang(client: &Client, key: &str, once: Once) -> Result<OnceOutcome<()>,
 
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_waited_for_as_long_as_a_record_lasts_writes_none() {
-    for once in [Once::id("1"), Once::id("1").at_most_once()] {
+    for once in [by_id(), by_id().at_most_once()] {
         for (held_ms, runs) in [(9999, true), (10_000, false)] {
             let server = testing::Server::new();
             let client = server.client().unwrap();
@@ -36,7 +36,7 @@ async fn a_caller_that_waited_for_as_long_as_a_record_lasts_writes_none() {
 
 #[tokio::test(start_paused = true)]
 async fn work_is_cancelled_one_budget_before_its_maximum_hold() {
-    let limited = |hold_ms| Once::id("1").max_hold(ms(hold_ms));
+    let limited = |hold_ms| by_id().max_hold(ms(hold_ms));
     for (once, lost_ms) in [
         (limited(100_000), 90_000),
         (limited(100_000).work_budget(ms(2000)), 98_000),
@@ -59,10 +59,10 @@ async fn work_is_cancelled_one_budget_before_its_maximum_hold() {
 #[test]
 fn blocking_work_that_hangs_gives_up_its_key_at_the_maximum_hold() {
     let client = testing::Server::new().blocking_client().unwrap();
-    let once = Once::id("1").lease(ms(3000)).max_hold(ms(4000));
+    let once = by_id().lease(ms(3000)).max_hold(ms(4000));
     let mut successor = None;
     let hung = client.once("job", once, |_| {
-        let waiter = Once::id("1").wait(ms(60_000));
+        let waiter = by_id().wait(ms(60_000));
         successor = Some(client.once("job", waiter, |_| Ok::<_, Error>(()))?);
         Ok::<_, Error>(())
     });
@@ -73,11 +73,76 @@ fn blocking_work_that_hangs_gives_up_its_key_at_the_maximum_hold() {
 #[tokio::test(start_paused = true)]
 async fn cancelled_work_is_not_recorded() {
     let client = testing::Server::new().client().unwrap();
-    timeout(ms(1000), hang(&client, "job", Once::id("1")))
+    timeout(ms(1000), hang(&client, "job", by_id()))
         .await
         .unwrap_err();
-    let next = succeed(&client, "job", Once::id("1").wait(ms(1000))).await;
+    let next = succeed(&client, "job", by_id().wait(ms(1000))).await;
     assert_eq!(next.unwrap(), OnceOutcome::Ran(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_id_needs_remember_except_to_name_its_record() {
+    let (client, once) = (testing::Server::new().client().unwrap(), Once::id("1"));
+    let mut ticket = client.lock("job", ms(0)).await.unwrap();
+    let whole = succeed(&client, "other", once.clone()).await.unwrap_err();
+    for error in [whole, ticket.begin_run(once.clone()).await.unwrap_err()] {
+        let is_named = matches!(&error, Error::InvalidInput(text) if text.contains(".remember("));
+        assert!(is_named, "{error:?}");
+    }
+    assert_eq!(once.record_key("job").unwrap().as_str(), "job@1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn closing_ends_all_but_a_running_job_which_records_its_end() {
+    let server = testing::Server::new();
+    let client = server.client().unwrap();
+    let other = client.lock("other", ms(0)).renew().await.unwrap();
+    let work = async |ticket: &Ticket| {
+        let (mut watch, started) = (client.watch("job"), Instant::now());
+        watch.next().await?;
+        let (waiter, watched, ()) =
+            tokio::join!(succeed(&client, "job", by_id()), watch.next(), async {
+                sleep(ms(1)).await;
+                client.close().await;
+            });
+        assert!(started.elapsed() < ms(100), "{:?}", started.elapsed());
+        assert_error!(waiter, Err(Error::Closed | Error::Indeterminate));
+        assert_error!(watched, Err(Error::Closed));
+        assert_error!(client.holders("job").await, Err(Error::Closed));
+        assert_error!(succeed(&client, "new", by_id()).await, Err(Error::Closed));
+        sleep(ms(100_000)).await;
+        assert!(other.is_lost() && !ticket.is_lost());
+        Ok::<_, Error>(())
+    };
+    let ran = client.once("job", by_id().label("me"), work).await;
+    assert_eq!(ran.unwrap(), OnceOutcome::Ran(()));
+    assert_eq!(server.holders("job@1")[0].label.as_str(), "me ok");
+    sleep(ms(100)).await;
+    assert!(!client.is_connected(), "the last job completes the close");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_is_cancelled_after_the_close_frees_its_key() {
+    let server = testing::Server::new();
+    let client = server.client().unwrap();
+    let hung = timeout(ms(60_000), hang(&client, "job", by_id()));
+    let (hung, ()) = tokio::join!(hung, async {
+        sleep(ms(1000)).await;
+        client.close().await;
+    });
+    hung.expect_err("it kept its lock");
+    sleep(ms(100)).await;
+    assert!(server.holders("job").is_empty() && !client.is_connected());
+}
+
+#[cfg(feature = "blocking")]
+#[test]
+fn a_blocking_job_that_closes_its_client_is_recorded() {
+    let server = testing::Server::new();
+    let client = server.blocking_client().unwrap();
+    let ran = client.once("job", by_id().label("me"), |_| client.close());
+    assert_eq!(ran.unwrap(), OnceOutcome::Ran(()));
+    assert_eq!(server.holders("job@1")[0].label.as_str(), "me ok");
 }
 
 /// Asserts that the runs of this job logged one line for each entry, with its level and text.
@@ -95,7 +160,7 @@ fn assert_logged(job: &str, expected: &[[&str; 2]]) {
 async fn every_end_but_a_recorded_run_is_logged() {
     let _ = capture_log();
     let client = testing::Server::new().client().unwrap();
-    let once = || Once::id("1").label("me");
+    let once = || by_id().label("me");
     for _ in 0..2 {
         succeed(&client, "done;", once()).await.unwrap();
     }
@@ -156,7 +221,7 @@ async fn a_run_warns_once_after_30_s_without_a_leader() {
         let server = Server::alone();
         let client = server.client();
         let _listening = (job == "mute").then_some(server);
-        let mut call = std::pin::pin!(succeed(&client, job, Once::id("1")));
+        let mut call = std::pin::pin!(succeed(&client, job, by_id()));
         timeout(ms(29_999), &mut call).await.unwrap_err();
         assert_logged(job, &[]);
         for wait_ms in [2, 100_000] {
@@ -175,7 +240,7 @@ async fn a_run_that_waits_at_a_leader_with_another_name_does_not_warn() {
     let mut peer = Peer::authenticate(server.connection().await).await;
     peer.offer(wire::Level::Three).await;
     peer.say(Reply::Leader("alias:1".into())).await;
-    let run = timeout(ms(100_000), succeed(&client, "alias", Once::id("1")));
+    let run = timeout(ms(100_000), succeed(&client, "alias", by_id()));
     tokio::select! {
         run = run => drop(run.unwrap_err()),
         () = async { while peer.next().await.is_some() {} } => panic!("the connection was closed"),

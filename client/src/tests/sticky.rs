@@ -4,7 +4,7 @@ use wire::{Limit, RunStep, Stick, StickForm, Unstick};
 
 use super::level2::*;
 use super::*;
-use crate::{FOREVER, Once, OnceOutcome, ReleaseOutcome, StickyGrant};
+use crate::{FOREVER, OnceOutcome, ReleaseOutcome, StickyGrant};
 
 fn acquire(client: &Client) -> JoinHandle<Result<StickyGrant, Error>> {
     tokio::spawn(client.acquire_sticky("k", "me", FOREVER).into_future())
@@ -19,7 +19,21 @@ fn release(
 }
 
 async fn succeed(client: Client) -> Result<OnceOutcome<()>, Error> {
-    client.once("k", Once::id("1"), async |_| Ok(())).await
+    client.once("k", by_id(), async |_| Ok(())).await
+}
+
+/// Starts a run whose work ends at once, and leaves its finish unanswered.
+async fn finishing(
+    client: &Client,
+    peer: &mut Peer,
+    once: Once,
+) -> JoinHandle<Result<OnceOutcome<()>, Error>> {
+    let client = client.clone();
+    let call = tokio::spawn(async move { client.once("k", once, async |_| Ok(())).await });
+    peer.grant_key().await;
+    peer.step(RunStep::Begin, Some(false)).await;
+    peer.step(RunStep::Finish, None).await;
+    call
 }
 
 impl Peer {
@@ -30,6 +44,14 @@ impl Peer {
                 request => return request,
             }
         }
+    }
+
+    /// Expects an ordinary acquire, and grants it under token 7.
+    async fn grant_key(&mut self) {
+        let Request::Claim(attempt) = self.after_pings().await else {
+            panic!("expected an acquire");
+        };
+        self.grant_attempt(7, &attempt).await;
     }
 
     async fn stick(&mut self) -> Stick {
@@ -378,12 +400,9 @@ async fn closing_finishes_a_release_and_cancelling_stops_it() {
 async fn work_does_not_start_if_the_lock_was_lost_during_the_begin() {
     let (_server, client, mut peer) = connected_at(Level::Three).await;
     // This is the part that the blocking client shares.
-    let begin = client.begin_once(Ok("k".parse().unwrap()), Once::id("1").max_hold(ms(1000)));
+    let begin = client.begin_once(Ok("k".parse().unwrap()), by_id().max_hold(ms(1000)));
     let (begun, ()) = tokio::join!(begin, async {
-        let Request::Claim(attempt) = peer.after_pings().await else {
-            panic!("expected an acquire");
-        };
-        peer.grant_attempt(7, &attempt).await;
+        peer.grant_key().await;
         tokio::time::sleep(ms(600)).await;
         peer.step(RunStep::Begin, Some(false)).await;
     });
@@ -391,25 +410,61 @@ async fn work_does_not_start_if_the_lock_was_lost_during_the_begin() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_finish_outlasts_a_silent_connection_and_ends_5_s_after_the_lease() {
-    for is_answered in [true, false] {
+async fn a_finish_outlasts_a_silent_connection_and_the_lease() {
+    for is_current in [true, false] {
         let (mut server, client, mut peer) = connected_at(Level::Three).await;
-        let (call, started) = (tokio::spawn(succeed(client)), Instant::now());
-        let Request::Claim(attempt) = peer.after_pings().await else {
-            panic!("expected an acquire");
-        };
-        peer.grant_attempt(7, &attempt).await;
-        peer.step(RunStep::Begin, Some(false)).await;
-        peer.step(RunStep::Finish, None).await;
+        let call = finishing(&client, &mut peer, by_id().wait(ms(0))).await;
+        tokio::time::sleep(ms(500_000)).await;
+        while server.is_dialled() {}
         let mut next = accept_at(&mut server, Level::Three).await;
-        next.step(RunStep::Finish, is_answered.then_some(true))
-            .await;
-        match call.await.unwrap() {
-            Ok(outcome) => assert!(is_answered && outcome == OnceOutcome::Ran(())),
-            Err(error) => assert!(!is_answered && matches!(error, Error::NotRecorded(_))),
+        if is_current {
+            next.step(RunStep::Finish, Some(true)).await;
+            assert_eq!(call.await.unwrap().unwrap(), OnceOutcome::Ran(()));
+        } else if let Request::Run(finish) = next.request().await {
+            next.refuse(finish.owner, finish.key.job(), Cause::Ended)
+                .await;
+            let error = call.await.unwrap().unwrap_err();
+            assert!(matches!(error, Error::NotRecorded(_)) && error.is_lock_lost());
+        } else {
+            panic!("expected the finish");
         }
-        assert!(is_answered || started.elapsed().as_secs() == 35);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finish_is_given_up_after_ten_minutes_or_a_longer_wait() {
+    let hourly = || Once::per(ms(3_600_000)).at(std::time::UNIX_EPOCH);
+    for (once, seconds) in [
+        (hourly().wait(ms(1000)), 600),
+        (hourly(), 3600),
+        (by_id().wait(ms(700_000)), 700),
+    ] {
+        let (server, client, mut peer) = connected_at(Level::Three).await;
+        let (call, started) = (finishing(&client, &mut peer, once).await, Instant::now());
+        drop((server, peer));
+        assert_error!(call.await.unwrap(), Err(Error::NotRecorded(_)));
+        assert_eq!(started.elapsed().as_secs(), seconds);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_finish_of_a_supervised_run_continues_until_it_is_cancelled() {
+    let (mut server, client, mut peer) = connected_at(Level::Three).await;
+    let call = ask_with(&client, "k", 0, Acquire::renew);
+    peer.grant_key().await;
+    let mut ticket = outcome(call).await.unwrap();
+    let (begun, ()) = tokio::join!(
+        ticket.begin_run(by_id()),
+        peer.step(RunStep::Begin, Some(false))
+    );
+    assert_eq!(begun.unwrap(), None);
+    drop(peer);
+    let finish = tokio::time::timeout(ms(1_000_000), ticket.finish_run("ok"));
+    finish.await.expect_err("an id waits without a limit");
+    while server.is_dialled() {}
+    let mut peer = accept_at(&mut server, Level::Three).await;
+    peer.expect_claimed_release(7).await;
+    peer.expect_silence(60_000).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -420,7 +475,7 @@ async fn sticky_locks_and_runs_stay_out_of_the_backlog() {
     let waiting = tokio::spawn(succeed(client.clone()));
     assert!(matches!(peer.after_pings().await, Request::Claim(_)));
     let (mut ticket, _) = hold(&client, &mut peer, Acquire::retry).await;
-    let begun = tokio::spawn(async move { ticket.begin_run(Once::id("1")).await });
+    let begun = tokio::spawn(async move { ticket.begin_run(by_id()).await });
     assert!(matches!(peer.after_pings().await, Request::Run(_)));
 
     drop(peer);

@@ -120,7 +120,7 @@ async fn types_are_send_and_sync_and_futures_are_send() {
         let _ = client.renew_sticky("k", "me", None).await?;
         let _ = client.release_sticky("k", "me", None).await?;
         let work = async |_: &Ticket| Ok::<_, Error>(());
-        let _ = client.once("k", crate::Once::id("1"), work).await?;
+        let _ = client.once("k", by_id(), work).await?;
         client.close().await;
         client.lock(key, ms(0)).await
     });
@@ -133,4 +133,27 @@ fn keys_and_tokens_are_serialized_as_text_and_number() {
     let grant = read(r#"["k",7]"#).unwrap();
     assert_eq!(serde_json::to_string(&grant).unwrap(), r#"["k",7]"#);
     assert!(read(r#"["no key",7]"#).is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_secret_is_printed() {
+    let (_server, client, mut peer) = level2::connected2().await;
+    let (ticket, _) = level2::hold(&client, &mut peer, Acquire::renew).await;
+    let (builder, request) = (Client::builder().token("secret"), client.lock("k", ms(0)));
+    let printed = format!(
+        "{builder:?} {client:?} {request:?} {ticket:?} {:?}",
+        ticket.claim()
+    );
+    let claim = ticket.claim().unwrap();
+    for secret in [&b"secret"[..], &claim.to_bytes()] {
+        let bytes = format!("{secret:?}");
+        assert!(
+            !printed.contains(bytes.trim_matches(['[', ']'])),
+            "{printed}"
+        );
+        assert!(
+            !printed.contains(&*String::from_utf8_lossy(secret)),
+            "{printed}"
+        );
+    }
 }

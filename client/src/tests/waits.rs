@@ -79,6 +79,7 @@ async fn the_answer_at_the_end_of_the_servers_wait_is_awaited_if_asked_for() {
             old.say(Reply::Moved(next.address.clone())).await;
             let acquire = new.acquire().await;
             assert_eq!(acquire.wait.0, 3, "2.7 s, rounded up");
+            new.say(Reply::Leader(next.address.clone())).await;
             let Some(after) = granted_after else {
                 time_out(&mut new, &acquire, round_trip).await;
                 assert_error!(failure(call).await, Error::Timeout, round_trip);

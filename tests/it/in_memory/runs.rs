@@ -26,8 +26,12 @@ fn skipped(label: &str) -> OnceOutcome<()> {
     OnceOutcome::Skipped(label.parse().expect("a label"))
 }
 
+fn by_id(id: impl Into<String>) -> Once {
+    Once::id(id).remember(LONG)
+}
+
 fn by(runner: &str) -> Once {
-    Once::id("v1").label(runner).lease(LONG)
+    by_id("v1").label(runner).lease(LONG)
 }
 
 async fn succeed(client: &Client, once: Once) -> Result<OnceOutcome<()>, Error> {
@@ -85,7 +89,7 @@ async fn a_waiter_takes_over_from_a_runner_that_is_lost(connect: Connect<'_>) ->
 async fn a_run_at_most_once_is_not_taken_over(connect: Connect<'_>) -> Result<(), Error> {
     let second = after_a_lost_runner(connect, by("a").at_most_once()).await?;
     assert_eq!(second, skipped("a started"));
-    let (client, next) = (connect(), Once::id("v2").label("a").at_most_once());
+    let (client, next) = (connect(), by_id("v2").label("a").at_most_once());
     assert_eq!(succeed(&client, next.clone()).await?, RAN);
     assert_eq!(succeed(&client, next).await?, skipped("a ok"));
     Ok(())
@@ -138,13 +142,13 @@ async fn a_long_label_is_cut_and_keeps_the_outcome(connect: Connect<'_>) -> Resu
 
     // An outcome that no label can hold still leaves a record.
     for (id, outcome) in [("long", &*"x".repeat(200)), ("lines", "no\nshop")] {
-        let (mut ticket, once) = (lock(&client, "job").await?, Once::id(id).label("me"));
+        let (mut ticket, once) = (lock(&client, "job").await?, by_id(id).label("me"));
         ticket.begin_run(once.clone()).await?;
         ticket.finish_run(outcome).await?;
         assert_eq!(succeed(&client, once).await?, skipped("me failed"));
     }
 
-    assert_eq!(succeed(&client, Once::id("v2")).await?, RAN);
+    assert_eq!(succeed(&client, by_id("v2")).await?, RAN);
     let label = client.holders("job@v2").await?[0].label.to_string();
     assert!(
         label.ends_with(&format!(":{} ok", std::process::id())),
@@ -181,7 +185,7 @@ async fn attempts_are_counted_and_limited(connect: Connect<'_>) -> Result<(), Er
         ("c", Some(3), Err("me failed"), ""),
     ] {
         let mut ticket = lock(&client, "job").await?;
-        let once = limit.into_iter().fold(Once::id(id), Once::max_attempts);
+        let once = limit.into_iter().fold(by_id(id), Once::max_attempts);
         let record = ticket.begin_run(once.label("me")).await?;
         let found = ticket
             .run()
@@ -195,7 +199,7 @@ async fn attempts_are_counted_and_limited(connect: Connect<'_>) -> Result<(), Er
         }
     }
     for (id, outcome) in [("a", RunOutcome::Ok), ("b", RunOutcome::Failed)] {
-        assert_eq!(succeed(&client, Once::id(id)).await?.outcome(), outcome);
+        assert_eq!(succeed(&client, by_id(id)).await?.outcome(), outcome);
     }
     Ok(())
 }
@@ -255,9 +259,10 @@ async fn a_real_server_explains_a_wrong_schedule() {
 async fn invalid_runs_are_refused(connect: Connect<'_>) -> Result<(), Error> {
     let client = connect();
     for once in [
-        Once::id("i".repeat(125)),
-        Once::id(""),
-        Once::id("a@b"),
+        by_id("i".repeat(125)),
+        by_id(""),
+        Once::id("forgotten"),
+        by_id("a@b"),
         Once::per(Duration::ZERO),
         Once::per(SECOND * 3 / 2),
         by("a\nb"),
@@ -278,7 +283,7 @@ async fn invalid_runs_are_refused(connect: Connect<'_>) -> Result<(), Error> {
         );
         assert!(is_invalid, "{once:?}: {refused:?}");
     }
-    assert_eq!(succeed(&client, Once::id("i".repeat(124))).await?, RAN);
+    assert_eq!(succeed(&client, by_id("i".repeat(124))).await?, RAN);
     let longest = Once::per(Duration::from_secs(u64::MAX));
     assert_eq!(succeed(&client, longest).await?, RAN);
     Ok(())

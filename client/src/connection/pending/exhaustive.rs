@@ -352,7 +352,7 @@ impl Trial {
             },
             deadline: now + Duration::from_secs(2),
             sent: false,
-            _permit: Arc::new(self.permits.clone().try_acquire_owned().unwrap()),
+            permit: Arc::new(self.permits.clone().try_acquire_owned().unwrap()),
         };
         self.renewal = Some(Observed::new(caller, call.deadline));
         self.table().submit(Call::Repeatable(call), now);

@@ -2,7 +2,7 @@
 //! calls and replies go in, frames and answers come out. [`session`](super::session) does the
 //! I/O.
 //!
-//! Four rules hold here:
+//! Five rules hold here:
 //!
 //! - Only releases by token are written before the server's level is known ([`Negotiation`]).
 //! - An acquire counts as sent from the moment at which its frame is made, just before it is
@@ -12,6 +12,9 @@
 //!   comes within [`LATE_ANSWER_TIMEOUT`](crate::call::request::LATE_ANSWER_TIMEOUT) after that,
 //!   the others keep their connection. So they do when a caller gives up before its wait is over.
 //! - A lease counts from the sending of its acquire, plus the wait that the grant reports.
+//! - A client with several addresses takes no grant from a single server, because other clients may
+//!   get the same lock at another address. A cluster's leader announces itself before it serves, so
+//!   a grant or a timeout without any announcement proves a single server.
 
 #[cfg(test)]
 mod exhaustive;
@@ -35,6 +38,7 @@ use self::keep_alive::KeepAlive;
 use self::liveness::Liveness;
 use self::releases::PendingReleases;
 use self::repeatables::PendingRepeatables;
+use crate::call::limits::CallLimits;
 use crate::call::pending::{AcquireCaller, PendingAcquires};
 use crate::call::request::{BackgroundRelease, Call, Grant, ReleaseOutcome, SentFrame, slot};
 use crate::call::state::{AcquireAction, AcquireEvent, AcquireState, react};
@@ -84,6 +88,8 @@ pub(crate) struct PendingRequests {
     answered: Option<ClockReading>,
     /// True if the server may have announced itself as the leader, which it does before it serves.
     may_have_led: bool,
+    /// The server's address, if it must belong to a cluster and has announced no leader yet.
+    unproven: Option<String>,
 }
 
 impl PendingRequests {
@@ -110,7 +116,13 @@ impl PendingRequests {
             repeatables: PendingRepeatables::default(),
             answered: None,
             may_have_led: false,
+            unproven: None,
         }
+    }
+
+    /// Refuses the server at `address` if it turns out to be a single one.
+    pub(crate) fn require_cluster(&mut self, address: String) {
+        self.unproven = Some(address);
     }
 
     /// Asks for the server's level. Otherwise the first call that needs to know it does.
@@ -211,6 +223,12 @@ impl PendingRequests {
     /// Ends the waiting of all callers of acquires, as the client is being closed.
     pub(crate) fn close(&mut self, now: Instant) {
         self.acquires.close(now);
+    }
+
+    /// Ends the calls that do not outlast the close of a client with running jobs.
+    pub(crate) fn keep_only_jobs(&mut self, limits: &CallLimits) {
+        self.repeatables
+            .close_unless(|call| call.outlasts_close(limits));
     }
 
     /// Returns the calls that go to another node, which leads now. Releases may be tried there as
@@ -388,6 +406,9 @@ impl PendingRequests {
             .has_attributes()
             .then_some(reply.attributes);
         let reply = reply.message;
+        if self.refuse_single_server(&reply, now) {
+            return Ok(NodeNews::Served);
+        }
         match reply {
             Reply::Granted { token, owner, key } => self.granted(token, owner, key, None, None)?,
             Reply::Claimed {
@@ -471,7 +492,10 @@ impl PendingRequests {
                     self.negotiated(now);
                 }
             }
-            Reply::Leader(address) => return Ok(NodeNews::Leader(address)),
+            Reply::Leader(address) => {
+                self.unproven = None;
+                return Ok(NodeNews::Leader(address));
+            }
             // Only the nodes of a cluster say these, and such a node announces itself before it
             // serves.
             Reply::Moved(_) | Reply::Error(Reason::NoLeader) if !self.may_have_led => {
@@ -486,6 +510,41 @@ impl PendingRequests {
             Reply::Error(_) => return Err(DisconnectReason::Protocol),
         }
         Ok(NodeNews::Served)
+    }
+
+    /// If `reply` answers an acquire and proves a single server where a cluster is required, ends
+    /// that acquire and returns true.
+    fn refuse_single_server(&mut self, reply: &Reply, now: Instant) -> bool {
+        let Some(address) = &self.unproven else {
+            return false;
+        };
+        let (owner, key, token) = match reply {
+            Reply::Granted { token, owner, key }
+            | Reply::Claimed {
+                token, owner, key, ..
+            } => (*owner, key, Some(*token)),
+            Reply::TimedOut { owner, key } => (*owner, key, None),
+            _ => return false,
+        };
+        let state = self.acquires.state(owner, key);
+        if state.is_none_or(|state| state == AcquireState::Unsent) {
+            return false;
+        }
+        let entry = self.acquires.remove(owner).expect("it has a state");
+        if let Some(token) = token {
+            // It must stay on this connection: another server has its own grant with that token.
+            let number = self
+                .releases
+                .insert_local(key.clone(), token, Some(entry.permit()), now);
+            self.queue.push_back(UnwrittenRequest::Release(number));
+        }
+        entry.settle();
+        entry.claim.note_refusal(Cause::Forbidden);
+        entry.fail(Error::InvalidInput(format!(
+            "{address} is a single server, which shares no locks with the other addresses: list \
+             only that one, or run a cluster"
+        )));
+        true
     }
 
     /// Takes an `A`, or a `g` with the time that its request `waited`.
@@ -610,7 +669,10 @@ fn asker(
     now: Instant,
 ) -> impl FnOnce(&str) -> u64 {
     move |key| {
-        let number = releases.insert_no_op(key, now);
+        let key = key
+            .parse()
+            .expect("the keys of the hello and the probe are valid");
+        let number = releases.insert_local(key, Token::new(0), None, now);
         queue.push_back(UnwrittenRequest::Release(number));
         number
     }

@@ -1,13 +1,15 @@
 //! The releases of one connection that have no answer, with their deadlines.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tokio::time::Instant;
 use wire::{Claim, Key, Owner, Release, Request, Token, Withdraw, encode_request};
 
 use crate::Error;
 use crate::call::request::{
-    LATE_ANSWER_TIMEOUT, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, ReleaseOutcome, SentFrame,
+    LATE_ANSWER_TIMEOUT, Permit, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, ReleaseOutcome,
+    SentFrame,
 };
 use crate::error::DisconnectReason;
 
@@ -18,11 +20,12 @@ struct PendingRelease {
     claim: Option<(Owner, Claim)>,
     deadline: Instant,
     sent: Option<SentFrame>,
-    /// `None` for a release of token 0, and for a release that was given up or is tried elsewhere.
+    /// `None` for a local release, and for one that was given up or is tried elsewhere.
     call: Option<ReleaseCall>,
     /// The caller of a release that was sent here and is tried elsewhere, too; and whether it had
     /// been sent before.
     shared_caller: Option<(ReleaseCaller, bool)>,
+    _permit: Option<Arc<Permit>>,
 }
 
 impl PendingRelease {
@@ -87,17 +90,24 @@ impl PendingReleases {
             deadline: call.deadline,
             sent: None,
             call: Some(call),
+            _permit: None,
             shared_caller: None,
         })
     }
 
-    /// Adds a release of token 0, which changes nothing, and returns its number.
-    pub(super) fn insert_no_op(&mut self, key: &str, now: Instant) -> u64 {
+    /// Adds a release that has no caller and ends with this connection, and returns its number.
+    /// Closing waits for it if it has a `permit`.
+    pub(super) fn insert_local(
+        &mut self,
+        key: Key,
+        token: Token,
+        permit: Option<Arc<Permit>>,
+        now: Instant,
+    ) -> u64 {
         self.insert_entry(PendingRelease {
-            key: key
-                .parse()
-                .expect("the keys of the hello and the probe are valid"),
-            token: Token::new(0),
+            key,
+            token,
+            _permit: permit,
             claim: None,
             deadline: now + RELEASE_TIMEOUT,
             sent: None,
@@ -210,7 +220,7 @@ impl PendingReleases {
     pub(super) fn take_calls(&mut self) -> Vec<ReleaseCall> {
         let mut calls = Vec::new();
         self.entries.retain(|number, entry| {
-            // The hello has no call, and stays.
+            // A local release has no call, and stays.
             let moves = entry.sent.is_none() && entry.call.is_some();
             if moves {
                 self.deadlines.remove(&(entry.deadline, *number));

@@ -299,6 +299,18 @@ impl PendingRepeatables {
         Ok(())
     }
 
+    /// Ends the calls that are not to stay. The answers to those that were sent stay due.
+    pub(super) fn close_unless(&mut self, stays: impl Fn(&RepeatableCall) -> bool) {
+        self.deadlines.clear();
+        for (owner, mut entry) in std::mem::take(&mut self.entries) {
+            if entry.call.as_ref().is_some_and(|call| !stays(call)) {
+                let call = entry.take_call(u64::MAX).expect("it has a call");
+                call.give_up(Error::Closed);
+            }
+            self.put(owner, entry);
+        }
+    }
+
     /// Returns all calls, to be tried elsewhere. The answers to those that were sent stay due.
     pub(super) fn take_calls(&mut self, bytes_taken: u64) -> Vec<RepeatableCall> {
         self.deadlines.clear();
