@@ -9,6 +9,7 @@ import json
 import math
 import sys
 import threading
+import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "src"))
@@ -25,6 +26,9 @@ RELEASED = {
     # It is unknown whether the lock was held until now.
     ticketing.ReleaseOutcome.OVER: "indeterminate",
 }
+
+#: The event that ends each block.
+LEAVING = {}
 
 
 class WorkFailed(ValueError):
@@ -90,6 +94,18 @@ def acquire(client, instruction):
     return client.acquire(instruction["key"], **options)
 
 
+def block(client, instruction):
+    """Returns the block of either kind of client."""
+    fields = ("wait_s", "lease_s", "work_budget_s", "renew")
+    options = {field.removesuffix("_s"): instruction[field] for field in fields if field in instruction}
+    return client.lock(instruction["key"], **options)
+
+
+def elect(client, instruction):
+    """Calls either kind of client."""
+    return client.elect(instruction["key"], "adapter", lease=instruction["lease_s"])
+
+
 def call_sticky(client, instruction):
     """Calls either kind of client."""
     names = instruction["key"], instruction["holder"]
@@ -115,7 +131,8 @@ def once(client, instruction):
     options = {field.removesuffix("_s"): instruction[field] for field in fields if field in instruction}
     if "at_ms" in instruction:
         options["at"] = instruction["at_ms"] / 1000
-    return client.once(instruction["key"], on_skip=lambda label: {"outcome": "skipped", "label": label}, **options)
+    options["on_skip"] = lambda label: {"outcome": "skipped", "label": label}
+    return client.once(lambda _: instruction["key"], **options)
 
 
 def work(instruction):
@@ -130,6 +147,8 @@ async def work_in_loop(instruction):
     if instruction.get("until_stopped"):
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.Event().wait()
+    if "work_s" in instruction:
+        await asyncio.sleep(instruction["work_s"])
     return result
 
 
@@ -137,7 +156,36 @@ def work_in_thread(instruction):
     result = work(instruction)
     if instruction.get("until_stopped"):
         ticketing.blocking.current_ticket().wait_lost()
+    time.sleep(instruction.get("work_s", 0))
     return result
+
+
+async def stay(call, held, tickets, leaving):
+    """Stays in a block until it is told to leave, or is cancelled by a loss."""
+    with contextlib.suppress(ticketing.LockLost):
+        async with held as ticket:
+            tickets[call] = ticket
+            report_granted(call, ticket)
+            try:
+                await leaving.wait()
+            finally:
+                if ticket.loss:
+                    report(call, "lost")
+        if leaving.is_set():
+            report(call, "released")
+
+
+def stay_in_thread(call, held, tickets, leaving):
+    with contextlib.suppress(ticketing.LockLost, ticketing.Closed):
+        with held as ticket:
+            tickets[call] = ticket
+            report_granted(call, ticket)
+            while not leaving.is_set() and not ticket.wait_lost(0.02):
+                pass
+            if ticket.loss:
+                report(call, "lost")
+        if leaving.is_set():
+            report(call, "released")
 
 
 async def follow(client, instruction, tickets):
@@ -149,6 +197,16 @@ async def follow(client, instruction, tickets):
             report_granted(call, ticket)
             if await ticket.lost():
                 report(call, "lost")
+        elif verb == "block":
+            await stay(call, block(client, instruction), tickets, LEAVING.setdefault(call, asyncio.Event()))
+        elif verb == "elect":
+            await stay(call, await elect(client, instruction), tickets, asyncio.Event())
+        elif verb == "resign":
+            report(call, RELEASED[await tickets[call].resign()])
+        elif verb == "close":
+            await client.close()
+        elif verb == "release" and call in LEAVING:
+            LEAVING[call].set()
         elif verb == "release":
             report_ticket(call, RELEASED[await tickets[call].release()], tickets[call])
         elif verb == "release_token":
@@ -195,6 +253,16 @@ def follow_blocking(client, instruction, tickets):
             with contextlib.suppress(ticketing.Closed):
                 if ticket.wait_lost():
                     report(call, "lost")
+        elif verb == "block":
+            stay_in_thread(call, block(client, instruction), tickets, LEAVING.setdefault(call, threading.Event()))
+        elif verb == "elect":
+            stay_in_thread(call, elect(client, instruction), tickets, threading.Event())
+        elif verb == "resign":
+            report(call, RELEASED[tickets[call].resign()])
+        elif verb == "close":
+            client.close()
+        elif verb == "release" and call in LEAVING:
+            LEAVING[call].set()
         elif verb == "release":
             report_ticket(call, RELEASED[tickets[call].release()], tickets[call])
         elif verb == "release_token":

@@ -36,6 +36,8 @@ class Server:
         self.polls = []
         self.lost = lost
         self.leader = leader
+        #: The leader that it announces after the handshake, as a node of a cluster does.
+        self.announced = None
         self.asked = []
         self.released = []
         self.address = ""
@@ -69,6 +71,8 @@ class Server:
                 writer.write(b"Eauth_failed\n")
                 await reader.read()
                 raise ConnectionResetError
+            if self.announced is not None:
+                writer.write(f"L{self.announced}\n".encode())
             while True:
                 op = (await reader.readexactly(1))[0]
                 header = await reader.readexactly(HEADER_BYTES[op])

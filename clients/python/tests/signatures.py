@@ -8,11 +8,11 @@ import ticketing.blocking
 
 
 def with_the_blocking_client(client: ticketing.blocking.Client) -> str | None:
-    @client.once("report", per=60, on_skip=str)
+    @client.once(lambda pages: f"report/{pages}", per=60, on_skip=str)
     def report(pages: int) -> None: ...
 
     class Command:
-        @client.once("command", per=60)
+        @client.once(lambda *_, **__: "command", per=60)
         def handle(self, *, pages: int = 1) -> None: ...
 
     report("1")  # type: ignore[arg-type]
@@ -24,7 +24,7 @@ def with_the_blocking_client(client: ticketing.blocking.Client) -> str | None:
 
 
 async def with_asyncio(client: ticketing.Client) -> str | None:
-    @client.once("report", per=60, on_skip=str)
+    @client.once(lambda pages: f"report/{pages}", per=60, on_skip=str)
     async def report(pages: int) -> None: ...
 
     await report("1")  # type: ignore[arg-type]

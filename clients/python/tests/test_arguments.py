@@ -44,13 +44,20 @@ class Arguments(unittest.TestCase):
             with self.client.lock("k", wait=value, lease=value) as ticket:
                 self.assertGreater(ticket.remaining(), 30)
 
-    def test_a_switch_that_is_text_gets_one_warning(self) -> None:
-        with self.assertLogs("ticketing") as logs:
-            with self.client.lock("k", shared="false"), self.client.lock("k", shared="false"):
-                self.client.once("k", id="1", at_most_once="false")
-            Client(["127.0.0.1:1"], follow_leader="false").close()
-        named = [record.args[0] for record in logs.records if "True or False" in record.msg]
-        self.assertEqual(named, ["shared", "at_most_once", "follow_leader"])
+    def test_a_switch_that_is_text_is_refused(self) -> None:
+        for call, name in (
+            (partial(self.client.acquire, "k"), "shared"),
+            (lambda **options: self.client.locked("k", **options)(list)(), "renew"),
+            (partial(self.client.acquire_sticky, "k", "me", 60), "shared"),
+            (partial(self.client.once, "k", per=60), "at_most_once"),
+            (partial(Client, ["a:1"]), "follow_leader"),
+        ):
+            for text in ("false", ""):
+                self.assertRaisesRegex(TypeError, f"^{name} takes True or False", call, **{name: text})
+
+    def test_a_switch_may_be_0_1_or_none(self) -> None:
+        with self.client.lock("k", shared=1, retry=0, renew=None), self.client.lock("k", shared=True, wait=0):
+            self.assertEqual(len(self.client.holders("k")), 2)
 
     def test_a_lease_above_250_seconds_suggests_renew(self) -> None:
         self.assertRaisesRegex(ValueError, "renew=True", self.client.acquire, "k", lease=251)

@@ -35,7 +35,7 @@ class Runs(unittest.IsolatedAsyncioTestCase):
         begin = ["due 120", "tick 0", "next 60", "grace 2", "now 7"]
         ticked = [*naming, "due 5", "tick 0", "next 5", "late 7", "now 7"]
         backlog, later = {"per": 2, "at": 3}, ["due 6", "tick 2", "next 4", "now 7"]
-        capped = [f"{name} 253402300799" for name in ("due", "tick", "next")]
+        capped = ["due 253402300799", "tick 253402300740", "next 253402300799"]
         for level, options, replies, error, ops, attributes in (
             (3, retried, [(b"U", b"\0\1")], KeyError, "auw", []),
             (3, daily, [], ticketing.Unsupported, "", []),
@@ -46,7 +46,7 @@ class Runs(unittest.IsolatedAsyncioTestCase):
             (4, daily, [NAMED, DONE, DONE], KeyError, "uauu", [*ticked, failed]),
             (4, backlog, [FORMAT_4], ticketing.Unsupported, "auw", later),
             (4, backlog, [UNKNOWN], ticketing.Unsupported, "auw", later),
-            (4, {"per": 60, "at": 1.8e12}, [DONE, DONE], KeyError, "auu", [*capped, "now 7", failed]),
+            (4, {"per": 60, "at": 253_402_300_799}, [DONE, DONE], KeyError, "auu", [*capped, "now 7", failed]),
             (4, {**daily, "wait": 0}, [BUSY], ticketing.Busy, "u", naming),
             (4, {**daily, "wait": 1}, [None], ticketing.NoLeader, "u", naming),
             (4, daily, [UNKNOWN], ticketing.Unsupported, "u", naming),
@@ -73,7 +73,7 @@ class Runs(unittest.IsolatedAsyncioTestCase):
             with self.assertLogs("ticketing", "WARNING") as log:
                 for run in (*range(64), 0, 64, 0):
                     server.replies = [WARNED, DONE]
-                    await client.once("job", id=str(run))(succeed)()
+                    await client.once("job", id=str(run), remember=3600)(succeed)()
         warned = [each.args for each in log.records if "what was meant" in each.msg]
         self.assertEqual(warned, [(f"job@{run}", "why") for run in (*range(65), 0)])
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import unittest
 from unittest import mock
 
@@ -55,8 +56,8 @@ class Backlog(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_withdrawal_continues_unless_it_belongs_to_a_run(self):
         self.server.granting.clear()
-        job = self.client.once("job", id="1")(asyncio.sleep)
-        calls = [asyncio.ensure_future(call) for call in (job(0), self.hold("lock"))]
+        job = self.client.once("job", id="1", remember=3600)(functools.partial(asyncio.sleep, 0, result=None))
+        calls = [asyncio.ensure_future(call) for call in (job(), self.hold("lock"))]
         await until(lambda: len(self.server.asked) == 2)
         with outage(self.server):
             for call in calls:

@@ -11,6 +11,7 @@ import ticketing
 import ticketing.blocking
 from ticketing import _eager
 from ticketing._connection import timers
+from ticketing.testing import MemoryClient
 
 from .server import CERTIFICATE, Server, until
 from .test_runtime import finish, start
@@ -55,6 +56,17 @@ class Cost(unittest.IsolatedAsyncioTestCase):
                 turns, *others = await asyncio.to_thread(count, server.address)
                 self.assertLessEqual(turns, 4)
                 self.assertEqual(others, [0, 0])
+
+    async def test_a_short_block_sets_no_timer_for_its_renewal(self):
+        async def count(**options):
+            with counting(asyncio.get_running_loop()) as counts:
+                for _ in range(LOCKS):
+                    async with client.lock("a", **options):
+                        pass
+            return counts
+
+        async with MemoryClient() as client:
+            self.assertEqual(await count(), await count(renew=False))
 
     async def test_a_read_allocates_no_large_buffer(self):
         # In a process of its own, because the server's reads do allocate one.

@@ -76,12 +76,22 @@ class ForksWithoutHooks(unittest.IsolatedAsyncioTestCase):
         """
         self.assertEqual(await self.released_by(program), [])
 
-    async def test_with_hooks_a_child_may_release_a_blocking_ticket(self) -> None:
+    async def test_with_hooks_a_child_may_release_only_by_token(self) -> None:
         program = """
-            import warnings
+            import contextlib, warnings
             warnings.simplefilter("ignore", DeprecationWarning)
-            ticket = ticketing.blocking.Client(ADDRESSES).acquire("handed-over", wait=60, lease=250)
-            ticket.release() if os.fork() == 0 else os.wait()
+            client, loop = ticketing.blocking.Client(ADDRESSES), asyncio.new_event_loop()
+            kept, handed_over = (client.acquire(key, wait=60, lease=250) for key in ("kept", "handed-over"))
+            awaited = loop.run_until_complete(ticketing.Client(ADDRESSES).acquire("awaited", wait=60, lease=250))
+            if os.fork() == 0:
+                for release in (kept.release, lambda: asyncio.run(awaited.release())):
+                    with contextlib.suppress(ticketing.Closed):
+                        release()
+                        print("it was not refused", file=sys.stderr)
+                client.release(handed_over.key, handed_over.token)
+            else:
+                os.wait()
+            os._exit(0)
         """
         self.assertEqual(await self.released_by(program, prelude=""), ["handed-over"])
 

@@ -162,7 +162,7 @@ class Cases:
         async with await self.client() as client:
             with self.assertLogs("ticketing", "WARNING") as log:
                 await (await client.acquire("released")).release()
-                await client.acquire("dropped", renew=True)
+                await client.acquire("dropped")
                 await until(lambda: gc.collect() >= 0 and log.output)
             self.assertRegex("".join(log.output), "^WARNING:ticketing:lost 'dropped'.*garbage collected[^:]*$")
 
@@ -265,7 +265,7 @@ class Cases:
     async def test_one_caller_runs_a_job_for_each_id_and_the_others_get_its_label(self):
         async with await self.client() as client:
 
-            @client.once("job", id=lambda release: release, label="é" * 64, on_skip=lambda label: label)
+            @client.once("job", id=lambda release: release, remember=3600, label="é" * 64, on_skip=lambda label: label)
             async def deploy(release):
                 await self.settle(client)
                 return ticketing.current_ticket().key
@@ -316,11 +316,11 @@ class Cases:
                 (3659.9, {**minutely, "grace": 0, "wait": 0}, True, run(two, 1, one, 3720)),
                 (7200, {**minutely, "at": 3660}, False, run(two, 2, one, 7260)),
                 (7200, {"per": 100, "at": 7100}, False, run("71", 1, two, 7400)),
-                (7200, {"id": "x"}, True, run("x", 1, "71", None)),
+                (7200, {"id": "x", "remember": 60}, True, run("x", 1, "71", None)),
             ):
                 runs = []
                 with unittest.mock.patch("time.time", return_value=now), contextlib.suppress(KeyError):
-                    await client.once("job", retry_failed=True, **options)(work)(fails)
+                    await client.once(lambda _: "job", retry_failed=True, **options)(work)(fails)
                 self.assertEqual(runs, expected)
             self.assertTrue(200 < (await client.renew_sticky(f"job@{one}", "once")).remaining <= 300)
 
@@ -336,7 +336,8 @@ class Cases:
         async with await self.client() as client:
             for key, at_most_once, result in (("a", False, "done"), ("b", True, "me started")):
                 for run, error in (("lost", ticketing.LockLost), ("cancelled", asyncio.CancelledError)):
-                    once = client.once(key, id=run, label="me", at_most_once=at_most_once, on_skip=str)
+                    options = {"remember": 3600, "label": "me", "at_most_once": at_most_once, "on_skip": str}
+                    once = client.once(key, id=lambda *_, run=run: run, **options)
                     started = asyncio.Event()
 
                     async def hang(started):
@@ -362,15 +363,18 @@ class Cases:
                 ("2", {"at_most_once": True}, "me failed"),
                 ("3", {"retry_failed": True}, "done"),
             ):
-                once = client.once("job", id=run, label="me", on_skip=str, **options)
+                once = client.once("job", id=run, remember=3600, label="me", on_skip=str, **options)
                 with self.assertRaises(KeyError):
                     await once(fail)()
                 self.assertEqual(await once(succeed)(), result)
 
     async def test_work_that_cannot_be_recorded_is_reported_and_frees_the_job(self):
+        async def squat():
+            await client.acquire_sticky("job@1", "squatter", 60)
+
         async with await self.client() as client:
             with self.assertRaisesRegex(ticketing.NotRecorded, "done but not recorded.*limit"):
-                await client.once("job", id="1")(client.acquire_sticky)("job@1", "squatter", 60)
+                await client.once("job", id="1", remember=60)(squat)()
             self.assertEqual(await client.holders("job"), [])
 
     async def test_bad_names_ids_and_durations_are_named(self):
@@ -402,8 +406,8 @@ class Cases:
                 ({"every": 1}, "'every'"),
             ):
                 with self.assertRaisesRegex((ValueError, TypeError), words):
-                    await client.once("job", **options)(succeed)()
-            self.assertEqual(await client.once("job", id="é" * 62)(succeed)(), "done")
+                    await client.once("job", **{"remember": 60, **options})(succeed)()
+            self.assertEqual(await client.once("job", id="é" * 62, remember=3600)(succeed)(), "done")
             for holder, lease in (("", 1), ("a b", 1), ("é" * 33, 1), ("me", 0), ("me", None), ("me", 367 * 86_400)):
                 with self.assertRaisesRegex(ValueError, "lease" if holder == "me" else "a holder"):
                     await client.acquire_sticky("a", holder, lease)
@@ -436,7 +440,7 @@ class AtAnOldServer(unittest.IsolatedAsyncioTestCase):
                     client.acquire_sticky("a", "me", 60, wait=60),
                     client.renew_sticky("a", "me"),
                     client.release_sticky("a", "me"),
-                    client.once("a", id="1")(succeed)(),
+                    client.once("a", id="1", remember=3600)(succeed)(),
                 ):
                     with self.assertRaisesRegex(ticketing.Unsupported, "level 3"):
                         await call
@@ -476,20 +480,20 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
             return ticketing.current_ticket().run.last_success
 
         period, minutely = {"per": 60}, {"schedule": "* * * * *", "tz": "UTC"}
-        # The last two are in the wrong unit.
-        calls = (period, 120), (period, 60), (minutely, 240), (minutely, 180), (period, 1.8e12), (period, 1.8e12)
+        # The last two are far in the future.
+        calls = (period, 120), (period, 60), (minutely, 240), (minutely, 180), (period, 1.8e11), (period, 1.8e11)
         async with await self.client() as client:
             with self.assertLogs("ticketing", "WARNING") as log:
                 seen = [await client.once("job", at=at, **options)(last_success)() for options, at in calls]
         self.assertEqual(seen, [None, "2", "2", "1970-01-01T00:04Z", "1970-01-01T00:04Z", None])
         [warning] = [line for line in log.output if "what was meant" in line]
-        self.assertRegex(warning, "'job@30000000000'.*this run's tick")
+        self.assertRegex(warning, "'job@3000000000'.*this run's tick")
 
     async def test_a_server_that_forgets_is_warned_of_once(self):
         async with await self.client() as client:
             with self.assertLogs("ticketing", "WARNING") as log:
                 await client.acquire_sticky("a", "me", 60)
-                await client.once("job", id="1")(succeed)()
+                await client.once("job", id="1", remember=3600)(succeed)()
             self.assertEqual(["one-node cluster" in line for line in log.output], [True])
 
     async def test_a_release_that_arrives_after_a_new_acquire_does_not_end_the_new_grant(self):
@@ -610,7 +614,7 @@ class Blocking(unittest.TestCase):
         with BlockingMemoryClient() as client:
             with client.try_lock("a") as first, client.try_lock("a") as second:
                 self.assertEqual((first.token, second, client.try_acquire("a")), (1, None, None))
-            with self.assertRaises(ticketing.LockTimeout), client.try_lock("a"):
+            with self.assertRaises(ticketing.LockTimeout), client.try_lock("a") as _:
                 client.acquire("a", wait=0)
 
     def test_an_expired_lease_is_a_lost_lock(self):
@@ -649,7 +653,7 @@ class Blocking(unittest.TestCase):
     def test_a_run_is_recorded_unless_it_is_interrupted_or_lost(self):
         with BlockingMemoryClient() as client:
 
-            @client.once("job", id="1", label="me", on_skip=str)
+            @client.once("job", id=lambda _: "1", remember=3600, label="me", on_skip=str)
             def job(error):
                 if error is ticketing.LockLost:
                     return client.expire(ticketing.blocking.current_ticket().key)
@@ -658,11 +662,10 @@ class Blocking(unittest.TestCase):
             for error in (KeyboardInterrupt, SystemExit, ticketing.LockLost, KeyError):
                 self.assertRaises(error, job, error)
             self.assertEqual(job(KeyError), "me failed")
-            self.assertRaises(ticketing.NotRecorded, client.once("job", id="2")(client.close))
 
     def test_a_ticket_has_its_slot_and_its_run(self):
         with BlockingMemoryClient() as client:
-            ticket = client.once("job", id="1")(ticketing.blocking.current_ticket)()
+            ticket = client.once("job", id="1", remember=3600)(ticketing.blocking.current_ticket)()
             self.assertEqual((ticket.slot, ticket.run), (0, ticketing.Run("1", attempt=1)))
 
     def test_a_sticky_lock_is_held_by_its_name(self):

@@ -39,7 +39,7 @@ class InMemory(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self):
         self.client = MemoryClient()
         self.addAsyncCleanup(self.client.close)
-        self.once = functools.partial(self.client.once, "job", id="1", label="me", on_skip=str)
+        self.once = functools.partial(self.client.once, "job", id="1", remember=3600, label="me", on_skip=str)
 
     async def assert_no_trace(self):
         self.assertEqual([await self.client.holders(key) for key in ("job", "job@1")], [[], []])
@@ -54,7 +54,7 @@ class Runs(InMemory):
             (0, {"per": 3600, "at": 14_399.99}, 3),
             (0, {"per": 3600, "at": lambda sent_at: sent_at}, 4),
             (0, {"per": 3600, "at": datetime.fromisoformat("1970-01-01T06:00+01:00")}, 5),
-            (0, {"id": "6", "at": 0}, 6),
+            (0, {"id": "6", "remember": 60, "at": 0}, 6),
         ):
             with mock.patch("time.time", return_value=now):
                 await self.client.once("job", **options)(succeed)(14_400)
@@ -102,7 +102,7 @@ class Runs(InMemory):
         for options, lost_at in (({}, 20), ({"work_budget": 0}, 30), ({"max_hold": 25}, 15), ({"max_hold": 6}, 3)):
             with clock_at(0.0) as now:
                 with self.assertRaises(ticketing.LockLost):
-                    await self.once(**options)(work)(lost_at)
+                    await self.once(id=lambda _: "1", **options)(work)(lost_at)
                 await self.assert_no_trace()
 
     async def test_a_call_whose_grant_arrives_late_queues_again(self):
@@ -138,7 +138,7 @@ class Runs(InMemory):
         async with Server(level=3) as server, ticketing.Client([server.address]) as client:
             server.granting.clear()
             with self.assertLogs("ticketing", "WARNING") as log:
-                call = asyncio.ensure_future(client.once("job", id="1")(succeed)())
+                call = asyncio.ensure_future(client.once("job", id="1", remember=3600)(succeed)())
                 await until(lambda: server.ops.count("R") > 5)
                 self.assertEqual(log.output, [])
                 with mock.patch.object(once, "LEADER_CHECK_TIMEOUT", 0.1):
@@ -160,7 +160,7 @@ class Cancellations(InMemory):
         async def uncancel():
             getattr(asyncio.current_task(), "uncancel", str)()
 
-        @self.once()
+        @self.once(id=lambda *_: "1")
         async def job(started, wait, end):
             started.set()
             with contextlib.suppress(asyncio.CancelledError):
@@ -171,7 +171,8 @@ class Cancellations(InMemory):
             with contextlib.suppress(asyncio.CancelledError):
                 await hang()
 
-        waits = hang, spin, lambda: asyncio.ensure_future(swallow()), self.client.once("inner", id="1")(swallow)
+        inner = self.client.once("inner", id="1", remember=3600)(swallow)
+        waits = hang, spin, lambda: asyncio.ensure_future(swallow()), inner
         for wait, end in itertools.product(waits, (succeed, uncancel, fail)):
             started = asyncio.Event()
             call = asyncio.ensure_future(job(started, wait, end))
@@ -183,7 +184,7 @@ class Cancellations(InMemory):
             await self.assert_no_trace()
 
     async def test_a_cancellation_from_a_signal_handler_counts(self):
-        @self.once()
+        @self.once(id=lambda _: "1")
         async def job(waits):
             asyncio.current_task().cancel()
             if waits:
@@ -246,7 +247,7 @@ async def stream():
 class DeferredWork(InMemory):
     def test_a_body_that_another_decorator_does_not_run_is_an_error(self):
         with BlockingMemoryClient() as client:
-            decorators = client.once("job", id="1"), client.locked("job"), client.lock("job")
+            decorators = client.once("job", id="1", remember=3600), client.locked("job"), client.lock("job")
             for decorate, function in itertools.product(decorators, (succeed, numbers, stream)):
                 self.assertRaisesRegex(TypeError, function.__name__, decorate(wrapped(function)))
             self.assertRaisesRegex(TypeError, "not awaited", decorators[0](lambda: succeed(1)))
@@ -262,13 +263,9 @@ class DeferredWork(InMemory):
                 await decorate(forgetful)()
         await self.assert_no_trace()
 
-    def test_a_decorator_may_run_the_body_and_a_result_may_be_lazy(self):
-        def replay(items):
-            yield from items
-
-        ids = map(str, itertools.count())
-        with BlockingMemoryClient() as client, self.assertLogs("ticketing", "WARNING") as log:
-            for decorate in (client.once("job", id=ids.__next__), client.locked("job"), client.lock("job")):
-                for then in (list, lambda each: (n for n in tuple(each)), lambda each: replay(list(each))):
-                    self.assertEqual(list(decorate(wrapped(numbers, then))()), [1])
-        self.assertEqual(["replay()" in line for line in log.output], [True])
+    def test_a_decorator_may_run_the_body_and_a_lock_may_return_a_generator_expression(self):
+        with BlockingMemoryClient() as client:
+            for decorate in (client.once("job", id="1", remember=3600), client.locked("job"), client.lock("job")):
+                self.assertEqual(decorate(wrapped(numbers, list))(), [1])
+            view = wrapped(numbers, lambda each: (number for number in tuple(each)))
+            self.assertEqual(list(client.locked("job")(view)()), [1])

@@ -50,7 +50,7 @@ class Leases(unittest.TestCase):
     def test_the_callers_maximum_hold_shortens_the_last_renewal_and_ends_the_lease(self):
         with clock_at(0.0) as now:
             grant = Grant(Claim(b"a", None), 1, 30, (0.0, 0.0))
-            grant.limit_hold(34.5)
+            grant.start_work(budget=0, margin=0, max_hold=34.5)
             now.return_value = 10.0
             self.assertEqual((grant.is_extendable(), grant.next_lease_s()), (True, 25))
             grant.extend((10.0, 10.0), 25, 25)
@@ -224,9 +224,8 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
             self.assertEqual(await finish(await start(program, server)), (0, ""))
             self.assertEqual(server.released, ["a"])
 
-    async def test_it_stops_for_a_ticket_that_is_dropped_or_at_its_maximum_hold(self):
+    async def test_it_stops_at_its_maximum_hold(self):
         async with Server(level=2) as server, ticketing.Client([server.address]) as client:
-            await client.acquire("dropped", wait=60, lease=3, renew=True)
             limited = await client.acquire("limited", wait=60, lease=3, renew=True, max_hold=0.1)
             kept = await client.acquire("kept", wait=60, lease=4, renew=True)
             self.assertIs(await limited.lost(), ticketing.Loss.MAX_HOLD)

@@ -60,6 +60,9 @@ class Environment(unittest.TestCase):
                 settings.reread()
                 self.assertEqual(settings.credentials, before)
 
+    def test_printing_the_credentials_hides_the_token(self):
+        self.assertNotIn("s3cret", repr(vars(Settings(["a:1"], "s3cret"))))
+
     def test_a_bad_value_names_its_variable(self):
         for bad in (
             {"TICKETING_ADDRS": "http://a:1"},

@@ -3,7 +3,7 @@
 For programs that use asyncio::
 
     async with ticketing.Client(["127.0.0.1:5225"], auth_token="secret") as client:
-        async with client.lock("order-1", wait=60, work_budget=5, retry=True, renew=True) as ticket:
+        async with client.lock("order-1", wait=60, retry=True) as ticket:
             ...  # the work, with ticket.token as the fencing token of every write
 
 :mod:`ticketing.blocking` has the same for all others.
@@ -30,6 +30,7 @@ from ._errors import (
     NotConnected,
     NotRecorded,
     ProtocolError,
+    RunFailed,
     TlsError,
     UnknownReason,
     Unsupported,
@@ -57,6 +58,7 @@ __all__ = [
     "ProtocolError",
     "ReleaseOutcome",
     "Run",
+    "RunFailed",
     "StickyGrant",
     "Ticket",
     "TicketSet",

@@ -104,8 +104,11 @@ class Backend(Protocol):
     async def drain(self) -> None:
         """Waits, for a limited time, until no lock without a holder is left to release."""
 
+    def end_calls(self) -> None:
+        """Ends all calls but renewals, releases and the finishes of runs, and refuses new ones."""
+
     async def close(self) -> None:
-        """Ends the acquires, drains, and frees all resources."""
+        """Ends the calls, drains, and frees all resources."""
 
     def abandon(self) -> None:
         """Frees what can be freed after the event loop was closed."""

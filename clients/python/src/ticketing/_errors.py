@@ -34,11 +34,11 @@ class HeldByName(Error):
 
 
 class Unsupported(Error):
-    """The leader is too old for this call, or refused it for a cause that this version does not know."""
+    """The leader is too old for this call, or refused it for a cause that the message names, such as a slow clock."""
 
 
-class BadAttribute(Error, ValueError):
-    """The server refused an argument that only it can check, such as a schedule."""
+class InvalidArgument(Error, ValueError):
+    """Only a server could show that an argument is wrong, such as a schedule or the list of addresses."""
 
 
 class Indeterminate(Error):
@@ -105,3 +105,13 @@ class NotRecorded(Error):
 
     def __str__(self) -> str:
         return f"the work was done but not recorded, and may run again: {super().__str__()}"
+
+
+class RunFailed(Exception):
+    """``once`` skipped a run that is recorded as failed, or as started by a runner that never reported its end.
+
+    Like the work's own error it is no :class:`Error`, because a retry would only be skipped again.
+    """
+
+    #: The label of the run's record: who ran it, and how it ended.
+    label = ""

@@ -16,7 +16,6 @@ _RESETS: list[Callable[[], None]] = []
 _MUTEXES: dict[int, RLock] = {}
 
 _process = os.getpid()
-_unannounced = 0
 
 
 def on_fork(reset: Callable[[], None]) -> None:
@@ -24,16 +23,13 @@ def on_fork(reset: Callable[[], None]) -> None:
     _RESETS.append(reset)
 
 
-def check() -> int:
-    """Handles a fork that ran no hooks. Returns the number of such forks that have led to this process."""
-    global _unannounced
+def check() -> None:
+    """Handles a fork that ran no hooks."""
     if _process != os.getpid():
         # Several threads may make their first calls at once.
         with _MUTEXES.setdefault(os.getpid(), RLock()):
             if _process != os.getpid():
-                _unannounced += 1
                 _reset()
-    return _unannounced
 
 
 def _reset() -> None:

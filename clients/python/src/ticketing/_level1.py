@@ -75,7 +75,7 @@ class Adapter:
         self, claim: Claim, request: Request, wait_s: int, owner: int, now: clock.Reading
     ) -> tuple[Claim, bytes]:
         """Returns the claim and the frame for an attempt. Its label is dropped."""
-        if request.renew or request.limit > 1:
+        if (request.renew and request.plain_budget is None) or request.limit > 1:
             raise unsupported()
         self._sent_at[owner] = now
         self._timer = self._timer or asyncio.get_running_loop().call_later(PROBE_INTERVAL, self._probe)

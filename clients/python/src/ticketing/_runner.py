@@ -120,8 +120,8 @@ class Runner:
         cause = _CANNOT_WAIT if _is_runner() else f"the client's thread has not answered for {CLEANUP_TIMEOUT:g} s"
         raise Indeterminate(f"{cause}, so this call continues in the background")
 
-    def stop(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Runs ``close`` if the thread was started, and ends the thread."""
+    def stop(self, close: Callable[[], Coroutine[Any, Any, bool]]) -> None:
+        """Runs ``close`` if the thread was started, and ends the thread unless that returns False."""
         if sys.is_finalizing():
             # The exit handler has sent the last releases, and the system closes the connections.
             return
@@ -135,18 +135,20 @@ class Runner:
                 self._refusal = _CLOSED
                 return
             loop, join = self._running
+        may_end = True
         try:
             with contextlib.suppress(Closed):
-                self.clean_up(close)
+                may_end = self.clean_up(close)
         except Indeterminate:
             # The thread is stuck, so waiting for its end would hang.
             return
         finally:
             with self._mutex:
-                if not self._refusal:
+                if may_end and not self._refusal:
                     self._refusal = _CLOSED
                     loop.submit(loop.stop)
-        join()
+        if may_end:
+            join()
 
     def _serve(self, loop: Loop) -> None:
         thread = _threads.ident()

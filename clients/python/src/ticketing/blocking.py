@@ -3,7 +3,7 @@
 ::
 
     with ticketing.blocking.Client(["127.0.0.1:5225"], auth_token="secret") as client:
-        with client.lock("order-1", wait=60, work_budget=5, retry=True, renew=True) as ticket:
+        with client.lock("order-1", wait=60, retry=True) as ticket:
             ...  # the work, with ticket.token as the fencing token of every write
 
 A client has one thread, in which an event loop runs the asyncio client. That thread renews leases while the caller
@@ -23,15 +23,16 @@ import ssl
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from . import _forks
+from . import _threads
 from ._api import client as _client
 from ._api import settings as _settings
 from ._api import ticket as _ticket
+from ._api.trying import TryBlock
 from ._backend import Holder, ReleaseOutcome, StickyGrant
-from ._call.deferred import check_result
+from ._call.deferred import check_result, completed
 from ._call.job import Job, OnceOptions
 from ._call.once import OnceCall, Recorded
-from ._call.request import Options, check_seconds
+from ._call.request import Options, check_key, check_keys, check_seconds
 from ._errors import Closed, Indeterminate, LockLost, LockTimeout, NotRecorded
 from ._lease.grant import Loss
 from ._runner import Call, Runner
@@ -88,7 +89,7 @@ class Client:
         *,
         wait: float | None = 10.0,
         lease: float = 30.0,
-        work_budget: float = 0.0,
+        work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> Ticket:
         """Acquires a lock, see :meth:`ticketing.Client.acquire`. An exception that comes meanwhile, like
@@ -97,7 +98,7 @@ class Client:
         return self._take(Ticket, lambda: start(key, wait=wait, lease=lease, work_budget=work_budget, **options))
 
     def try_acquire(
-        self, key: str, *, lease: float = 30.0, work_budget: float = 0.0, **options: Unpack[Options]
+        self, key: str, *, lease: float = 30.0, work_budget: float | None = None, **options: Unpack[Options]
     ) -> Ticket | None:
         """Acquires the lock if it is free. Returns None if others hold it."""
         try:
@@ -110,21 +111,33 @@ class Client:
         key: str,
         *,
         wait: float | None = 10.0,
-        lease: float = 30.0,
-        work_budget: float = 0.0,
+        lease: float | None = None,
+        work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> contextlib._GeneratorContextManager[Ticket]:
-        """Holds a lock while a block runs. :class:`ticketing.LockLost` is raised at its end if another client
-        may have held the lock before. Nothing ends the block earlier: see :attr:`Ticket.loss`. The block may
-        release the ticket early. A child that is forked in the block leaves the release to its parent."""
-        start = self._client.acquire
-        return self._hold(Ticket, lambda: start(key, wait=wait, lease=lease, work_budget=work_budget, **options))
+        """Holds a lock while a block runs, and renews it by default, see :meth:`ticketing.Client.lock`.
+
+        :class:`ticketing.LockLost` is raised at its end if another client may have held the lock before. Nothing ends
+        the block earlier: see :attr:`Ticket.loss`. The block may release the ticket early. A child that is forked in
+        the block leaves the release to its parent."""
+        start = self._client._acquire_for_block
+
+        async def acquire() -> _ticket.Ticket:
+            return await start(_ticket.Ticket, [check_key(key)], wait, lease, work_budget, options)
+
+        return self._hold(Ticket, acquire)
+
+    def try_lock(
+        self, key: str, *, lease: float | None = None, work_budget: float | None = None, **options: Unpack[Options]
+    ) -> contextlib.AbstractContextManager[Ticket | None]:
+        """Like :meth:`lock`, but the block gets None at once if others hold the lock. So it must test its ticket:
+        without ``as``, or as a decorator, this raises ``TypeError``."""
+        return TryBlock(self._try_lock(key, lease, work_budget, options))
 
     @contextlib.contextmanager
-    def try_lock(
-        self, key: str, *, lease: float = 30.0, work_budget: float = 0.0, **options: Unpack[Options]
+    def _try_lock(
+        self, key: str, lease: float | None, work_budget: float | None, options: Options
     ) -> Iterator[Ticket | None]:
-        """Like :meth:`lock`, but the block gets None at once if others hold the lock."""
         with contextlib.ExitStack() as stack:
             try:
                 ticket = stack.enter_context(self.lock(key, wait=0, lease=lease, work_budget=work_budget, **options))
@@ -137,8 +150,8 @@ class Client:
         key: str | Callable[..., str],
         *,
         wait: float | None = 10.0,
-        lease: float = 30.0,
-        work_budget: float = 0.0,
+        lease: float | None = None,
+        work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> Callable[[Function], Function]:
         """Returns a decorator that runs a function under :meth:`lock`. ``key`` may be a function of the same
@@ -153,7 +166,7 @@ class Client:
                 with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
-                        return check_result(function, function(*args, **kwargs))
+                        return check_result(function(*args, **kwargs))
                     finally:
                         _CURRENT_TICKET.reset(outer)
 
@@ -171,36 +184,44 @@ class Client:
 
         def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
             _check_decorated(function)
+            job.check_parameters(function)
 
             @functools.wraps(function)
             def run_once(*args: Any, **kwargs: Any) -> Any:
-                run = OnceCall(job, job.run_of(*args, **kwargs))
-
-                def finish(has_failed: bool) -> None:
-                    held = cast(_ticket.Ticket, ticket._ticket)
-                    try:
-                        self._runner.run(lambda: run.finish(held, has_failed=has_failed))
-                    except Closed as error:
-                        raise NotRecorded(str(error)) from error
-
-                with run.reporting(), contextlib.ExitStack() as stack:
-                    try:
-                        ticket = stack.enter_context(self._hold(Ticket, lambda: run.begin(self._client._binding)))
-                    except Recorded as record:
-                        return job.on_skip(*record.args)
-                    stack.callback(_CURRENT_TICKET.reset, _CURRENT_TICKET.set(ticket))
-                    try:
-                        value = function(*args, **kwargs)
-                    except Exception:
-                        finish(has_failed=True)
-                        raise
-                    check_result(function, value, is_job=True)
-                    finish(has_failed=False)
-                    return value
+                run = OnceCall(self._client._binding, job, job.run_of(*args, **kwargs))
+                try:
+                    with run.in_progress():
+                        return self._run_job(job, run, lambda: completed(function(*args, **kwargs)))
+                finally:
+                    if run.must_close:
+                        self.close()
 
             return run_once
 
         return decorate
+
+    def _run_job(self, job: Job, run: OnceCall, work: Callable[[], Any]) -> Any:
+        def finish(has_failed: bool) -> None:
+            held = cast(_ticket.Ticket, ticket._ticket)
+            try:
+                self._runner.run(lambda: run.finish(held, has_failed=has_failed))
+            except Closed as error:
+                raise NotRecorded(str(error)) from error
+
+        with contextlib.ExitStack() as stack:
+            try:
+                ticket = stack.enter_context(self._hold(Ticket, run.begin))
+            except Recorded as record:
+                return None if job.on_skip is None else job.on_skip(record.label)
+            stack.callback(_CURRENT_TICKET.reset, _CURRENT_TICKET.set(ticket))
+            try:
+                value = work()
+            except Exception:
+                finish(has_failed=True)
+                raise
+            check_result(value, is_job=True)
+            finish(has_failed=False)
+            return value
 
     def acquire_sticky(
         self,
@@ -233,7 +254,7 @@ class Client:
         *,
         wait: float | None = 10.0,
         lease: float = 30.0,
-        work_budget: float = 0.0,
+        work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> TicketSet:
         """Acquires up to 16 locks, or none, see :meth:`ticketing.Client.acquire_all`."""
@@ -245,13 +266,17 @@ class Client:
         keys: Iterable[str],
         *,
         wait: float | None = 10.0,
-        lease: float = 30.0,
-        work_budget: float = 0.0,
+        lease: float | None = None,
+        work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> contextlib.AbstractContextManager[TicketSet]:
         """Like :meth:`lock`, for the locks of :meth:`acquire_all`."""
-        start, names = self._client.acquire_all, _listed(keys)
-        return self._hold(TicketSet, lambda: start(names, wait=wait, lease=lease, work_budget=work_budget, **options))
+        start, names = self._client._acquire_for_block, _listed(keys)
+
+        async def acquire() -> _ticket.TicketSet:
+            return await start(_ticket.TicketSet, check_keys(names), wait, lease, work_budget, options)
+
+        return self._hold(TicketSet, acquire)
 
     def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
         """Waits until this caller leads, see :meth:`ticketing.Client.elect`."""
@@ -294,8 +319,9 @@ class Client:
         self._runner.run(lambda: self._client.wait_ready(timeout))
 
     def close(self) -> None:
-        """Ends the calls that wait, finishes the releases and closes all connections. This takes at most 5 s."""
-        self._runner.stop(self._client.close)
+        """Ends the calls that wait, finishes the releases and closes all connections. This takes at most 5 s.
+        A running job of :meth:`once` keeps its lock and records its end, and the connections close after it."""
+        self._runner.stop(self._client._binding.close)
 
     def _take(
         self, wrap: Callable[[Runner, AsyncHold], BlockingHold], start: Callable[[], Coroutine[Any, Any, AsyncHold]]
@@ -320,6 +346,7 @@ class Client:
         ticket = None
         try:
             ticket = wrap(self._runner, call.run())
+            ticket._ticket._block = _ticket.Block(_threads.caller())
             yield ticket
             was_held = os.getpid() != process or ticket._finish()
         except BaseException as error:
@@ -339,7 +366,7 @@ class _Block(contextlib._GeneratorContextManager[BlockingHold]):
     def __call__(self, function: Function) -> Function:
         @functools.wraps(function)
         def run_checked(*args: Any, **kwargs: Any) -> Any:
-            return check_result(function, function(*args, **kwargs))
+            return check_result(function(*args, **kwargs))
 
         return cast(Function, super().__call__(run_checked))
 
@@ -350,7 +377,6 @@ class _Hold:
     def __init__(self, runner: Runner, ticket: _ticket.Hold) -> None:
         self._runner = runner
         self._ticket = ticket
-        self._unannounced_forks = _forks.check()
 
     @property
     def loss(self) -> Loss | None:
@@ -376,11 +402,11 @@ class _Hold:
         return self._ticket._lease_left() == 0
 
     def release(self) -> ReleaseOutcome:
-        """Releases the lock. It is tried for 5 s. After an error the lock ends with its lease."""
-        # A program can hand a ticket over with `os.fork`. But uWSGI's workers just inherit their master's exit handlers.
-        if _forks.check() != self._unannounced_forks:
-            raise Closed("the ticket belongs to the parent process, which alone may release it")
-        return self._runner.clean_up(self._ticket.release)
+        """Releases the lock, see :meth:`ticketing.Ticket.release`. If the ticket's block runs in another thread, that
+        block first gets the lost signal."""
+        self._ticket._check_process("release")
+        caller = _threads.caller()
+        return self._runner.clean_up(lambda: self._ticket._release_for(caller))
 
     def __repr__(self) -> str:
         return repr(self._ticket)
@@ -389,7 +415,7 @@ class _Hold:
         try:
             return self._runner.clean_up(self._ticket._finish)
         except (Closed, Indeterminate):
-            return self.loss is None
+            return self._ticket._lapse() is None
 
     def _lock_lost(self) -> LockLost:
         return LockLost(self._ticket._explain("the lock was lost before the work was done"))
@@ -425,7 +451,7 @@ class Leadership(Ticket):
     """A won election, which renews itself. ``with`` runs a block like :meth:`Client.lock`, and then resigns."""
 
     def resign(self) -> ReleaseOutcome:
-        """Lets the next candidate lead."""
+        """Gives the lost signal, and then lets the next candidate lead. A block raises no error for that."""
         return self.release()
 
     def __enter__(self) -> Self:

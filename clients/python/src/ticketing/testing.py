@@ -25,7 +25,7 @@ from ._call.job import REMEMBER_PERIOD_MIN
 from ._call.request import Request
 from ._connection.queries import refusal
 from ._connection.wire import BY_NAME_TOKEN, FOREVER, Attributes, Cause, Command, Step
-from ._errors import BadAttribute, Closed, Error, HeldByName, Indeterminate, LockLost, LockTimeout
+from ._errors import Closed, Error, HeldByName, Indeterminate, InvalidArgument, LockLost, LockTimeout
 from ._lease import clock
 from ._lease.grant import Grant, Loss
 
@@ -115,7 +115,7 @@ class _Table:
         self._attempts: dict[bytes, tuple[bytes, int]] = {}
         self._successes: dict[bytes, Attributes] = {}
         self._token = 0
-        self._is_closed = False
+        self._is_closing = False
 
     def acquiring(self) -> contextlib.AbstractContextManager[None]:
         return contextlib.nullcontext()
@@ -156,7 +156,6 @@ class _Table:
         return grant
 
     async def renew(self, grant: Grant, deadline: float) -> None:
-        self._check_open()
         leases = [holder.lease for holder in self._holders(grant.key) if holder.grant is grant]
         if not leases:
             return grant.end(Loss.REFUSED)
@@ -188,6 +187,9 @@ class _Table:
 
     async def stick(self, command: Command, deadline: float) -> StickyGrant:
         self._check_open()
+        return self._stick(command)
+
+    def _stick(self, command: Command) -> StickyGrant:
         key = command.key
         named = self._find(key, command.name)
         short = self._find(key, b"", command.token) if command.token else None
@@ -223,7 +225,7 @@ class _Table:
         fields = command.attributes["schedule"].lower().split()
         if len(fields) != 5 and " ".join(fields) not in _MACROS:
             expected = f"five fields (minute, hour, day, month, weekday), or one of {', '.join(_MACROS)}"
-            raise BadAttribute(f"schedule: expected {expected}")
+            raise InvalidArgument(f"schedule: expected {expected}")
         now = command.attributes["now"]
         current, tick = ((int(each) + _EARLY_MAX) // 60 * 60 for each in (now, command.attributes.get("at", now)))
         run = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime(tick))
@@ -231,7 +233,8 @@ class _Table:
         return {"id": run, **{name: str(seconds) for name, seconds in times.items()}}
 
     async def step(self, command: Command, deadline: float) -> tuple[str | None, Attributes]:
-        self._check_open()
+        if command.step != Step.FINISH:
+            self._check_open()
         key = command.key + b"@" + command.name
         job, record = self._find(command.key, b"", command.token), self._find(key, _RECORD_HOLDER)
         if job is None:
@@ -250,7 +253,7 @@ class _Table:
         elif "retry" not in command.attributes:
             self._attempts.pop(command.key, None)
             token = 0 if record else self._grant(key, job.request._replace(lease_s=command.seconds)).token
-            await self.stick(command._replace(key=key, name=_RECORD_HOLDER, token=token), deadline)
+            self._stick(command._replace(key=key, name=_RECORD_HOLDER, token=token))
         if command.step == Step.FINISH:
             self._free(command.key, command.token)
             if command.attributes["outcome"] == "ok":
@@ -281,15 +284,18 @@ class _Table:
     async def drain(self) -> None:
         """Releases take effect at once."""
 
-    async def close(self) -> None:
-        self._is_closed = True
+    def end_calls(self) -> None:
+        self._is_closing = True
         self._notify()
+
+    async def close(self) -> None:
+        self.end_calls()
 
     def abandon(self) -> None:
         self._changed = None
 
     def _check_open(self) -> None:
-        if self._is_closed:
+        if self._is_closing:
             raise Closed("the client is closed")
 
     def _holders(self, key: bytes) -> list[_Entry]:

@@ -30,7 +30,9 @@ def note(line):
 
 
 def once(release):
-    return client.once("deploy", id=release, lease=10, on_skip=lambda label: note(f"skipped {label.split()[-1]}"))
+    return client.once(
+        "deploy", id=release, remember=3600, lease=10, on_skip=lambda label: note(f"skipped {label.split()[-1]}")
+    )
 
 
 def deploy(release):

@@ -181,6 +181,15 @@ def test_the_celery_recipe_does_not_repeat_a_slow_task(start, tmp_path, pool, sk
     assert (tmp_path / "started").read_text() == "once\n"
 
 
+def test_the_celery_recipe_fails_the_copy_of_a_failed_task_without_a_retry(start, tmp_path) -> None:
+    (tmp_path / "recipe.py").write_text(celery_recipe())
+    start("celery --app celery_failed worker --concurrency 1 --without-mingle --without-gossip")
+    for task, error in (("first", "KeyError"), ("copy", "RunFailed")):
+        [line] = lines_when(tmp_path / f"celery-task-meta-{task}", lambda lines: lines and lines[-1].endswith("}"))
+        result = json.loads(line)
+        assert (result["status"], (result["result"] or {}).get("exc_type")) == ("FAILURE", error)
+
+
 def test_two_clients_and_django_work_under_gevent(start):
     assert start("gevent_app").wait(PATIENCE) == 0
 

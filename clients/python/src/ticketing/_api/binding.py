@@ -6,10 +6,12 @@ import asyncio
 import weakref
 from collections import deque
 from collections.abc import Callable
+from typing import Protocol
 
 from .. import _forks
 from .._backend import Backend
 from .._call.nesting import Nesting
+from .._connection.timers import Timers
 from .._errors import Closed
 from .._lease.standby import Standby
 from .._runner import INHERITED
@@ -20,8 +22,18 @@ WARNED_RUNS_MAX = 64
 _BINDINGS: weakref.WeakSet[Binding] = weakref.WeakSet()
 
 
+class JobCall(Protocol):
+    """A call of ``once``, as closing sees it."""
+
+    #: True once its run has begun.
+    has_begun: bool
+
+
 class Binding:
     """What a client shares with its tickets."""
+
+    #: The timeouts of the tickets, in the event loop of :meth:`backend`.
+    timers: Timers
 
     def __init__(self, create_backend: Callable[[], Backend]) -> None:
         self._create_backend = create_backend
@@ -31,6 +43,10 @@ class Binding:
         self.nesting = Nesting()
         #: The record keys of the last runs that got a warning from the server.
         self.warned_runs: deque[str] = deque(maxlen=WARNED_RUNS_MAX)
+        #: The calls of ``once`` in progress. Their callers' threads add and remove them.
+        self.jobs: set[JobCall] = set()
+        #: True from the first call of :meth:`close`. Only the jobs that have begun continue.
+        self.is_closing = False
         self.is_closed = False
         _BINDINGS.add(self)
 
@@ -47,6 +63,7 @@ class Binding:
             if not bound_loop.is_closed():
                 raise RuntimeError("the client belongs to another event loop: create one client for each loop")
             backend.abandon()
+        self.timers = Timers()
         self._bound = loop, self._create_backend()
         return self._bound[1]
 
@@ -59,8 +76,15 @@ class Binding:
         if self._bound is not None:
             await self.backend().drain()
 
-    async def close(self) -> None:
+    async def close(self) -> bool:
+        """Returns False if the connections stay open for a job. Each job calls this again when it has ended."""
         _forks.check()
+        # First, so that a job that ends meanwhile is either gone below, or sees this.
+        self.is_closing = True
+        if any(job.has_begun for job in tuple(self.jobs)):
+            self.backend().end_calls()
+            await self.drain()
+            return False
         try:
             if self._bound is not None and not self.is_closed:
                 await self.backend().close()
@@ -68,12 +92,13 @@ class Binding:
             self.is_closed = True
             if self.standby is not None:
                 self.standby.close()
+        return True
 
 
 def _unbind_in_child() -> None:
     for binding in _BINDINGS:
         INHERITED.append((binding._bound, binding.standby))
-        binding._bound = None
+        binding._bound, binding.jobs, binding.is_closed = None, set(), binding.is_closing
         binding.standby = binding.standby and Standby(binding._create_backend)
 
 

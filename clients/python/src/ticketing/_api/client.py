@@ -18,16 +18,17 @@ from .._call import acquiring as _acquiring
 from .._call import request as _request
 from .._call import sticky as _sticky
 from .._call.cancellation import Cancellation
-from .._call.deferred import check_result
+from .._call.deferred import awaited, check_result
 from .._call.job import Job, OnceOptions
 from .._call.once import OnceCall, Recorded
 from .._call.remote import Remote
 from .._call.request import Options
 from .._connection.wire import DETAILS
-from .._errors import Busy, Forbidden, InsufficientLease, LockTimeout, NoLeader
+from .._errors import Busy, Forbidden, InsufficientLease, LockLost, LockTimeout, NoLeader
 from . import settings as _settings
 from .binding import Binding
 from .ticket import Leadership, Ticket, TicketSet, holding
+from .trying import AsyncTryBlock
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, Unpack
@@ -50,7 +51,8 @@ _log = logging.getLogger("ticketing")
 class Client:
     """A client of one server or cluster.
 
-    ``addresses`` are those of all nodes, each as ``host:port`` and spelled as in the cluster's own configuration.
+    ``addresses`` are those of all nodes, each as ``host:port`` and spelled as in the cluster's own configuration. If
+    there are several and one turns out to be a single server, its acquires raise :class:`ValueError`.
     ``tls`` turns TLS on. ``token_file`` and ``ca_file`` replace ``auth_token`` and ``tls``, and are read again when a
     node refuses the token or its certificate is not trusted. With ``follow_leader`` the client also dials a leader
     that a node names, so one address is enough. That is the default if it verifies the nodes by TLS; without TLS, an
@@ -94,7 +96,7 @@ class Client:
         *,
         wait: float | None = 10.0,
         lease: float = 30.0,
-        work_budget: float = 0.0,
+        work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> Ticket:
         """Acquires the lock ``key``.
@@ -107,7 +109,7 @@ class Client:
         :class:`Options` lists the further arguments. With ``retry`` the wait may be longer, or None for no limit. With
         ``renew`` the work budget is the time that the work needs to stop: the lock counts as lost that long, but at
         most half a lease, before its lease ends. A maximum hold is not signalled until one work budget has passed.
-        The default of 0 leaves no time to stop: when the work learns of the loss, another client may hold the lock.
+        It defaults to a third of the lease, but at most half of ``max_hold``. Without ``renew`` it defaults to 0.
 
         Cancelling the call withdraws the request. A grant that comes all the same is given back.
         """
@@ -116,7 +118,7 @@ class Client:
         return await _acquiring.acquire(Ticket, self._binding, [name], request)
 
     async def try_acquire(
-        self, key: str, *, lease: float = 30.0, work_budget: float = 0.0, **options: Unpack[Options]
+        self, key: str, *, lease: float = 30.0, work_budget: float | None = None, **options: Unpack[Options]
     ) -> Ticket | None:
         """Acquires the lock if it is free. Returns None if others hold it."""
         try:
@@ -130,38 +132,62 @@ class Client:
         key: str,
         *,
         wait: float | None = 10.0,
-        lease: float = 30.0,
-        work_budget: float = 0.0,
+        lease: float | None = None,
+        work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> AsyncIterator[Ticket]:
         """Holds a lock while a block runs: ``async with client.lock("key") as ticket``.
 
+        Without a ``lease``, the lock is renewed for as long as the block runs, unless ``renew`` is False or the server
+        cannot renew. A given ``lease`` limits the block, unless ``renew`` is True. See :meth:`acquire` for the rest.
+
         The block is cancelled when the lock is lost. :class:`LockLost` is raised then, and also if the block was done
         but another client may have held the lock before its end. The block may release the ticket early.
         """
-        ticket = await self.acquire(key, wait=wait, lease=lease, work_budget=work_budget, **options)
+        ticket = await self._acquire_for_block(Ticket, [_request.check_key(key)], wait, lease, work_budget, options)
         async with holding(ticket):
             yield ticket
 
+    def try_lock(
+        self, key: str, *, lease: float | None = None, work_budget: float | None = None, **options: Unpack[Options]
+    ) -> contextlib.AbstractAsyncContextManager[Ticket | None]:
+        """Like :meth:`lock`, but the block gets None at once if others hold the lock. So it must test its ticket:
+        without ``as``, or as a decorator, this raises ``TypeError``."""
+        return AsyncTryBlock(self._try_lock(key, lease, work_budget, options))
+
     @contextlib.asynccontextmanager
-    async def try_lock(
-        self, key: str, *, lease: float = 30.0, work_budget: float = 0.0, **options: Unpack[Options]
+    async def _try_lock(
+        self, key: str, lease: float | None, work_budget: float | None, options: Options
     ) -> AsyncIterator[Ticket | None]:
-        """Like :meth:`lock`, but the block gets None at once if others hold the lock."""
-        ticket = await self.try_acquire(key, lease=lease, work_budget=work_budget, **options)
+        try:
+            ticket = await self._acquire_for_block(Ticket, [_request.check_key(key)], 0, lease, work_budget, options)
+        except LockTimeout:
+            ticket = None
         if ticket is None:
             yield None
         else:
             async with holding(ticket):
                 yield ticket
 
+    def _acquire_for_block(
+        self,
+        kind: type[_acquiring.AnyHold],
+        keys: list[bytes],
+        wait: float | None,
+        lease: float | None,
+        work_budget: float | None,
+        options: Options,
+    ) -> Coroutine[Any, Any, _acquiring.AnyHold]:
+        request = _request.check_block(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
+        return _acquiring.acquire(kind, self._binding, keys, request)
+
     def locked(
         self,
         key: str | Callable[..., str],
         *,
         wait: float | None = 10.0,
-        lease: float = 30.0,
-        work_budget: float = 0.0,
+        lease: float | None = None,
+        work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> Callable[[AsyncFunction], AsyncFunction]:
         """Returns a decorator that runs a coroutine function under :meth:`lock`. ``key`` may be a function of the
@@ -176,7 +202,7 @@ class Client:
                 async with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
-                        return check_result(function, await function(*args, **kwargs))
+                        return check_result(await function(*args, **kwargs))
                     finally:
                         _CURRENT_TICKET.reset(outer)
 
@@ -188,39 +214,37 @@ class Client:
         self, key: str | Callable[..., str], **options: Unpack[OnceOptions]
     ) -> Callable[[Callable[_Params, Awaitable[Any]]], Callable[_Params, Coroutine[Any, Any, Any]]]:
         """Returns a decorator for a job that one caller runs for each tick of ``schedule``, in each period ``per``, or
-        for each ``id``. The others wait, take over if the runner dies or is cancelled, and otherwise return None.
-        :class:`OnceOptions` lists the arguments. The function runs as under :meth:`locked`, see :attr:`Ticket.run`.
+        for each ``id``. The others wait, and take over if the runner dies or is cancelled. Otherwise they return None,
+        or raise :class:`RunFailed` if the run did not succeed. :class:`OnceOptions` lists the arguments. The function
+        runs as under :meth:`locked`, see :attr:`Ticket.run`. If it returns a future, the run lasts until that is done.
+        If it has parameters other than ``self``, the key, ``id`` or ``at`` must be a function of them.
 
-        A run that raises an ``Exception`` is recorded too, unless ``retry_failed`` is set. :class:`NotRecorded` means
-        that the work was done and may run again, as it may if the runner dies just before the record is written.
+        A run that raises an ``Exception`` is recorded too, unless ``retry_failed`` is set. In an outage, the record is
+        tried for ten minutes, or for the wait if that is longer. :class:`NotRecorded` means that the work was done and
+        may run again, as it may if the runner dies just before the record is written.
         Once the caller has cancelled the task, nothing is recorded, and work that returns ends in ``CancelledError``.
         """
         job = Job(key, options)
 
         def decorate(function: Callable[..., Awaitable[Any]]) -> Callable[..., Coroutine[Any, Any, Any]]:
             _check_decorated(function)
+            job.check_parameters(function)
 
             @functools.wraps(function)
             async def run_once(*args: Any, **kwargs: Any) -> Any:
-                run = OnceCall(job, job.run_of(*args, **kwargs))
-                with run.reporting():
-                    try:
-                        ticket = await run.begin(self._binding)
-                    except Recorded as record:
-                        return job.on_skip(*record.args)
-                    async with holding(ticket):
-                        outer, cancellation = _CURRENT_TICKET.set(ticket), Cancellation()
-                        try:
-                            value = await cancellation.watch(function(*args, **kwargs))
-                        except Exception:
-                            if cancellation.error is None:
-                                await run.finish(ticket, has_failed=True)
-                            raise
-                        finally:
-                            _CURRENT_TICKET.reset(outer)
-                        check_result(function, value, is_job=True)
-                        await run.finish(ticket, has_failed=False)
-                        return value
+                async def work() -> Any:
+                    return await awaited(await function(*args, **kwargs))
+
+                run, can_wait = OnceCall(self._binding, job, job.run_of(*args, **kwargs)), True
+                try:
+                    with run.in_progress():
+                        return await _run_job(job, run, work)
+                except GeneratorExit:
+                    can_wait = False
+                    raise
+                finally:
+                    if run.must_close and can_wait:
+                        await self._binding.close()
 
             return run_once
 
@@ -275,7 +299,7 @@ class Client:
         *,
         wait: float | None = 10.0,
         lease: float = 30.0,
-        work_budget: float = 0.0,
+        work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> TicketSet:
         """Acquires up to 16 locks within one wait, or none. Callers cannot deadlock, in whatever order they name the
@@ -293,12 +317,12 @@ class Client:
         keys: Iterable[str],
         *,
         wait: float | None = 10.0,
-        lease: float = 30.0,
-        work_budget: float = 0.0,
+        lease: float | None = None,
+        work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> AsyncIterator[TicketSet]:
         """Like :meth:`lock`, for the locks of :meth:`acquire_all`."""
-        tickets = await self.acquire_all(keys, wait=wait, lease=lease, work_budget=work_budget, **options)
+        tickets = await self._acquire_for_block(TicketSet, _request.check_keys(keys), wait, lease, work_budget, options)
         async with holding(tickets):
             yield tickets
 
@@ -309,8 +333,7 @@ class Client:
         It is also lost once the event loop has not run for three leases, so that a leader that hangs is replaced."""
         name = _request.check_key(key)
         options = Options(label=label, renew=True, retry=True)
-        budget = _request.check_seconds("lease", lease) / 3 if work_budget is None else work_budget
-        request = _request.check(asyncio.get_running_loop().time(), None, lease, budget, options)
+        request = _request.check(asyncio.get_running_loop().time(), None, lease, work_budget, options)
         while True:
             # The process may have been paused as the grant arrived.
             with contextlib.suppress(InsufficientLease):
@@ -387,7 +410,10 @@ class Client:
 
     async def close(self) -> None:
         """Ends the calls that wait, finishes the releases and withdrawals, and closes all connections. This takes at
-        most 5 s. Locks that are still held are no longer renewed, and end with their leases."""
+        most 5 s. Locks that are still held are no longer renewed, and end with their leases.
+
+        A running job of :meth:`once` keeps its lock and records its end, and the connections close after it. This does
+        not wait for that, so await the job before the event loop ends."""
         await self._binding.close()
 
 
@@ -397,6 +423,28 @@ def current_ticket() -> Ticket:
     if ticket is None:
         raise LookupError("no function with the decorator Client.locked or Client.once is running")
     return ticket
+
+
+async def _run_job(job: Job, run: OnceCall, work: Callable[[], Awaitable[Any]]) -> Any:
+    try:
+        ticket = await run.begin()
+    except Recorded as record:
+        return None if job.on_skip is None else job.on_skip(record.label)
+    async with holding(ticket):
+        outer, cancellation = _CURRENT_TICKET.set(ticket), Cancellation()
+        try:
+            value = await cancellation.watch(work())
+        except Exception:
+            if cancellation.error is None:
+                await run.finish(ticket, has_failed=True)
+            raise
+        finally:
+            _CURRENT_TICKET.reset(outer)
+        check_result(value, is_job=True)
+        await run.finish(ticket, has_failed=False)
+        return value
+    # Returning would look like a success.
+    raise LockLost("another task released the job's ticket before the work was done")
 
 
 def _check_decorated(function: object) -> None:

@@ -30,6 +30,10 @@ class Credentials(NamedTuple):
     auth_token: bytes
     tls: ssl.SSLContext | None
 
+    def __repr__(self) -> str:
+        # Debuggers and error trackers show local variables.
+        return "Credentials(hidden)"
+
 
 class Settings:
     """The arguments of a client. They are checked in the caller's thread, where an exception reaches the caller."""
@@ -44,6 +48,8 @@ class Settings:
         ca_file: File = None,
     ) -> None:
         self.addresses = _check_addresses(addresses)
+        #: True if only a cluster will do: single servers share no locks. The default list also serves for one.
+        self.needs_cluster = len(self.addresses) > 1 and set(self.addresses) != set(DEV_ADDRESSES.split(","))
         if not isinstance(auth_token, (str, bytes, bytearray)):
             raise TypeError(f"auth_token must be str or bytes, not {type(auth_token).__name__}")
         if not isinstance(tls, (ssl.SSLContext, bool, type(None))):

@@ -9,18 +9,18 @@ import functools
 import logging
 import os
 import sys
-import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _eager
 from .._backend import ReleaseOutcome
 from .._call.job import Run
 from .._call.request import Request
+from .._connection.timers import Timer
 from .._errors import Closed, Error, LockLost
 from .._lease.grant import Grant, Loss
-from .._lease.renewal import Renewal
+from .._lease.renewal import WATCH_AFTER, Renewal
 from .._lease.watchdog import Watchdog
 from .binding import Binding
 
@@ -36,8 +36,26 @@ RENEW_TIMEOUT = 5.0
 _log = logging.getLogger("ticketing")
 
 
+class Block(NamedTuple):
+    """The work that runs under a ticket."""
+
+    #: Its task, thread or greenlet.
+    worker: object
+    #: Interrupts it, if anything can.
+    cancel: Callable[[], None] | None = None
+
+
 class Hold:
     """One or more locks that are held until :meth:`remaining` is 0."""
+
+    _block: Block | None = None
+    #: True if the release gave the lost signal, because work may still have been running.
+    _is_given_up = False
+    _is_renewing = False
+    #: Starts the renewals of a block that did not ask for them.
+    _renewal_delay: Timer | None = None
+    #: True for the ticket of a running job.
+    _outlasts_closing = False
 
     def __init__(self, binding: Binding, grants: list[Grant]) -> None:
         self._binding = binding
@@ -66,16 +84,11 @@ class Hold:
     def loss(self) -> Loss | None:
         """The reason why the lock was lost; None while it is held, and after a release in time. A loss is final.
         This reads the clock, and is cheap enough for every turn of a loop."""
-        if self._release is None and self._lost is None:
-            for grant in self._grants:
-                if grant.loss():
-                    self._lost = grant
-                    break
-        return None if self._lost is None else self._lost.loss()
+        return Loss.RELEASED if self._is_given_up else self._lapse()
 
     async def lost(self) -> Loss | None:
-        """Waits until the lock is lost, and returns the reason. Returns None if it is released before. A renewed lock
-        is lost one work budget before its lease ends. A maximum hold first leaves the work one whole budget."""
+        """Waits until the lock is lost or released, and returns :attr:`loss`. A renewed lock is lost one work budget
+        before its lease ends. A maximum hold first leaves the work one whole budget."""
         await self._wait_while(self._until_lost_or_released)
         return self.loss
 
@@ -87,8 +100,7 @@ class Hold:
     async def renew(self) -> None:
         """Starts a new lease under the same token. It is tried for 5 s. :class:`LockLost` is raised if the lock is no
         longer held. After any other error the current lease still counts."""
-        if os.getpid() != self._process:
-            raise Closed("the ticket belongs to the parent process, which alone may renew it")
+        self._check_process("renew")
         if self.remaining() > 0:
             backend = self._binding.backend()
             deadline = asyncio.get_running_loop().time() + min(RENEW_TIMEOUT, self.remaining())
@@ -99,16 +111,46 @@ class Hold:
         if self.remaining() == 0:
             raise LockLost(self._explain("the lock is no longer held", ": it was released"))
 
-    async def release(self) -> ReleaseOutcome:
+    def release(self) -> Coroutine[Any, Any, ReleaseOutcome]:
         """Releases the lock. It is tried for 5 s, even if the caller is cancelled. After an error the lock ends
         with its lease, or with ``retry`` the release continues in the background. A lock that was already lost is
-        ``NOT_CURRENT``, whatever the server replies."""
+        ``NOT_CURRENT``, whatever the server replies. A forked child gets :class:`Closed`.
+
+        If the ticket's block runs in another task, that block is cancelled first, and ends without an error."""
+        # Not a coroutine function, because `wait_for` and `gather` would run that in another task than the caller's.
+        return self._release_for(_current_task())
+
+    async def _release_for(self, caller: object) -> ReleaseOutcome:
+        self._check_process("release")
+        if self._block is not None and self._block.worker is not caller:
+            self._give_up(self._block.cancel)
         try:
             outcome = await (self._release_now() if self._release is None else asyncio.shield(self._release_all()))
         except Error:
-            if not self.loss:
+            if not self._lapse():
                 raise
-        return ReleaseOutcome.NOT_CURRENT if self.loss else outcome
+        return ReleaseOutcome.NOT_CURRENT if self._lapse() else outcome
+
+    def _give_up(self, cancel: Callable[[], None] | None = None) -> None:
+        """Gives the lost signal just before a release, so that no work continues beside the next holder."""
+        if self._release is None and not self._lapse():
+            self._is_given_up = True
+            if cancel is not None:
+                cancel()
+
+    def _check_process(self, verb: str) -> None:
+        # A server's workers inherit their master's tickets, and its exit handlers.
+        if os.getpid() != self._process:
+            raise Closed(f"the ticket belongs to the parent process, which alone may {verb} it")
+
+    def _lapse(self) -> Loss | None:
+        """Returns the loss that came before any release."""
+        if self._release is None and self._lost is None:
+            for grant in self._grants:
+                if grant.loss():
+                    self._lost = grant
+                    break
+        return None if self._lost is None else self._lost.loss()
 
     def _lease_left(self) -> float:
         return min(map(Grant.remaining, self._grants))
@@ -165,29 +207,38 @@ class Hold:
         """Returns the seconds that must be left of the lease when the grant arrives."""
         return max(request.work_budget, 0)
 
-    def _renewal_check(self) -> Callable[[], bool]:
-        """Returns a function that reports whether the locks are still to be renewed. It keeps no ticket alive."""
-        reference = weakref.ref(self)
-
-        def is_wanted() -> bool:
-            hold = reference()
-            return hold is not None and bool(hold._renewals) and not hold.loss and not hold._binding.is_closed
-
-        return is_wanted
+    def _wants_renewal(self) -> bool:
+        """Any thread may call this."""
+        if not self._is_renewing or os.getpid() != self._process:
+            return False
+        return not self._lapse() and (self._outlasts_closing or not self._binding.is_closing)
 
     def _start_renewing(self, request: Request) -> None:
-        is_wanted, backend = self._renewal_check(), self._binding.backend()
+        self._is_renewing = True
         for grant in self._grants:
-            grant.limit_hold(request.max_hold)
-            grant.start_work(request.work_budget)
-            grant.margin = request.margin
-            self._renewals.append(Renewal(lambda: backend, grant, is_wanted))
-            if request.limit == 1:
-                self._renewals[-1].watch()
+            grant.start_work(request.work_budget, request.margin, request.max_hold)
             if self._binding.standby is not None:
-                self._binding.standby.add(grant, is_wanted)
+                self._binding.standby.add(grant, self._wants_renewal)
+        if request.plain_budget is None:
+            self._schedule_renewals(WATCH_AFTER)
+        else:
+            # Most blocks end within this delay, and then need no timer of the loop. The default lease is far longer.
+            due = self._binding.loop().time() + WATCH_AFTER
+            self._renewal_delay = self._binding.timers.call_at(due, self._schedule_renewals, 0)
+
+    def _schedule_renewals(self, watch_after: float) -> None:
+        if not self._wants_renewal():
+            return
+        backend = self._binding.backend()
+        for grant in self._grants:
+            self._renewals.append(Renewal(lambda: backend, grant, self._wants_renewal))
+            if grant.limit == 1:
+                self._renewals[-1].watch(watch_after)
 
     def _stop_renewing(self) -> None:
+        self._is_renewing = False
+        if self._renewal_delay is not None:
+            self._renewal_delay.cancel()
         while self._renewals:
             self._renewals.pop().stop()
 
@@ -199,14 +250,12 @@ class Hold:
         self, release: Callable[[], asyncio.Future[ReleaseOutcome]] | None = None
     ) -> asyncio.Future[ReleaseOutcome]:
         if self._release is None:
-            is_lost = bool(self.loss)
+            is_lost = bool(self._lapse())
             self._release = (release or self._release_all)()
             if not is_lost:
                 _eager.when_done(self._release, self._released)
-            # A forked child must leave its copy of the parent's event loop alone.
-            if os.getpid() == self._process:
-                self._stop_renewing()
-                self._grants[0].wake()
+            self._stop_renewing()
+            self._grants[0].wake()
             for grant in self._grants:
                 grant.in_use.clear()
         return self._release
@@ -235,10 +284,10 @@ class Hold:
             outcome = await self._release_now()
         except Error:
             outcome = ReleaseOutcome.OVER
-        return not self.loss and outcome is not ReleaseOutcome.NOT_CURRENT
+        return not self._lapse() and outcome is not ReleaseOutcome.NOT_CURRENT
 
     def _explain(self, message: str, otherwise: str = "") -> str:
-        return f"{message}: {self._lost.explanation}" if self.loss and self._lost else message + otherwise
+        return f"{message}: {self._lost.explanation}" if self._lapse() and self._lost else message + otherwise
 
 
 class Ticket(Hold):
@@ -288,19 +337,27 @@ class TicketSet(Hold):
 class Leadership(Ticket):
     """A won election, which renews itself. ``async with`` runs a block like :meth:`Client.lock`, and then resigns."""
 
-    async def resign(self) -> ReleaseOutcome:
-        """Lets the next candidate lead."""
-        return await self.release()
+    def resign(self) -> Coroutine[Any, Any, ReleaseOutcome]:
+        """Gives the lost signal, and then lets the next candidate lead. A block in another task is cancelled, and ends
+        without an error."""
+        return self.release()
 
     async def __aenter__(self) -> Self:
-        self._block = holding(self)
-        await self._block.__aenter__()
+        self._holding = holding(self)
+        await self._holding.__aenter__()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        await self._block.__aexit__(kind, error, traceback)
+    ) -> bool | None:
+        return await self._holding.__aexit__(kind, error, traceback)
+
+    def _release_once(
+        self, release: Callable[[], asyncio.Future[ReleaseOutcome]] | None = None
+    ) -> asyncio.Future[ReleaseOutcome]:
+        # A leader's work may be in any thread or task, so every release gives the signal.
+        self._give_up()
+        return super()._release_once(release)
 
     @staticmethod
     def _needed(request: Request) -> float:
@@ -310,7 +367,7 @@ class Leadership(Ticket):
     def _start_renewing(self, request: Request) -> None:
         super()._start_renewing(request)
         if self._binding.standby is not None:
-            self._binding.standby.start(Watchdog(self._grants[0], self._renewal_check(), self._binding.loop))
+            self._binding.standby.start(Watchdog(self._grants[0], self._wants_renewal, self._binding.loop))
 
 
 async def _combine(releases: list[asyncio.Future[ReleaseOutcome]]) -> ReleaseOutcome:
@@ -326,38 +383,58 @@ async def _combine(releases: list[asyncio.Future[ReleaseOutcome]]) -> ReleaseOut
 @contextlib.asynccontextmanager
 async def holding(ticket: Hold) -> AsyncIterator[None]:
     """Cancels the block when the lock is lost, and releases the lock after it, except in a child forked meanwhile."""
-    block = asyncio.current_task()
-    assert block is not None
-    is_expired, process = False, os.getpid()
+    task = asyncio.current_task()
+    assert task is not None
+    is_cancelled, process = False, os.getpid()
     # An enclosing `once` tells its work's own cancellations from the caller's by their context.
     context = contextvars.copy_context()
 
-    def cancel_block() -> None:
-        nonlocal is_expired
-        if ticket._release is None:
-            is_expired = True
-            context.run(block.cancel)
+    def cancel() -> None:
+        nonlocal is_cancelled
+        if ticket._release is None and not (ticket._is_given_up and _would_merge_cancellations(task)):
+            is_cancelled = True
+            context.run(task.cancel)
 
-    stop_watching = ticket._call_after(ticket._until_lost_or_released, cancel_block)
+    ticket._block = Block(task, cancel)
+    stop_watching = ticket._call_after(ticket._until_lost_or_released, cancel)
     try:
-        yield
+        try:
+            yield
+        finally:
+            ticket._block = None
+            stop_watching()
+            is_only_ours = is_cancelled and not _uncancel(task)
     except BaseException as error:
-        stop_watching()
         if os.getpid() != process:
             raise
         ticket._release_in_background()
-        if is_expired:
-            if not _uncancel(block) and isinstance(error, asyncio.CancelledError):
+        is_interrupted = is_only_ours and isinstance(error, asyncio.CancelledError)
+        if is_cancelled and not ticket._is_given_up:
+            if is_interrupted:
                 raise LockLost(ticket._explain("the lease ended before the work did")) from None
-        elif not isinstance(error, GeneratorExit):
-            # The exception may end the program, and with it a release in the background.
-            await ticket._finish()
-        raise
-    stop_watching()
-    if is_expired:
-        _uncancel(block)
+            raise
+        if not is_interrupted:
+            if not isinstance(error, GeneratorExit):
+                # The exception may end the program, and with it a release in the background.
+                await ticket._finish()
+            raise
     if os.getpid() == process and not await ticket._finish():
         raise LockLost(ticket._explain("the lock was lost before the work was done"))
+
+
+def _current_task() -> asyncio.Task[Any] | None:
+    try:
+        return asyncio.current_task()
+    except RuntimeError:
+        # Another thread passes the coroutine to the loop.
+        return None
+
+
+def _would_merge_cancellations(task: Any) -> bool:
+    """Returns whether a cancellation is on its way that ours would hide. From Python 3.11 on, tasks count them."""
+    if hasattr(task, "uncancel"):
+        return False
+    return bool(task._must_cancel or (task._fut_waiter is not None and task._fut_waiter.cancelled()))
 
 
 def _uncancel(task: asyncio.Task[Any]) -> bool:

@@ -41,11 +41,14 @@ async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], req
         try:
             for key in keys:
                 # The earlier keys need a leader that can renew them.
-                each = request if key == keys[-1] else request._replace(renew=True)
+                each = request if key == keys[-1] else request._replace(renew=True, plain_budget=None)
                 with binding.nesting.waiting(key, request):
                     grant = await (_acquire_next(binding, grants, key, each) if grants else source.acquire(key, each))
                 grant.limit = request.limit
                 grants.append(grant)
+            if request.plain_budget is not None and not grants[-1].claim.is_stored:
+                # A server of level 1 cannot renew.
+                request = request._replace(renew=False, work_budget=request.plain_budget)
             hold = kind(binding, grants)
             if len(grants) > 1:
                 await _refresh(hold, request)
@@ -88,7 +91,7 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
         # The last grant came in the second by which its wait was rounded up.
         request = request._replace(is_immediate=True, deadline=now + TRY_TIMEOUT)
     earlier = Hold(binding, grants.copy())
-    earlier._start_renewing(request._replace(work_budget=0))
+    earlier._start_renewing(request._replace(work_budget=0, plain_budget=None))
     acquiring = asyncio.ensure_future(binding.backend().acquire(key, request))
     lost = asyncio.ensure_future(earlier.lost())
 

@@ -1,53 +1,57 @@
 """Finds work that a decorated function has put off until after its lock is released.
 
 Calling a coroutine function or a generator function runs none of its body. Another decorator can hide what kind of
-function it is, and may or may not run the body, so only the result shows it.
+function it is, and may or may not run the body, so only the result shows it. A job that returns a future has only
+started its work, so its run lasts until that future is done.
 """
 
 from __future__ import annotations
 
-import functools
+import asyncio
+import concurrent.futures
 import inspect
-import logging
-from collections.abc import Callable
-from types import CodeType
-from typing import Any
+from typing import TypeVar
 
-#: The number of functions for which a warning is not repeated.
-WARNED_MAX = 256
-
-_log = logging.getLogger("ticketing")
+Value = TypeVar("Value")
 
 
-def check_result(function: Callable[..., Any], value: Any, *, is_job: bool = False) -> Any:
-    """Returns ``value``, or raises ``TypeError`` if it is the function's own body, or any coroutine of a job.
+def check_result(value: Value, *, is_job: bool = False) -> Value:
+    """Returns ``value``, or raises ``TypeError`` if it is work that has not run.
 
-    Other coroutines and generators only get a warning: the function may have done its work and returned a lazy result.
+    A generator expression is usually a view of what was read under the lock. It is refused only for a job, whose
+    record would otherwise claim a success that nobody has seen.
     """
-    code = _pending_code(value)
-    if code is None or code.co_name == "<genexpr>":
-        return value
-    is_own_body = code is getattr(inspect.unwrap(function), "__code__", None)
-    if inspect.iscoroutine(value) and (is_own_body or is_job):
+    if inspect.iscoroutine(value) and inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
         value.close()
         advice = "use the asyncio client, and have every decorator in between await it"
-        raise TypeError(f"the coroutine {code.co_name}() was not awaited under the lock: {advice}")
-    if is_own_body:
-        raise TypeError(f"the body of the generator {code.co_name}() would run after the lock is released")
-    _warn(code)
+        raise TypeError(f"the coroutine {value.__name__}() was not awaited under the lock: {advice}")
+    if is_job and asyncio.isfuture(value) and not value.done():
+        raise TypeError("the job returned a future of asyncio, for which only the asyncio client can wait")
+    name = _pending_generator(value)
+    if name is not None and (is_job or name != "<genexpr>"):
+        raise TypeError(f"the generator {name} would run after the lock is released: return a list")
     return value
 
 
-def _pending_code(value: object) -> CodeType | None:
-    if inspect.iscoroutine(value) and inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
-        return value.cr_code
+def completed(value: Value) -> Value:
+    """Returns ``value``. If it is a future, this first waits for it, and raises its error."""
+    if isinstance(value, concurrent.futures.Future):
+        value.result()
+    return value
+
+
+async def awaited(value: Value) -> Value:
+    """Like :func:`completed`, in an event loop."""
+    if isinstance(value, concurrent.futures.Future):
+        await asyncio.wrap_future(value)
+    elif asyncio.isfuture(value):
+        await value
+    return value
+
+
+def _pending_generator(value: object) -> str | None:
     if inspect.isgenerator(value) and inspect.getgeneratorstate(value) == inspect.GEN_CREATED:
-        return value.gi_code
+        return value.gi_code.co_name
     if inspect.isasyncgen(value) and value.ag_frame is not None:
-        return value.ag_code
+        return value.ag_code.co_name
     return None
-
-
-@functools.lru_cache(WARNED_MAX)
-def _warn(code: CodeType) -> None:
-    _log.warning("a decorated function returned %s(), whose body runs only after the lock is released", code.co_name)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import inspect
 import logging
 import math
 import os
@@ -16,9 +18,8 @@ from .._connection import wire
 from .._errors import ProtocolError
 from . import request as _request
 
-#: Seconds for which a run is remembered unless set: at least this for a period, and this for an id.
+#: Seconds for which a run is remembered at least, unless set.
 REMEMBER_PERIOD_MIN = 300
-REMEMBER_ID = 86_400
 
 #: Seconds by which a timer may fire before its period begins, but at most a tenth of the period.
 EARLY_MAX = 5
@@ -67,7 +68,7 @@ class OnceOptions(TypedDict, total=False):
     at: float | datetime | Callable[..., float | datetime | None] | None
     #: Names the run, such as a release. It may be a function of the call's arguments.
     id: str | Callable[..., str]
-    #: Seconds for which the record lasts: two ticks or periods and at least five minutes, or a day for ``id``.
+    #: Seconds for which the record lasts: two ticks or periods, and at least five minutes. ``id`` needs it.
     #: A call that has waited this long and finds no record raises ``LockTimeout``.
     remember: float
     #: Records the run before it starts, so nobody takes over from a runner that dies.
@@ -85,7 +86,8 @@ class OnceOptions(TypedDict, total=False):
     max_hold: float | None
     #: Names the runner in the record: the host name and the process id.
     label: str
-    #: Gets the record's label if the run is skipped. The call returns its result.
+    #: Gets the record's label if the run is skipped. The call returns its result. Without this, a skipped call
+    #: returns None if the run succeeded, and raises ``RunFailed`` otherwise.
     on_skip: Callable[[str], Any]
 
 
@@ -127,7 +129,11 @@ class Job:
         self.at_most_once, self.retry_failed = options.get("at_most_once", False), options.get("retry_failed", False)
         if self.at_most_once and self.retry_failed:
             raise ValueError("at_most_once and retry_failed exclude each other")
-        default = min(max(2 * per, REMEMBER_PERIOD_MIN), wire.STICKY_SECONDS_MAX) if per else REMEMBER_ID
+        if options.get("id") is not None and "remember" not in options:
+            example = "remember=30 * 86_400, or up to 366 days"
+            raise ValueError(f"id needs remember, because the job runs again once its record has expired: {example}")
+        # With a schedule, the server's value replaces this.
+        default = min(max(2 * (per or 0), REMEMBER_PERIOD_MIN), wire.STICKY_SECONDS_MAX)
         self._remember = options.get("remember", default)
         if not 0 < _request.check_seconds("remember", self._remember) <= wire.STICKY_SECONDS_MAX:
             raise ValueError(f"remember must be 1 to {wire.STICKY_SECONDS_MAX} seconds, not {self._remember}")
@@ -138,13 +144,22 @@ class Job:
         held["max_hold"] = options.get("max_hold")
         wait = options.get("wait", NAMING_WAIT if schedule else per)
         #: Its deadline counts from 0.
-        self.request = _request.check(0, wait, lease, budget or 0, held)
-        if budget is None:
-            self.request = self.request._replace(work_budget=min(self.request.lease_s / 3, self.request.max_hold / 2))
+        self.request = _request.check(0, wait, lease, budget, held)
         if per and per > wire.STICKY_SECONDS_MAX:
             _log.warning("the record of %r ends before its period does, after 366 days at most: it may run again", key)
         self._key, self._options = key, options
-        self.on_skip: Callable[[str], Any] = options.get("on_skip", lambda _: None)
+        self.on_skip = options.get("on_skip")
+
+    def check_parameters(self, function: Callable[..., object]) -> None:
+        """Refuses a function whose arguments cannot affect which run a call belongs to."""
+        names_run = self._options.get("at") if self._options.get("id") is None else self._options["id"]
+        if callable(self._key) or callable(names_run):
+            return
+        if names := ", ".join(_named_parameters(function)):
+            raise TypeError(
+                f"calls that differ only in {names} would be one run, and all but the first would be skipped: make the "
+                f"key, id or at a function of the arguments, or pass the key as lambda *_, **__: {self._key!r}"
+            )
 
     def run_of(self, /, *args: Any, **kwargs: Any) -> Plan:
         """Returns the run that a call with these arguments belongs to now."""
@@ -168,8 +183,6 @@ class Job:
             return plan._replace(due=due, ticks=_period_ticks(own, int(per))) if due <= wire.TIME_MAX else plan
         attributes = {**self._schedule, "now": str(int(now))}
         if at is not None:
-            if at > wire.TIME_MAX:
-                raise ValueError(f"at must be before the year 10000, and in seconds, not {at}")
             attributes["at"] = str(int(at))
         naming = wire.Command("u", key, b"-", 1, claim=os.urandom(wire.CLAIM_BYTES), attributes=attributes, level=4)
         return Plan(_with_id(command, "-"), wait, naming=naming, called_at=now)
@@ -187,8 +200,19 @@ class Job:
         return Plan(command, wait, due, {"due": ticks["next"], **ticks}, early=start - plan.called_at)
 
 
+def _named_parameters(function: Callable[..., object]) -> list[str]:
+    """Leaves out ``self``, ``cls``, ``*args``, ``**kwargs``, and what ``functools.partial`` has bound."""
+    try:
+        parameters = inspect.signature(function).parameters.values()
+    except ValueError:
+        # Some functions that are written in C have no signature.
+        return []
+    ignored = {"self", "cls", *(function.keywords if isinstance(function, functools.partial) else ())}
+    named = (each.name for each in parameters if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD))
+    return [name for name in named if name not in ignored]
+
+
 def _period_ticks(number: int, per: int) -> wire.Attributes:
-    # An `at` in the wrong unit is sent as the largest time, so that the cluster reports it.
     tick, following, due = (str(min((number + later) * per, wire.TIME_MAX)) for later in range(3))
     return {"due": due, "tick": tick, "next": following}
 
@@ -224,8 +248,8 @@ def _check_time(at: object) -> float | None:
         at = at.timestamp()
     if not isinstance(at, (int, float)):
         raise TypeError(f"at is a datetime or Unix seconds, not {type(at).__name__}")
-    if not 0 <= at < math.inf:
-        raise ValueError(f"at must be a time from 1970 on, not {at}")
+    if not 0 <= at <= wire.TIME_MAX:
+        raise ValueError(f"at must be in seconds, from 1970 on and before the year 10000, not {at}")
     return at
 
 

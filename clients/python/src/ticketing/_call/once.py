@@ -3,6 +3,9 @@
 The runner holds the job's key under a renewed lease, so the next caller takes over if it dies. The record is written
 in the step that releases the key, so no caller finds the key free and a finished run unrecorded.
 
+Work that has ended runs again unless it is recorded, so its finish is sent through an outage, even past the lease.
+That is safe, because a leader refuses a finish whose grant has ended. For the same reason, a run outlasts ``close``.
+
 A call that is early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then
 continues as if it had been made on time.
 """
@@ -19,19 +22,21 @@ import shlex
 import time
 from collections.abc import Iterator
 from datetime import datetime, timezone
+from typing import Any
 
+from .. import _eager, _forks
 from .._api.binding import Binding
 from .._api.ticket import Ticket
 from .._backend import Backend, ReleaseOutcome
 from .._connection import wire
-from .._errors import Closed, Error, InsufficientLease, LockLost, LockTimeout, NotRecorded
+from .._errors import Closed, Error, InsufficientLease, LockLost, LockTimeout, NotRecorded, RunFailed
 from .._lease import clock
 from . import acquiring
 from .job import Job, Plan, Run, cut_label
 from .request import TRY_TIMEOUT, Request
 
-#: Seconds beyond the lease for which the record is tried. After a failover the cluster may still have the grant.
-FINISH_GRACE = 5.0
+#: Seconds for which the finish is sent, unless the call's wait is longer.
+FINISH_TIMEOUT = 600.0
 
 #: Seconds between a waiting call's checks for a leader, and for each check. So an outage is logged within 30 s.
 LEADER_CHECK_PAUSE = 5.0
@@ -47,14 +52,18 @@ _log = logging.getLogger("ticketing")
 
 
 class Recorded(Exception):
-    """The run has a record already. The argument is its label."""
+    """The run has a record already."""
+
+    def __init__(self, label: str) -> None:
+        self.label = label
 
 
 class OnceCall:
     """The steps of one call. ``plan`` comes from :meth:`Job.run_of`."""
 
-    def __init__(self, job: Job, plan: Plan) -> None:
-        self._job, self._plan = job, plan
+    def __init__(self, binding: Binding, job: Job, plan: Plan) -> None:
+        self._binding, self._job, self._plan = binding, job, plan
+        self.has_begun = False
         self._called_at = clock.now()
         #: The same moment on the clock that runs at the rate of the wall clock.
         self._called_monotonic = time.monotonic()
@@ -66,22 +75,30 @@ class OnceCall:
         command = self._plan.command
         return (command.key if self._plan.naming else command.key + b"@" + command.name).decode()
 
+    @property
+    def must_close(self) -> bool:
+        """True if the client was closed under this run, and left the rest of the closing to it."""
+        return self.has_begun and self._binding.is_closing
+
     @contextlib.contextmanager
-    def reporting(self) -> Iterator[None]:
+    def in_progress(self) -> Iterator[None]:
         """Surrounds the call, and warns if the run began and its outcome was not recorded."""
+        _forks.check()
         process = os.getpid()
         try:
+            self._binding.jobs.add(self)
             yield
         finally:
+            self._binding.jobs.discard(self)
             if self._is_open and os.getpid() == process:
                 if self._job.at_most_once:
                     _log.warning("the run %r stays recorded as started; %s", self._record_key, self._how_to_repeat())
                 else:
                     _log.warning("the run %r ended without a record, and may be repeated", self._record_key)
 
-    async def begin(self, binding: Binding) -> Ticket:
+    async def begin(self) -> Ticket:
         """Returns the ticket under which the work is to run, or raises :class:`Recorded`."""
-        ticket = await self._acquire(binding)
+        ticket = await self._acquire()
         try:
             # A call that is too late will not work, so it must not write that it has started.
             is_peek = self._is_too_late()
@@ -90,14 +107,11 @@ class OnceCall:
             # Its due time is outdated too, and would replace that of a later run.
             command = self._command(ticket, step, outcome, {"peek": ""} if is_peek else self._time_attributes())
             label, reply = await _step(ticket, command, ticket._lease_left())
-            if "warning" in reply and self._record_key not in binding.warned_runs:
-                binding.warned_runs.append(self._record_key)
+            if "warning" in reply and self._record_key not in self._binding.warned_runs:
+                self._binding.warned_runs.append(self._record_key)
                 _log.warning("the run %r is probably not what was meant: %s", self._record_key, reply["warning"])
             if label is not None:
-                is_ok = reply["outcome"] == "ok" if "outcome" in reply else label.endswith((" ok", " exit 0"))
-                level = logging.INFO if is_ok else logging.WARNING
-                _log.log(level, "skipped %r, recorded as %r; %s", self._record_key, label, self._how_to_repeat())
-                raise Recorded(label)
+                raise self._skipped(label, reply)
             if self._is_too_late():
                 self._is_open = writes
                 raise LockTimeout(
@@ -107,6 +121,9 @@ class OnceCall:
             self._is_open = True
             if ticket.loss:
                 raise LockLost(ticket._explain("the lock was lost before the work began"))
+            if self._binding.is_closing:
+                raise Closed("the client is closed")
+            self.has_begun = ticket._outlasts_closing = True
             due = None if self._plan.due is None else datetime.fromtimestamp(self._plan.due, timezone.utc)
             ticket.run = Run(command.name.decode(), wire.number(reply, "attempt"), reply.get("last_success"), due)
             return ticket
@@ -117,57 +134,80 @@ class OnceCall:
                 await ticket._finish()
             raise
 
+    def _skipped(self, label: str, reply: wire.Attributes) -> Recorded | RunFailed:
+        is_ok = reply["outcome"] == "ok" if "outcome" in reply else label.endswith((" ok", " exit 0"))
+        message = f"skipped {self._record_key!r}, recorded as {label!r}; {self._how_to_repeat()}"
+        if is_ok or self._job.on_skip is not None:
+            _log.log(logging.INFO if is_ok else logging.WARNING, "%s", message)
+            return Recorded(label)
+        failure = RunFailed(message)
+        failure.label = label
+        return failure
+
     async def finish(self, ticket: Ticket, *, has_failed: bool) -> None:
         """Records work that ended by itself. The record takes the place of the ticket's release."""
         is_retried = has_failed and self._job.retry_failed
-        if ticket.loss or os.getpid() != ticket._process or (is_retried and ticket._release is not None):
+        if ticket._lapse() or os.getpid() != ticket._process or (is_retried and ticket._release is not None):
             return
         if ticket._release is not None:
-            raise NotRecorded("the work released its ticket")
+            raise NotRecorded("its ticket was released")
         outcome = "failed" if has_failed else "ok"
         command = self._command(ticket, wire.Step.FINISH, outcome, {"outcome": outcome})
-        end = _report_for_retry if is_retried else self._record
-        await asyncio.shield(ticket._release_once(lambda: asyncio.ensure_future(end(ticket, command))))
-
-    async def _record(self, ticket: Ticket, finish: wire.Command) -> ReleaseOutcome:
+        if is_retried:
+            await asyncio.shield(ticket._release_once(lambda: asyncio.ensure_future(_report_retry(ticket, command))))
+            return
+        # A flow, so that the frame has left before a cancellation can arrive.
+        step = _eager.Flow(_step(ticket, command, max(FINISH_TIMEOUT, self._plan.wait)), asyncio.get_running_loop())
+        recording = ticket._release_once(lambda: asyncio.ensure_future(self._record(ticket, step)))
+        step.start()
         try:
-            await _step(ticket, finish, ticket._lease_left() + FINISH_GRACE)
-        except Error as error:
-            if not ticket._binding.is_closed:
+            await asyncio.shield(recording)
+        finally:
+            step.cancel()
+
+    async def _record(self, ticket: Ticket, step: asyncio.Future[Any]) -> ReleaseOutcome:
+        text = "the run %r has ended, and is still waiting for a leader to record it"
+        warning = asyncio.get_running_loop().call_later(LEADER_CHECK_TIMEOUT, _log.warning, text, self._record_key)
+        try:
+            await step
+        except (Error, asyncio.CancelledError) as error:
+            if not self._binding.is_closed:
                 await asyncio.wait([ticket._release_all()])
-            raise NotRecorded(str(error)) from error
+            raise NotRecorded(str(error) or "the call was cancelled") from error
+        finally:
+            warning.cancel()
         self._is_open = False
         return ReleaseOutcome.RELEASED
 
-    async def _acquire(self, binding: Binding) -> Ticket:
-        now, backend = asyncio.get_running_loop().time, binding.backend()
+    async def _acquire(self) -> Ticket:
+        now, backend = asyncio.get_running_loop().time, self._binding.backend()
         started, keys = now(), [self._plan.command.key]
         checking = asyncio.ensure_future(self._warn_without_leader(backend, started))
         try:
             if self._plan.naming is not None:
                 reply = await backend.name_run(self._plan.naming, self._request(started))
                 self._plan = self._job.named(self._plan, reply)
-            await self._sleep_if_early(binding)
+            await self._sleep_if_early()
             # The sleep counts from just before `started`, and a wait that begins in the future is a second too long.
             request = self._request(min(started + self._plan.early, now()))
             for _ in range(LATE_GRANTS_MAX):
                 try:
-                    return await acquiring.acquire(Ticket, binding, keys, request)
+                    return await acquiring.acquire(Ticket, self._binding, keys, request)
                 except InsufficientLease:
                     # The process may have been paused as the grant arrived.
                     if request.is_immediate or now() >= request.deadline:
                         raise
-            return await acquiring.acquire(Ticket, binding, keys, request)
+            return await acquiring.acquire(Ticket, self._binding, keys, request)
         finally:
             checking.cancel()
 
-    async def _sleep_if_early(self, binding: Binding) -> None:
+    async def _sleep_if_early(self) -> None:
         # A test has replaced the clock, as freezegun does. No sleep brings its tick closer, and no timer may fire.
         if not inspect.isbuiltin(time.monotonic):
             return
         while (left := self._called_monotonic + self._plan.early - time.monotonic()) > 0:
             await asyncio.sleep(min(left, CLOSE_CHECK_PAUSE))
-            if binding.is_closed:
+            if self._binding.is_closing:
                 raise Closed("the client is closed")
 
     def _request(self, started: float) -> Request:
@@ -213,7 +253,7 @@ async def _step(ticket: Ticket, command: wire.Command, timeout: float) -> tuple[
     return await ticket._binding.backend().step(command, asyncio.get_running_loop().time() + timeout)
 
 
-async def _report_for_retry(ticket: Ticket, finish: wire.Command) -> ReleaseOutcome:
+async def _report_retry(ticket: Ticket, finish: wire.Command) -> ReleaseOutcome:
     """Reports a failure, and leaves the run to the next caller. No error may replace that of the work."""
     try:
         # Without its attributes this step would write a record, so a leader at level 3 gets a release instead.

@@ -93,6 +93,7 @@ class Remote:
         self._queries = 0
         self._is_durable = True
         self._grants: weakref.WeakSet[Grant] = weakref.WeakSet()
+        self._is_closing = False
         self._closing: asyncio.Task[None] | None = None
 
     def _is_in_demand(self) -> bool:
@@ -110,7 +111,7 @@ class Remote:
 
     def __exit__(self, *_: object) -> None:
         self._acquires -= 1
-        if self._closing is not None:
+        if self._is_closing:
             self._connections.notify()
 
     async def acquire(self, key: bytes, request: Request) -> Grant:
@@ -146,7 +147,7 @@ class Remote:
             except Busy as error:
                 pause = await self._pause_or_raise(error, request, pause)
             except (Indeterminate, UnknownReason) as error:
-                if isinstance(error, Indeterminate) and not request.retry and self._closing is None:
+                if isinstance(error, Indeterminate) and not request.retry and not self._is_closing:
                     raise Indeterminate(f"{error}: pass retry=True to continue after a failover") from None
                 if not request.retry or self._left(request.deadline) <= 0:
                     raise
@@ -280,7 +281,7 @@ class Remote:
         if not grant.claim.is_stored:
             raise _level1.unsupported()
         grant.obstacle = self._connections.obstacle
-        await self._ask(lambda at: at.queries.renew(grant), deadline, is_lasting=True)
+        await self._ask(lambda at: at.queries.renew(grant), deadline, is_lasting=True, is_renewal=True)
 
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
         # A watch waits without a deadline. A leader answers version 0 at once.
@@ -404,7 +405,8 @@ class Remote:
             return at.queries.command(command)
 
         try:
-            reply = await self._ask(send, deadline, level=command.level, is_lasting=True)
+            is_finish = command.step is wire.Step.FINISH
+            reply = await self._ask(send, deadline, level=command.level, is_lasting=True, is_cleanup=is_finish)
         except Error as error:
             if error.is_definitive and may_be_done():
                 raise Indeterminate(f"there was no answer, and then: {error}") from error
@@ -432,11 +434,17 @@ class Remote:
             release.start()
         # A grant may be in flight to a withdrawn call. Closing before it arrives would leave the lock held.
         started = self._loop.time()
-        while self._cleanups or self._connections.has_withdrawn() or (self._closing is not None and self._acquires):
+        while self._cleanups or self._connections.has_withdrawn() or (self._is_closing and self._acquires):
             until = started + (RELEASE_TIMEOUT if self._cleanups else LATE_ANSWER_TIMEOUT)
             if self._loop.time() >= until:
                 return
             await self._connections.wait_for_change(until)
+
+    def end_calls(self) -> None:
+        if not self._is_closing:
+            self._is_closing = True
+            self._backlog.close()
+            self._connections.end_calls()
 
     async def close(self) -> None:
         if self._closing is None:
@@ -446,7 +454,7 @@ class Remote:
     async def _close(self) -> None:
         cancelled = self._backlog.close()
         try:
-            self._connections.end_calls()
+            self.end_calls()
             await self.drain()
         finally:
             await self._connections.close()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import functools
-import logging
 import math
 import operator
 from collections.abc import Iterable, Mapping
@@ -14,12 +12,13 @@ from .._connection import wire
 #: The maximum number of keys in one call.
 KEYS_MAX = 16
 
+#: Seconds of a lease that the caller has not chosen.
+LEASE = 30.0
+
 #: Seconds that the answer to an immediate try may take.
 TRY_TIMEOUT = 5.0
 
 _SWITCHES = frozenset(("renew", "retry", "shared", "at_most_once", "retry_failed", "follow_leader"))
-
-_log = logging.getLogger("ticketing")
 
 
 class Options(TypedDict, total=False):
@@ -27,7 +26,8 @@ class Options(TypedDict, total=False):
 
     #: Shown to everyone who lists or watches the holders: up to 128 bytes without a newline.
     label: str
-    #: Renews the lease in the background until the ticket is released or garbage collected.
+    #: Renews the lease in the background until the ticket is released or the client is closed. That is the default
+    #: for a block or a decorator without a ``lease``.
     renew: bool
     #: Seconds after which a renewed lock is lost, to bound a holder that hangs. The signal comes up to one work budget
     #: earlier, but not before the work has had one whole budget.
@@ -58,6 +58,8 @@ class Request(NamedTuple):
     holder: bytes = b""
     #: The protocol level that the rest of the call needs.
     level: int = 0
+    #: If nobody asked for the renewal: the work budget of the plain lease that replaces it at level 1.
+    plain_budget: float | None = None
 
     @property
     def margin(self) -> float:
@@ -65,16 +67,34 @@ class Request(NamedTuple):
         return min(self.work_budget, self.lease_s / 2, self.max_hold / 2)
 
 
-def check(now: float, wait: float | None, lease: float, work_budget: float, options: Options) -> Request:
+def check_block(
+    now: float, wait: float | None, lease: float | None, work_budget: float | None, options: Options
+) -> Request:
+    """Like :func:`check`, for a block or a decorator. It renews unless the caller has chosen a lease or ``renew``."""
+    if lease is not None or options.get("renew") is not None:
+        return check(now, wait, LEASE if lease is None else lease, work_budget, options)
+    return check(now, wait, LEASE, work_budget, options, implies_renewal=True)
+
+
+def check(
+    now: float,
+    wait: float | None,
+    lease: float,
+    work_budget: float | None,
+    options: Options,
+    *,
+    implies_renewal: bool = False,
+) -> Request:
     check_names(options, Options.__optional_keys__)
     check_switches(options)
-    renew, retry, max_hold = options.get("renew", False), options.get("retry", False), options.get("max_hold")
+    renew = implies_renewal or options.get("renew", False)
+    retry, max_hold = options.get("retry", False), options.get("max_hold")
     wait_s = _check_wait(math.inf if wait is None else wait, retry)
     if not 0 < check_seconds("lease", lease) <= wire.LEASE_SECONDS_MAX:
         advice = ": for longer work, pass renew=True (once and elect always renew)" if lease > 0 else ""
         raise ValueError(f"lease must be 1 to {wire.LEASE_SECONDS_MAX} seconds, not {lease}{advice}")
     lease_s = math.ceil(lease)
-    if check_seconds("work_budget", work_budget) > lease_s:
+    if work_budget is not None and check_seconds("work_budget", work_budget) > lease_s:
         raise ValueError("the lease does not cover the work budget")
     if max_hold is not None and not renew:
         raise ValueError("max_hold needs renew=True")
@@ -83,7 +103,14 @@ def check(now: float, wait: float | None, lease: float, work_budget: float, opti
     label = _check_label(options["label"]) if "label" in options else b""
     limit = _check_limit(options.get("shared", False), options.get("permits"))
     deadline, is_immediate = now + (wait_s or TRY_TIMEOUT), wait_s == 0
-    return Request(deadline, is_immediate, lease_s, work_budget, label, limit, renew, max_hold or math.inf, retry)
+    # A maximum hold asks for renewal.
+    plain_budget = (work_budget or 0.0) if implies_renewal and max_hold is None else None
+    max_hold = max_hold or math.inf
+    if work_budget is None:
+        work_budget = min(lease_s / 3, max_hold / 2) if renew else 0.0
+    return Request(
+        deadline, is_immediate, lease_s, work_budget, label, limit, renew, max_hold, retry, b"", 0, plain_budget
+    )
 
 
 def check_names(options: Iterable[str], known: frozenset[str]) -> None:
@@ -101,15 +128,10 @@ def check_seconds(name: str, value: float) -> float:
 
 
 def check_switches(options: Mapping[str, object]) -> None:
-    """Warns once of each switch that is text: ``shared="false"`` shares the lock."""
+    """Refuses text in particular: ``shared="false"`` would share the lock."""
     for name, value in options.items():
-        if name in _SWITCHES and isinstance(value, str) and value:
-            _warn_of_text(name)
-
-
-@functools.cache
-def _warn_of_text(name: str) -> None:
-    _log.warning('%s takes True or False: text counts as True, even "false"', name)
+        if name in _SWITCHES and value not in (True, False, None):
+            raise TypeError(f"{name} takes True or False, not {value!r}")
 
 
 def check_key(key: str) -> bytes:

@@ -14,7 +14,17 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from .._api import settings as _settings
-from .._errors import AuthRefused, Closed, Error, NoLeader, NotConnected, ProtocolError, TlsError, UnknownReason
+from .._errors import (
+    AuthRefused,
+    Closed,
+    Error,
+    InvalidArgument,
+    NoLeader,
+    NotConnected,
+    ProtocolError,
+    TlsError,
+    UnknownReason,
+)
 from . import happy_eyeballs, sockets
 from .routes import Routes
 from .session import EndReason, Session
@@ -98,7 +108,7 @@ class Connections:
         #: The newest refusal of the auth token, until a leader serves.
         self._auth_refusal: Error | None = None
         self._changed: asyncio.Future[None] | None = None
-        #: Done once only releases and withdrawals are sent.
+        #: Done once only releases, withdrawals and the requests of running jobs are sent.
         self._closing: asyncio.Future[None] = self._loop.create_future()
         self._is_closed = False
         for index in range(len(settings.addresses)):
@@ -107,7 +117,7 @@ class Connections:
     # Closing.
 
     def end_calls(self) -> None:
-        """Ends all calls but releases and withdrawals."""
+        """Ends all calls but those that :meth:`route` still serves."""
         self._closing.set_result(None)
         for session in self._sessions:
             session.end_calls()
@@ -138,7 +148,13 @@ class Connections:
     # Choosing a connection.
 
     async def route(
-        self, deadline: float, search_until: float = math.inf, *, is_cleanup: bool = False, is_lasting: bool = False
+        self,
+        deadline: float,
+        search_until: float = math.inf,
+        *,
+        is_cleanup: bool = False,
+        is_lasting: bool = False,
+        is_renewal: bool = False,
     ) -> Session:
         """Returns the connection for the next request, with its level known. From ``search_until`` on it raises
         :class:`NoLeader`, whatever the cause.
@@ -146,11 +162,12 @@ class Connections:
         A cleanup is still sent while the client closes. It and a lasting call outlast a refused token or certificate,
         which may be in rotation. No caller could retry a cleanup, so it also outlasts a protocol error, which may be
         what made it necessary. A client that was never accepted is misconfigured, and fails at once.
+        A renewal is sent while the client closes too, because a running job needs it.
         """
         while self._resting:
             self._resting.pop().dial_now.set()
         while True:
-            if self._is_closed or (self._closing.done() and not is_cleanup):
+            if self._is_closed or (self._closing.done() and not is_cleanup and not is_renewal):
                 raise Closed("the client is closed")
             now = self._loop.time()
             session, until = self._routes.choose(now)
@@ -431,6 +448,12 @@ class Connections:
         if leader is not None:
             self._connectors[leader].dial_now.set()
         self.notify()
+
+    def single_server_error(self, session: Session) -> Error | None:
+        if not self._settings.needs_cluster:
+            return None
+        problem = "is a single server, which shares no locks with the other addresses"
+        return InvalidArgument(f"{self._routes.address(session.index)} {problem}: list only that one, or run a cluster")
 
     def no_leader_known(self) -> None:
         self._referred_to = None

@@ -9,7 +9,7 @@ from typing import Optional, Protocol
 
 from .. import _eager
 from .._call.claim import Claim
-from .._errors import BadAttribute, Busy, Error, Forbidden, HeldByName, Indeterminate, Unsupported
+from .._errors import Busy, Error, Forbidden, HeldByName, Indeterminate, InvalidArgument, Unsupported
 from .._lease import clock
 from .._lease.grant import Grant, Loss
 from . import wire
@@ -159,7 +159,7 @@ def named_refusal(reply: wire.Reply) -> Error | None:
     cause = reply.attributes.get("cause")
     if cause is None or reply.op != "b":
         return None
-    kind = BadAttribute if cause == "bad_attribute" else Unsupported
+    kind = InvalidArgument if cause == "bad_attribute" else Unsupported
     return kind(f"the server refused the request: {reply.attributes.get('message', cause)}")
 
 

@@ -12,6 +12,9 @@ definitive:
   acquire could be granted after an outage, when its call has ended. Other connections are closed as usual, because
   a late release is useful.
 
+A cluster's leader announces itself before it decides an acquire. So a grant or a ``T`` without any announcement
+proves a single server, which is an error if the client has other addresses: they would each grant the same lock.
+
 A lease counts from before its request was sent, plus the time that the grant reports as waited.
 """
 
@@ -112,6 +115,9 @@ class SessionOwner(Protocol):
 
     def moved(self, session: Session, address: str) -> None: ...
 
+    def single_server_error(self, session: Session) -> Error | None:
+        """Returns the error for an acquire that a single server has decided, unless the client may use one."""
+
     def no_leader_known(self) -> None: ...
 
     def served(self, session: Session) -> None: ...
@@ -203,6 +209,7 @@ class Session(asyncio.BufferedProtocol):
         self._delivered: deque[_eager.Future[Any]] = deque()
         self._has_sent_hello = False
         self._was_offered_level_1 = False
+        self._has_announced = False
         self._may_have_led = False
 
     # What the event loop calls.
@@ -282,7 +289,8 @@ class Session(asyncio.BufferedProtocol):
         if op == "g":
             self._granted(reply)
         elif op == "T":
-            self._not_acquired(numbers[0], body, LockTimeout("others held the lock until the wait was over"))
+            error = self._single_server_error() or LockTimeout("others held the lock until the wait was over")
+            self._not_acquired(numbers[0], body, error)
         elif op == "b" and numbers[0] in self._acquires:
             answer = Refused(was_queued=True) if numbers[1] == wire.Cause.SILENT else refusal(numbers[1])
             self._not_acquired(numbers[0], body, named_refusal(reply) or answer)
@@ -295,6 +303,7 @@ class Session(asyncio.BufferedProtocol):
         elif op == "H":
             return self._level_offered(numbers[0])
         elif op == "L":
+            self._has_announced = True
             if not self._owner.leader_announced(self, body.decode("utf-8", "replace")):
                 self._may_have_led = True
             return
@@ -354,6 +363,13 @@ class Session(asyncio.BufferedProtocol):
         call = self._acquires.get(owner)
         if call is None or call.claim.key != key:
             return self._owner.release_in_background(key, token)
+        if error := self._single_server_error():
+            # Here, because no other address knows this grant.
+            if call.claim.is_stored:
+                self.queries.withdraw(call.claim, token)
+            else:
+                self.release(key, token)
+            return self._not_acquired(owner, key, error)
         self._forget(owner, call)
         if call.is_late or call.answer.done():
             call.claim.grant_unused(token)
@@ -362,6 +378,9 @@ class Session(asyncio.BufferedProtocol):
         grant = Grant(call.claim, token, call.request.lease_s, call.sent_at, waited)
         grant.slot = wire.slot(reply, self.level, is_exclusive=call.request.limit == 1)
         self.deliver(call.answer, grant)
+
+    def _single_server_error(self) -> Error | None:
+        return None if self._has_announced else self._owner.single_server_error(self)
 
     def _not_acquired(self, owner: int, key: bytes, answer: Error | Refused) -> None:
         call = self._acquires.get(owner)

@@ -27,6 +27,8 @@ class Loss(enum.Enum):
     REFUSED = "the server refused to renew the lease"
     #: The caller's or the identity's maximum hold is reached.
     MAX_HOLD = "the maximum hold was reached"
+    #: The leader resigned, or another thread or task released the ticket of a block. The block raises no error.
+    RELEASED = "the lock was given up"
 
 
 class Grant:
@@ -74,18 +76,18 @@ class Grant:
         """Returns the seconds until the lock is lost unless it is renewed."""
         return max(0.0, self._until_signal(self.remaining()))
 
-    def limit_hold(self, seconds: float) -> None:
-        """Ends the lease after this time from the first call at the latest, however it is renewed."""
-        if self._hold[1] == math.inf:
-            self._hold = clock.now(), seconds
-
     def lift_hold(self) -> None:
         """Removes the caller's maximum hold. The lease still ends with its term, and a loss stays final."""
         self._hold = clock.now(), math.inf
 
-    def start_work(self, budget: float) -> None:
-        """Notes that the work begins now. Unless the deadline comes first, a maximum hold leaves it ``budget``."""
-        self._first_budget = clock.now(), budget
+    def start_work(self, budget: float, margin: float, max_hold: float) -> None:
+        """Notes that the work begins now. However it is renewed, the lease ends after ``max_hold``, unless an earlier
+        one is still set. Unless the deadline comes first, a maximum hold leaves the work ``budget``."""
+        now = clock.now()
+        if self._hold[1] == math.inf:
+            self._hold = now, max_hold
+        self._first_budget = now, budget
+        self.margin = margin
 
     def is_extendable(self) -> bool:
         """Returns whether the lease ends before any maximum hold."""

@@ -4,7 +4,7 @@ Faults handled:
 
 - The leader fails. A renewal starts after a third of the time until the lock is lost, which leaves two thirds to find
   the next leader.
-- The program forgets its ticket. The ticket is referenced weakly, so its lock ends with the lease.
+- The program keeps no reference to its ticket, and works on. The renewal keeps the ticket alive.
 - An operator releases the lock by force. A watch shows that the token is gone, and a renewal confirms it at once. The
   watch alone proves nothing, as a deposed leader may have answered it. Only exclusive locks are watched: n holders of a
   shared one would each receive n entries at every change.
@@ -54,9 +54,9 @@ class Renewal:
         self._watch_timer: asyncio.TimerHandle | None = None
         self._timer = self._loop.call_later(self._due_in(), self._check)
 
-    def watch(self) -> None:
-        """Also watches for a forced release."""
-        self._watch_timer = self._loop.call_later(WATCH_AFTER, self._start_watch)
+    def watch(self, after: float) -> None:
+        """Also watches for a forced release, from ``after`` seconds on."""
+        self._watch_timer = self._loop.call_later(after, self._start_watch)
 
     def stop(self) -> None:
         if self._loop.is_closed():
