@@ -1,6 +1,6 @@
 /** The interface between a client and the source of its locks: real servers, or a table in memory. */
 
-import { BadAttributeError, TicketingError } from "./errors.js";
+import { TicketingError, forCaller } from "./errors.js";
 import type { Grant } from "./lease/grant.js";
 import type { Logger } from "./logger.js";
 
@@ -65,6 +65,8 @@ export interface AcquireRequest {
   readonly limit: number;
   /** True if the grant is to be renewed. */
   readonly renews: boolean;
+  /** If nobody asked for the renewal: the work budget of the plain lease that replaces it at level 1. */
+  readonly plainBudgetMs?: number | undefined;
   /** The name for which a sticky grant is to follow. */
   readonly holder?: string;
   /** The protocol level that the rest of the call needs. */
@@ -143,6 +145,11 @@ export interface Backend {
   unstick(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void;
   /** Takes a step of a run. With the attribute `schedule` it only names the run, and every error is definitive. */
   step(command: Command, timeoutMs: number, answer: Answer<StepReply>): Cancel | void;
+  /**
+   * Lets a running job's renewals and its finish outlast {@link close}, until the returned function is called. Throws
+   * if the client is closed already.
+   */
+  keepOpenFor(job: Grant): () => void;
   close(): Promise<void>;
 }
 
@@ -157,8 +164,7 @@ export function promised<T>(start: (answer: Answer<T>) => Cancel | void, signal?
     signal?.addEventListener("abort", abort);
     const cancel = start((answer) => {
       signal?.removeEventListener("abort", abort);
-      if (answer instanceof BadAttributeError) reject(new RangeError(answer.message));
-      else if (answer instanceof TicketingError) reject(answer);
+      if (answer instanceof TicketingError) reject(forCaller(answer));
       else resolve(answer);
     });
   });

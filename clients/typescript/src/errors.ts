@@ -32,7 +32,7 @@ const MEANINGS = {
   auth: { definitive: true, message: "the auth token was refused" },
   /** The other end does not speak the protocol, or its certificate is not accepted. */
   protocol: { definitive: true, message: "the server does not speak the protocol" },
-  /** The leader is too old for this call, or refused it for a cause that this version does not know. */
+  /** The leader is too old for this call, or refused it for a cause that the message names, such as a slow clock. */
   unsupported: {
     definitive: true,
     message: "the leader does not offer protocol level 2: finish upgrading the servers",
@@ -92,13 +92,18 @@ export function reworded<E extends Error>(error: E, message: string): E {
 /** The name in an acquire holds the key already. No caller sees this. */
 export class HeldByNameError extends TicketingError {}
 
-/** The server refused an argument that only it can check, such as a schedule. The caller gets a `RangeError`. */
-export class BadAttributeError extends TicketingError {}
+/** Only a server could show that an argument is wrong, such as a schedule or the list of addresses. */
+export class InvalidArgumentError extends TicketingError {}
+
+/** Returns the error that a caller gets. */
+export function forCaller(error: TicketingError): Error {
+  return error instanceof InvalidArgumentError ? new RangeError(error.message) : error;
+}
 
 /** Returns the error for a refusal whose cause is an attribute. That cause replaces the number. */
 export function namedRefusal({ cause, message }: { cause?: string; message?: string } = {}) {
   if (cause === undefined) return undefined;
-  const Kind = cause === "bad_attribute" ? BadAttributeError : TicketingError;
+  const Kind = cause === "bad_attribute" ? InvalidArgumentError : TicketingError;
   return new Kind("unsupported", message ?? cause, "the server refused the request");
 }
 

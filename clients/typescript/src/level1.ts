@@ -71,7 +71,9 @@ export class Adapter {
   /** Returns whether the call must end without being sent here. */
   refuses(call: Call): boolean {
     if (call instanceof ReleaseCall) return mustNotRelease(call.grant, this.isNeeded);
-    return this.isNeeded && (call instanceof QueryCall || call.request.renews || call.request.limit > 1);
+    if (!this.isNeeded || call instanceof QueryCall) return this.isNeeded;
+    const { renews, plainBudgetMs, limit } = call.request;
+    return (renews && plainBudgetMs === undefined) || limit > 1;
   }
 
   /** Returns the frame for an attempt. Its label is dropped. */

@@ -3,6 +3,7 @@
 import "./acquire-state.test.js";
 import "./arguments.test.js";
 import "./backlog.test.js";
+import "./blocks.test.js";
 import "./by-name.test.js";
 import "./client.test.js";
 import "./dead-connection.test.js";
@@ -10,6 +11,7 @@ import "./dispatcher.test.js";
 import "./imports.test.js";
 import "./input.test.js";
 import "./ipv6.test.js";
+import "./job-ends.test.js";
 import "./level2.test.js";
 import "./max-hold.test.js";
 import "./memory.test.js";

@@ -231,7 +231,7 @@ export function requestOf(key: string, deadline: number): AcquireRequest {
 
 class ScriptedClient extends BaseClient {
   constructor(dispatcher: Dispatcher, time: Time, logger: Logger) {
-    super(new Remote(dispatcher, logger, () => {}), time);
+    super(new Remote(dispatcher, logger), time);
   }
 }
 

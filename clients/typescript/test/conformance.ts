@@ -1,11 +1,13 @@
 /** The adapter for `ticketing conformance client`, see docs/reference/CONFORMANCE.md. */
 
 import { createInterface } from "node:readline";
+import { setTimeout } from "node:timers";
 
 import {
   type AcquireOptions,
   Client,
   ForbiddenError,
+  type Leadership,
   LockLostError,
   type OnceOptions,
   type StickyGrant,
@@ -35,6 +37,7 @@ interface Instruction {
   readonly at_ms?: number;
   readonly remember_s?: number;
   readonly work_budget_s?: number;
+  readonly work_s?: number;
   readonly until_stopped?: boolean;
   readonly at_most_once?: boolean;
   readonly retry_failed?: boolean;
@@ -48,6 +51,8 @@ interface Instruction {
 
 const tickets = new Map<string, Ticket | TicketSet>();
 const cancelling = new Map<string, AbortController>();
+/** Ends the work of each block. */
+const leaving = new Map<string, () => void>();
 const client = Client.fromEnv();
 
 function report(call: string, outcome: string, details: object = {}): void {
@@ -95,7 +100,7 @@ function optionsOf(instruction: Instruction, signal: AbortSignal): AcquireOption
 }
 
 /** Leaves out what the instruction does, so that the library's defaults apply. */
-function onceOptionsOf(instruction: Instruction, signal: AbortSignal): OnceOptions {
+function givenOptionsOf(instruction: Instruction, signal: AbortSignal): OnceOptions & AcquireOptions {
   const ms = (seconds: number | null | undefined) => (seconds === undefined ? seconds : msOf(seconds));
   const options = {
     id: instruction.id,
@@ -108,6 +113,7 @@ function onceOptionsOf(instruction: Instruction, signal: AbortSignal): OnceOptio
     maxHoldMs: ms(instruction.max_hold_s),
     atMostOnce: instruction.at_most_once,
     retryFailed: instruction.retry_failed,
+    renew: instruction.renew,
     label: instruction.label,
     signal,
   };
@@ -124,6 +130,23 @@ function granted(call: string, ticket: Ticket | TicketSet, tokens: object): void
   ticket.signal.addEventListener("abort", () => report(call, "lost"));
 }
 
+/** Stays in a block until it is told to leave, or loses its lock. */
+async function stay(instruction: Instruction, signal: AbortSignal): Promise<void> {
+  const { call, key } = instruction;
+  const work = (ticket: Ticket) =>
+    new Promise<void>((leave) => {
+      leaving.set(call, leave);
+      granted(call, ticket, { token: String(ticket.token) });
+      ticket.signal.addEventListener("abort", () => leave());
+    });
+  try {
+    await client.withLock(key, givenOptionsOf(instruction, signal), work);
+    report(call, "released");
+  } catch (error) {
+    if (!(error instanceof LockLostError)) throw error;
+  }
+}
+
 async function follow(instruction: Instruction, signal: AbortSignal): Promise<void> {
   const { call, key, holder, label, lease_s, token } = instruction;
   const waiting = { waitMs: msOf(instruction.wait_s), signal, ...(label !== undefined && { label }) };
@@ -137,7 +160,18 @@ async function follow(instruction: Instruction, signal: AbortSignal): Promise<vo
       const tokens = [...all.tokens].map(([name, token]) => [name, String(token)]);
       return granted(call, all, { tokens: Object.fromEntries(tokens) });
     }
+    case "block":
+      return stay(instruction, signal);
+    case "elect": {
+      const leadership = await client.elect(key, "adapter", { leaseMs: msOf(lease_s), signal });
+      return granted(call, leadership, { token: String(leadership.token) });
+    }
+    case "resign":
+      return reportRelease(call, await (tickets.get(call) as Leadership).resign());
+    case "close":
+      return client.close();
     case "release":
+      if (leaving.has(call)) return leaving.get(call)?.();
       return reportRelease(call, await tickets.get(call)!.release(), remaining(call));
     case "release_token":
       return reportRelease(call, await client.release(key, BigInt(token)));
@@ -160,13 +194,14 @@ async function follow(instruction: Instruction, signal: AbortSignal): Promise<vo
     case "release_sticky":
       return reportRelease(call, await client.releaseSticky(key, holder, token ? BigInt(token) : undefined));
     case "once": {
-      const outcome = await client.once(key, onceOptionsOf(instruction, signal), async (ticket) => {
+      const outcome = await client.once(key, givenOptionsOf(instruction, signal), async (ticket) => {
         report(call, "working");
         if (instruction.until_stopped) {
           await new Promise((stop) => {
             for (const each of [signal, ticket.signal]) each.addEventListener("abort", stop);
           });
         }
+        if (instruction.work_s) await new Promise<void>((done) => setTimeout(done, msOf(instruction.work_s)));
         if (instruction.fail) throw WORK_FAILED;
       });
       return outcome.ran ? report(call, "ran") : report(call, "skipped", { label: outcome.label });

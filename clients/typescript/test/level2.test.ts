@@ -18,9 +18,9 @@ function start(nodes = 1): [Cluster, Peer, Peer] {
   return [cluster, first, last];
 }
 
-/** Returns a renewed ticket with token 7 and a lease of 30 s, one second old, and its watch. */
+/** Returns a renewed ticket with token 7, a lease of 30 s and no margin, one second old, and its watch. */
 async function renewed(cluster: Cluster, peer: Peer, options: AcquireOptions = {}) {
-  const asked = cluster.client.acquire("k", { renew: true, ...options });
+  const asked = cluster.client.acquire("k", { renew: true, workBudgetMs: 0, ...options });
   const request = peer.next("a");
   peer.grant(7n, request);
   const ticket = await asked;
@@ -170,7 +170,7 @@ test("a renewal without an answer looks for another leader", async () => {
 
 test("a connection that works through a backlog of renewals is kept, and a silent one is not", async () => {
   const [cluster, peer] = start();
-  const options = { renew: true, shared: true, leaseMs: 90_000 };
+  const options = { renew: true, shared: true, leaseMs: 90_000, workBudgetMs: 0 };
   const calls = ["x", "y", "z"].map((key) => cluster.client.acquire(key, options));
   for (const [index, request] of peer.take().entries()) peer.grant(BigInt(index + 1), request);
   await Promise.all(calls);

@@ -24,6 +24,8 @@ interface Subject {
   acquireWithoutAnswer(key: string): Promise<unknown>;
 }
 
+const rememberMs = 3_600_000;
+
 const logging = (warnings: string[]) => ({ logger: { debug() {}, warn: (line: string) => warnings.push(line) } });
 
 /** Runs a case against the table in memory and against a real server, which must behave alike. */
@@ -159,7 +161,7 @@ both("the next candidate leads when the leader resigns or is deposed", async ({ 
   await forceRelease("e");
   await aborted(signal);
   assert.deepEqual([signal.aborted, (await second).loss, await client.leader("e")], [true, "refused", undefined]);
-  assert.deepEqual([first.signal.aborted, first.loss], [false, undefined]);
+  assert.deepEqual([first.signal.aborted, first.loss], [true, "released"]);
 });
 
 test("a signal ends a watch", async () => {
@@ -339,7 +341,8 @@ both("a sticky lock is repeated, renewed and released by its name", async ({ cli
   assert((await client.renewSticky("k", "me")).remainingMs > 7_000_000);
   assert.deepEqual(await client.renewSticky("k", "me", Infinity), { token, remainingMs: Infinity, slot: 0 });
   assert.deepEqual(await client.holders("k"), [{ token, label: "first" }]);
-  assert.deepEqual(await client.acquireSticky("k", "me", 60_000, { label: "" }), { token, remainingMs: Infinity, slot: 0 });
+  const repeated = await client.acquireSticky("k", "me", 60_000, { label: "" });
+  assert.deepEqual(repeated, { token, remainingMs: Infinity, slot: 0 });
   assert.deepEqual(await client.holders("k"), [{ token, label: "" }]);
   await assert.rejects(client.acquireSticky("k", "other", 60_000, { waitMs: 0 }), { code: "timeout" });
   assert.equal(await client.releaseSticky("k", "other"), "not_current");
@@ -407,7 +410,8 @@ both("a sticky acquire that is aborted in the queue leaves nothing held", async 
 
 both("one caller runs a job for each id, and the others get its label", async ({ client, warnings }) => {
   const key = "k".repeat(120);
-  const deploy = (id: string) => client.once(key, { id, label: "ä".repeat(64) }, () => settle(client).then(() => id));
+  const deploy = (id: string) =>
+    client.once(key, { id, rememberMs, label: "ä".repeat(64) }, () => settle(client).then(() => id));
   const skipped = { ran: false, label: `${"ä".repeat(62)} ok`, outcome: "ok" } as const;
   const outcomes = await Promise.all(["v1", "v1", "v2", "v1"].map(deploy));
   const ran = (value: string) => ({ ran: true, value, outcome: "ok" });
@@ -421,14 +425,15 @@ both("a period is an id", async ({ client }) => {
   const perMs = 1000 * 365 * 86_400_000;
   assert((await client.once("k", { perMs }, () => {})).ran);
   const label = `${hostname()}:${process.pid} ok`;
-  assert.deepEqual(await client.once("k", { id: "0" }, () => {}), { ran: false, label, outcome: "ok" });
+  assert.deepEqual(await client.once("k", { id: "0", rememberMs }, () => {}), { ran: false, label, outcome: "ok" });
   assert((await client.renewSticky("k@0", "once")).remainingMs > 365 * 86_400_000);
 });
 
 both("a waiter takes over from a lost or aborted runner, unless at most once", async ({ client, forceRelease }) => {
   for (const atMostOnce of [false, true]) {
     for (const id of ["lost", "aborted", "returned"]) {
-      const [key, options, aborting] = [`k${atMostOnce}`, { id, label: "me", atMostOnce }, new AbortController()];
+      const [key, aborting] = [`k${atMostOnce}`, new AbortController()];
+      const options = { id, rememberMs, label: "me", atMostOnce };
       let hasStarted = false;
       const runner = client.once(key, { ...options, signal: aborting.signal }, async ({ signal }) => {
         hasStarted = true;
@@ -449,7 +454,7 @@ both("a waiter takes over from a lost or aborted runner, unless at most once", a
 
 both("a failed run is recorded unless it is to be retried", async ({ client }) => {
   for (const each of [{ id: "1" }, { id: "2", atMostOnce: true }, { id: "3", retryFailed: true }]) {
-    const options = { ...each, label: "me" };
+    const options = { ...each, rememberMs, label: "me" };
     await assert.rejects(client.once("k", options, () => Promise.reject(new Error("broken"))), /broken/);
     const failed = { ran: false, label: "me failed", outcome: "failed" };
     const expected = each.retryFailed ? { ran: true, value: 7, outcome: "ok" } : failed;
@@ -458,7 +463,7 @@ both("a failed run is recorded unless it is to be retried", async ({ client }) =
 });
 
 both("work that cannot be recorded is reported, and frees the job", async ({ client }) => {
-  const call = client.once("k", { id: "1" }, () => client.acquireSticky("k@1", "squatter", 60_000));
+  const call = client.once("k", { id: "1", rememberMs }, () => client.acquireSticky("k@1", "squatter", 60_000));
   await assert.rejects(call, { code: "not_recorded", message: /done but not recorded.*limit/ });
   assert.deepEqual(await client.holders("k"), []);
 });
@@ -489,7 +494,7 @@ both("bad names, ids and durations are named", async ({ client }) => {
   ] as const) {
     await assert.rejects(client.once("job", options, () => {}), { name: "RangeError", message });
   }
-  assert((await client.once("job", { id: "ä".repeat(62) }, () => {})).ran);
+  assert((await client.once("job", { id: "ä".repeat(62), rememberMs }, () => {})).ran);
   for (const holder of ["", "a b", "ä".repeat(33)]) await assert.rejects(client.renewSticky("k", holder), /a holder/);
   for (const ms of [0, 367 * 86_400_000]) await assert.rejects(client.acquireSticky("k", "me", ms), /leaseMs must/);
   await assert.rejects(client.releaseSticky("k", "me", 0n), /token 0/);
@@ -510,7 +515,7 @@ test("below level 3 sticky locks and runs are unsupported, and not sent", async 
       await assert.rejects(client.acquireSticky("k", "me", 60_000, { waitMs: 60_000 }), unsupported);
       await assert.rejects(client.renewSticky("k", "me"), unsupported);
       await assert.rejects(client.releaseSticky("k", "me"), unsupported);
-      await assert.rejects(client.once("k", { id: "1" }, () => {}), unsupported);
+      await assert.rejects(client.once("k", { id: "1", rememberMs }, () => {}), unsupported);
       assert.deepEqual([...ops], ["R"]);
     } finally {
       await client.close();
@@ -532,7 +537,7 @@ both("a permit has the lowest free slot, and keeps it", async ({ client }) => {
 });
 
 both("a schedule is five fields or a macro", async ({ client }) => {
-  const call = (schedule: string) => client.once("job", { schedule, tz: "UTC", at: 0 }, () => {});
+  const call = (schedule: string) => client.once("job", { schedule, tz: "UTC", at: 1.2e12 }, () => {});
   for (const schedule of [" @DAILY ", " 0  0\t* *\u00a0* "]) await call(schedule);
   for (const schedule of ["0 0 0 * * *", "0 0 * *", "@reboot", "@daily @daily"]) {
     await assert.rejects(call(schedule), /RangeError.*five fields/);
@@ -547,15 +552,15 @@ atAServer("an older run keeps the last success, and a warning is logged once", a
     [perMinute, 60],
     [minutely, 240],
     [minutely, 180],
-    // The wrong unit.
-    [perMinute, 1.8e12],
-    [perMinute, 1.8e12],
+    // Far in the future.
+    [perMinute, 1.788e11],
+    [perMinute, 1.788e11],
   ] as const) {
-    await client.once("job", { ...options, at: seconds * 1000 }, ({ run }) => seen.push(run?.lastSuccess));
+    await client.once("job", { ...options, at: 1.2e12 + seconds * 1000 }, ({ run }) => seen.push(run?.lastSuccess));
   }
-  assert.deepEqual(seen, [undefined, "2", "2", "1970-01-01T00:04Z", "1970-01-01T00:04Z"]);
+  assert.deepEqual(seen, [undefined, "20000002", "20000002", "2008-01-10T21:24Z", "2008-01-10T21:24Z"]);
   const warned = warnings.filter((line) => line.includes("what was meant"));
-  assert.deepEqual(warned.map((line) => /"job@30000000000".*this run's tick/.test(line)), [true]);
+  assert.deepEqual(warned.map((line) => /"job@3000000000".*this run's tick/.test(line)), [true]);
 });
 
 both("a call that outwaits the record begins no run", async ({ client }) => {
@@ -565,7 +570,8 @@ both("a call that outwaits the record begins no run", async ({ client }) => {
   await until(() => elapsed(calledAt, systemTime.read()) > 1000);
   await holder.release();
   await assert.rejects(late, { code: "timeout" });
-  assert.deepEqual(await client.once("job", { id: "1" }, ({ run }) => run?.attempt), { ran: true, value: 1, outcome: "ok" });
+  const next = await client.once("job", { id: "1", rememberMs }, ({ run }) => run?.attempt);
+  assert.deepEqual(next, { ran: true, value: 1, outcome: "ok" });
 });
 
 both("a run knows its id, attempt, last success and due time, and a skip its outcome", async ({ client }) => {
@@ -578,8 +584,8 @@ both("a run knows its id, attempt, last success and due time, and a skip its out
     [3659.9, { ...minutely, graceMs: 0, waitMs: 0 }, "thrown", [two, 1, one, 3720]],
     [7200, { ...minutely, at: 3_660_000 }, "ok", [two, 2, one, 7260]],
     [7200, { perMs: 100_000, at: 7_100_000 }, "ok", ["71", 1, two, 7400]],
-    [7200, { id: "x" }, "thrown", ["x", 1, "71", undefined]],
-    [7200, { id: "x" }, "failed", undefined],
+    [7200, { id: "x", rememberMs }, "thrown", ["x", 1, "71", undefined]],
+    [7200, { id: "x", rememberMs }, "failed", undefined],
   ] as const) {
     let seen: unknown;
     Date.now = () => seconds * 1000;

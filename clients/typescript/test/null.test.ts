@@ -84,7 +84,7 @@ const CASES: [CallName, object, Record<string, Effect>][] = [
   ["withLock", {}, ACQUIRE],
   ["lockAll", {}, ACQUIRE],
   ["withLocks", {}, ACQUIRE],
-  ["once", { id: "1" }, { ...ONCE, graceMs: "refused" }],
+  ["once", { id: "1", rememberMs: 1000 }, { ...ONCE, rememberMs: "refused" }],
   ["once", { perMs: 3_600_000 }, ONCE],
   ["once", { schedule: "@daily", tz: "UTC" }, { ...ONCE, waitMs: "refused" }],
   ["acquireSticky", {}, STICKY],

@@ -5,9 +5,14 @@ import test from "node:test";
 
 import { MemoryClient, type OnceOptions, type Ticket } from "../src/index.js";
 import { systemTime } from "../src/lease/time.js";
-import { Cluster } from "./cluster.js";
+import { Cluster, type Request } from "./cluster.js";
 
 const DAY_MS = 86_400_000;
+
+/** The start of an hour, and of every shorter period in these tests. */
+const AT_MS = 1_800_000_000_000;
+
+const rememberMs = DAY_MS;
 
 const nothing = () => {};
 const turn = () => new Promise<void>((resolve) => systemTime.after(5, resolve));
@@ -19,9 +24,9 @@ test("an early call belongs to the next period, and `at` is exact", async () => 
     [3_599_990, { perMs: 3_600_000 }, 1],
     [18_999, { perMs: 10_000 }, 1],
     [19_990, { perMs: 10_000 }, 2],
-    [DAY_MS, { perMs: 10_000, at: 0 }, 0],
-    [DAY_MS, { perMs: 10_000, at: new Date(19_999) }, 1],
-    [DAY_MS, { id: "7", at: 0 }, 7],
+    [DAY_MS, { perMs: 10_000, at: AT_MS }, 180_000_000],
+    [DAY_MS, { perMs: 10_000, at: new Date(AT_MS + 19_999) }, 180_000_001],
+    [DAY_MS, { id: "7", rememberMs, at: 0 }, 7],
   ] as const) {
     const client = new MemoryClient();
     Date.now = () => nowMs;
@@ -38,7 +43,7 @@ test("an early call sleeps until its tick or period, and then begins to wait", a
   for (const [nowMs, options, sleepMs, waitSeconds] of [
     [18_000, { perMs: 20_000 }, 2000, 20],
     [3_595_000, { perMs: 3_600_000, waitMs: 0 }, 5000, 0],
-    [3_595_000, { perMs: 3_600_000, waitMs: 3000, at: 3_600_000 }, 0, 3],
+    [3_595_000, { perMs: 3_600_000, waitMs: 3000, at: AT_MS }, 0, 3],
     [86_370_500, daily, 29_500, 60],
     [86_370_500, { ...daily, waitMs: 3000, rememberMs: 1000 }, 29_500, 3],
     [86_370_500, { ...daily, waitMs: 0 }, 29_500, 0],
@@ -86,12 +91,12 @@ test("closing the client, or the signal, ends the sleep of an early call", async
 test("the option signal aborts the work's signal, and the log names waitMs", async () => {
   const [warnings, controller, later] = [[] as string[], new AbortController(), new AbortController()];
   const client = new MemoryClient({ logger: { debug() {}, warn: (line) => warnings.push(line) } });
-  await client.once("k", { id: "done", signal: later.signal }, nothing);
+  await client.once("k", { id: "done", rememberMs, signal: later.signal }, nothing);
   later.abort();
   assert.equal(warnings.length, 0);
 
   let seen: unknown;
-  const call = client.once("k", { id: "1", signal: controller.signal }, (ticket) => {
+  const call = client.once("k", { id: "1", rememberMs, signal: controller.signal }, (ticket) => {
     controller.abort("too slow");
     // The work keeps its lock while it stops.
     seen = [ticket.signal.reason, ticket.loss, ticket.remainingMs() > 0];
@@ -106,7 +111,7 @@ test("the option signal aborts the work's signal, and the log names waitMs", asy
 async function begin(options: OnceOptions, work: (ticket: Ticket) => unknown, waitedMs = 0) {
   const cluster = new Cluster(1, 3);
   const peer = cluster.connect(0);
-  const call = cluster.client.once("k", { id: "1", ...options }, work).catch((error) => error);
+  const call = cluster.client.once("k", { id: "1", rememberMs, ...options }, work).catch((error) => error);
   const acquire = peer.next("a");
   cluster.time.pass(waitedMs);
   peer.take();
@@ -135,8 +140,9 @@ test("the steps of a run that fails, at levels 3 and 4", async () => {
   const named = ["+id x\n+remember 300\n+due 60\n+tick 0\n+next 5\n+late 7\nU", "0001"] as const;
   const format4 = ["+cause unknown_attribute\n+message why\nb", "04"] as const;
   const [begin, ticks] = ["a,due 120,tick 0,next 60,grace 2,now 7,u", "a,due 5,tick 0,next 5,late 7,now 7,u"];
-  const [backlog, later] = [{ perMs: 2000, at: 3000 }, "a,due 6,tick 2,next 4,now 7,u"];
-  const capped = ["due", "tick", "next"].map((name) => `${name} 253402300799`);
+  const backlog = { perMs: 2000, at: AT_MS + 3000 };
+  const later = "a,due 1800000006,tick 1800000002,next 1800000004,now 7,u";
+  const capped = "due 253402300799,tick 253402300740,next 253402300799";
   const { now } = Date;
   for (const [level, options, replies, error, expected] of [
     [3, retried, [["U", "0001"]], /the work/, "a,u,w"],
@@ -146,8 +152,9 @@ test("the steps of a run that fails, at levels 3 and 4", async () => {
     [4, { perMs: 1e15 }, [done, done], /the work/, "a,details,u,outcome failed,u"],
     [4, daily, [busy, named, done, done], /the work/, `${naming},${naming},${ticks},outcome failed,u`],
     [4, backlog, [format4], /^unsupported.*why/, `${later},w`],
+    [4, backlog, [["+cause slow_clock\n+message behind\nb", "04"]], /^unsupported.*behind/, `${later},w`],
     [4, backlog, [unknown], /^unsupported/, `${later},w`],
-    [4, { perMs: 60_000, at: 1.8e15 }, [done, done], /the work/, `a,${capped},now 7,u,outcome failed,u`],
+    [4, { perMs: 60_000, at: 253_402_300_799_000 }, [done, done], /the work/, `a,${capped},now 7,u,outcome failed,u`],
     [4, { ...daily, waitMs: 0 }, [busy], /^busy/, naming],
     [4, { ...daily, waitMs: 1000 }, [], /^no_leader/, naming],
     [4, daily, [unknown], /^unsupported.*why/, naming],
@@ -179,7 +186,7 @@ test("the steps of a run that fails, at levels 3 and 4", async () => {
 test("a call that outwaits the record peeks", async () => {
   const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
-  const call = cluster.client.once("k", { perMs: 60_000, at: 0, rememberMs: 1000 }, () => assert.fail());
+  const call = cluster.client.once("k", { perMs: 60_000, at: AT_MS, rememberMs: 1000 }, () => assert.fail());
   const acquire = peer.next("a");
   cluster.time.pass(1000);
   peer.grant(1n, acquire, 1000);
@@ -197,7 +204,7 @@ test("a warning is not repeated for the last 64 runs", async () => {
   const peer = cluster.connect(0);
   const first = [...Array(64).keys()];
   for (const id of [...first, 0, 64, 0]) {
-    const call = cluster.client.once("k", { id: String(id) }, nothing);
+    const call = cluster.client.once("k", { id: String(id), rememberMs }, nothing);
     peer.grant(1n, peer.next("a"));
     for (const reply of ["+warning why\nU", "U"]) {
       await turn();
@@ -221,19 +228,60 @@ test("the work learns of a loss one budget early", async () => {
   }
 });
 
-test("the record is tried for the rest of the lease and 5 s", async () => {
-  const { cluster, peer, call } = await begin({}, nothing);
-  peer.lose();
-  cluster.time.pass(34_900);
-  const next = cluster.connect(0);
-  next.say("U", [next.next("u").owner, "0101"], "k me ok");
-  assert((await call).ran);
+test("the finish is sent for ten minutes or the wait, and its delay is logged", async () => {
+  for (const [waitMs, outageMs] of [[1000, 599_000], [3_600_000, 3_599_000], [Infinity, 2 * DAY_MS]] as const) {
+    const { cluster, peer, call } = await begin({ waitMs }, nothing);
+    peer.lose();
+    cluster.time.pass(outageMs);
+    const next = cluster.connect(0);
+    next.say("U", [next.next("u").owner, "0101"], "k me ok");
+    assert((await call).ran);
+    assert(/still waiting for a leader to record it$/.test(cluster.warnings.join()), cluster.warnings.join());
+  }
+});
+
+test("a finish ends after that time, with its signal, or if its grant has ended", async () => {
+  for (const end of ["time", "signal", "grant"]) {
+    const controller = new AbortController();
+    const { cluster, peer, call } = await begin({ waitMs: 1000, signal: controller.signal }, nothing);
+    peer.lose();
+    cluster.time.pass(end === "time" ? 600_000 : 45_000);
+    if (end === "signal") controller.abort();
+    await turn();
+    const next = cluster.connect(0);
+    if (end === "grant") next.refuseFor(7, next.next("u"));
+    await turn();
+    next.withdraw(next.next("w"));
+    const { name, code } = await call;
+    assert.equal(end === "signal" ? name : code, end === "signal" ? "AbortError" : "not_recorded");
+  }
+});
+
+test("under close, only a job renews, and it records its end before the connection closes", async () => {
+  let end = nothing;
+  const { cluster, peer, call } = await begin({}, () => new Promise<void>((resolve) => (end = resolve)));
+  const other = cluster.client.acquire("other", { renew: true, shared: true });
+  peer.grant(2n, peer.take().find(({ op }) => op === "a") as Request);
+  await other;
+  await cluster.client.close();
+  await assert.rejects(cluster.client.acquire("late"), { code: "closed" });
+  for (let ms = 0; ms < 60_000; ms += 1000) {
+    cluster.time.pass(1000);
+    for (const request of peer.take()) {
+      assert.deepEqual([request.op, request.key], ["r", "k"]);
+      peer.renew(request);
+    }
+  }
+  end();
+  await turn();
+  peer.say("U", [peer.next("u").owner, "0101"], "k me ok");
+  assert.deepEqual([(await call).ran, peer.isClosed], [true, true]);
 });
 
 test("a call whose grant arrives late queues again", async () => {
   const cluster = new Cluster(1, 3);
   const peer = cluster.connect(0);
-  void cluster.client.once("k", { id: "1", leaseMs: 1000 }, nothing);
+  void cluster.client.once("k", { id: "1", rememberMs, leaseMs: 1000 }, nothing);
   const acquire = peer.next("a");
   cluster.time.pass(700);
   peer.grant(1n, acquire);
@@ -255,7 +303,7 @@ test("a wait for a leader is logged once, and lasts a period of any length", asy
 test("a wait for a holder is not logged", () => {
   const cluster = new Cluster(1, 3);
   const peer = cluster.connect(0);
-  void cluster.client.once("k", { id: "1" }, nothing);
+  void cluster.client.once("k", { id: "1", rememberMs }, nothing);
   while (cluster.time.now() < 100_000) {
     for (const request of peer.take()) if (request.op === "R") peer.answer("N", request);
     cluster.time.pass(100);
@@ -284,7 +332,8 @@ test("skips and runs without a record are logged", async () => {
     const lines: string[] = [];
     const log = (level: string) => (line: string) => lines.push(`${level} ${line}`);
     const client = new MemoryClient({ logger: { debug: log("debug"), warn: log("warn") } });
-    await Promise.allSettled([1, 2].map(() => client.once<unknown>("k", { ...options, label: "me" }, work)));
+    const call = () => client.once<unknown>("k", { rememberMs, ...options, label: "me" }, work);
+    await Promise.allSettled([call(), call()]);
     assert(lines.some((line) => expected.test(line)), lines.join("\n"));
   }
 });
@@ -292,7 +341,7 @@ test("skips and runs without a record are logged", async () => {
 test("a generator function is refused as work", async () => {
   const client = new MemoryClient();
   for (const work of [function* () {}, async function* () {}]) {
-    await assert.rejects(client.once<unknown>("k", { id: "1" }, work), /generator/);
+    await assert.rejects(client.once<unknown>("k", { id: "1", rememberMs }, work), /generator/);
     await assert.rejects(client.withLock<unknown>("k", {}, work), /generator/);
     await assert.rejects(client.withLocks<unknown>(["k"], {}, work), /generator/);
   }

@@ -4,10 +4,11 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import test from "node:test";
 import { fileURLToPath } from "node:url";
+import { inspect } from "node:util";
 
 import { Credentials } from "../src/api/settings.js";
-import { optionsFromEnv } from "../src/index.js";
-import { CERT, OTHER_CERT } from "./loopback.js";
+import { Client, optionsFromEnv } from "../src/index.js";
+import { CERT, OTHER_CERT, Service } from "./loopback.js";
 
 const path = (name: string) => fileURLToPath(new URL(name, import.meta.url));
 
@@ -40,6 +41,23 @@ test("an empty file keeps the old value, and a value that overrides a file is ke
   write("new", CERT + CERT);
   assert.deepEqual([following.reread(), overridden.reread()], [true, false]);
   assert.deepEqual([following.authToken, following.tls], [Buffer.from("new"), { ca: CERT + CERT }]);
+});
+
+test("printing the options or a client does not show the token", async () => {
+  const service = new Service(false, undefined, "s3cret");
+  const env = { TICKETING_ADDRS: await service.listen(), TICKETING_AUTH_TOKEN: "s3cret" };
+  const options = { ...optionsFromEnv(env), followLeader: false };
+  const client = new Client({ ...options, authToken: "s3cret" });
+  try {
+    await client.waitReady(60_000);
+    for (const text of [inspect(options), JSON.stringify(options), inspect(client, { depth: Infinity })]) {
+      assert(!/s3cret|73 33 63|115,51,99/.test(text), text);
+    }
+    assert.equal(String(options.authToken), "s3cret");
+  } finally {
+    await client.close();
+    service.close();
+  }
 });
 
 test("a bad value names its variable", () => {

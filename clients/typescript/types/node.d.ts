@@ -111,6 +111,7 @@ declare module "node:net" {
     resume(): this;
     destroy(): this;
     resetAndDestroy(): this;
+    unref(): this;
     setNoDelay(on: boolean): this;
     setKeepAlive(on: boolean, afterMs: number): this;
   }

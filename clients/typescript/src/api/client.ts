@@ -110,12 +110,14 @@ export class BaseClient {
   }
 
   /**
-   * Does `work` under the lock `key`, and releases it.
+   * Does `work` under the lock `key`, and releases it. Without `leaseMs`, the lock is renewed for as long as the work
+   * runs, unless `renew` is false or the server cannot renew. `leaseMs` without `renew` limits the work.
    *
    * If the lock is lost first, `ticket.signal` is aborted, and the work should stop. The call is then
    * rejected with a {@link LockLostError}, also if the work was done or ended with an `AbortError`.
    * A release that fails after work within the lease is no error: the lease ends the grant. The work
-   * may release the ticket early.
+   * may release the ticket early. A release from outside the work aborts `ticket.signal` first, and is no error: if
+   * that ends the work with an abort, the call resolves to `undefined`.
    */
   async withLock<T>(
     key: string,
@@ -123,7 +125,9 @@ export class BaseClient {
     work: (ticket: Ticket) => T | Promise<T>,
   ): Promise<T> {
     checkWork(work);
-    return holding(await this.acquire(key, options), work);
+    const { backend, time } = this;
+    const planned = plan(options, time.now(), "block");
+    return holding(await acquire(Ticket, [checkKey(key)], planned, backend, time), work);
   }
 
   /**
@@ -143,7 +147,9 @@ export class BaseClient {
     work: (tickets: TicketSet) => T | Promise<T>,
   ): Promise<T> {
     checkWork(work);
-    return holding(await this.lockAll(keys, options), work);
+    const { backend, time } = this;
+    const planned = plan(options, time.now(), "block");
+    return holding(await acquire(TicketSet, checkKeys(keys), planned, backend, time), work);
   }
 
   /**
@@ -154,7 +160,7 @@ export class BaseClient {
    * Work that throws is recorded too, unless `retryFailed` is set. `options.signal` also aborts `ticket.signal`. Then
    * nothing is recorded, and if the work returns, the call is rejected with the signal's reason. The error
    * `not_recorded` means that the work was done and may run again, as it may if the runner dies just before the record
-   * is written.
+   * is written. In an outage, the record is tried for ten minutes, or for the wait if that is longer.
    */
   once<T>(key: string, options: OnceOptions, work: (ticket: Ticket) => T | Promise<T>): Promise<OnceOutcome<T>> {
     return once(key, options, work, this.backend, this.time, (ms, signal) => this.pause(ms, signal));
@@ -290,6 +296,9 @@ export class BaseClient {
   /**
    * Ends the acquires and watches, finishes the releases and withdrawals, and closes the connections. This
    * takes at most 5 s. Locks that are still held are no longer renewed, and end with their leases.
+   *
+   * A running job of {@link once} keeps its lock and records its end, and the connections close after it. This does
+   * not wait for that, so await the job before `process.exit`.
    */
   close(): Promise<void> {
     for (const end of this.pauses) end();

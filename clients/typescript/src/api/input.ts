@@ -56,7 +56,9 @@ export function firstToken(file: Buffer): Buffer {
   if (text === undefined) {
     throw new RangeError("the file is neither UTF-8 nor UTF-16 with a byte order mark: save it as UTF-8");
   }
-  if (CONTROL.test(text)) throw new RangeError("the file has a control character: save it as UTF-8, without colour codes");
+  if (CONTROL.test(text)) {
+    throw new RangeError("the file has a control character: save it as UTF-8, without colour codes");
+  }
   const lines = text.split("\n").map(trim);
   const ambiguous = lines.findIndex((line) => !isComment(line) && !isQuoted(line) && AMBIGUOUS.test(line));
   if (ambiguous >= 0) {

@@ -18,7 +18,7 @@ import { FOREVER } from "../connection/frames.js";
 import { BaseClient } from "./client.js";
 import { Claim } from "../call/claim.js";
 import { REMEMBER_PERIOD_MS_MIN } from "../call/job.js";
-import { BadAttributeError, TicketingError, endedError, refusalError } from "../errors.js";
+import { InvalidArgumentError, TicketingError, endedError, refusalError } from "../errors.js";
 import { Grant, type Loss } from "../lease/grant.js";
 import { checkKey } from "./options.js";
 import { checkShape } from "./shape.js";
@@ -126,6 +126,7 @@ class MemoryTable implements Backend {
   readonly held = new Set<Grant>();
   readonly failures: TicketingError[] = [];
   private readonly locks = new Map<string, Lock>();
+  private readonly jobs = new Set<Grant>();
   private token = 0n;
   private isClosed = false;
 
@@ -155,7 +156,7 @@ class MemoryTable implements Backend {
   }
 
   renew(grant: Grant, _timeoutMs: number, answer: Answer<undefined>): Cancel {
-    if (this.isClosed) return refuseAsClosed(answer);
+    if (this.isClosed && !this.jobs.has(grant)) return refuseAsClosed(answer);
     const [entry, now, ms] = [this.entry(grant.key, grant.token), systemTime.read(), grant.nextLeaseSeconds() * 1000];
     if (entry) for (const each of [entry.lease, grant]) each.extend(now, ms, ms);
     else grant.end("refused");
@@ -184,14 +185,18 @@ class MemoryTable implements Backend {
   }
 
   release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant): void {
-    if (this.isClosed) return void refuseAsClosed(answer);
+    if (this.isClosed && this.jobs.size === 0) return void refuseAsClosed(answer);
     const entry = this.entry(key, token);
     if (entry) this.free(this.lock(key), [entry], grant ? undefined : "refused");
     answer(entry ? "released" : "not_current");
   }
 
   stick(command: Command, _timeoutMs: number, answer: Answer<StickyGrant>): void {
-    if (this.isClosed) return void refuseAsClosed(answer);
+    if (this.isClosed) refuseAsClosed(answer);
+    else this.holdByName(command, answer);
+  }
+
+  private holdByName(command: Command, answer: Answer<StickyGrant>): void {
     const { key, name, label, token, limit } = command;
     const lock = this.lock(key);
     const [named, short] = [lock.find(name), token ? lock.find(undefined, token) : undefined];
@@ -220,8 +225,8 @@ class MemoryTable implements Backend {
     this.release(key, this.lock(key).find(name, token)?.lease.token ?? 0n, answer);
   }
 
-  step(command: Command, timeoutMs: number, answer: Answer<StepReply>): void {
-    if (this.isClosed) return void refuseAsClosed(answer);
+  step(command: Command, _timeoutMs: number, answer: Answer<StepReply>): void {
+    if (this.isClosed && command.step !== Step.Finish) return void refuseAsClosed(answer);
     const { name: id, attributes = {} } = command;
     if (attributes.schedule) return answer(shapeError(attributes.schedule) ?? { attributes: nameByMinute(attributes) });
     const [lock, key] = [this.lock(command.key), `${command.key}@${id}`];
@@ -236,7 +241,7 @@ class MemoryTable implements Backend {
     } else if (attributes.retry === undefined) {
       lock.unrecorded = undefined;
       const token = record ? 0n : this.grant({ ...job.request, key, leaseSeconds: 1 }).token;
-      this.stick({ ...command, key, name: RECORD_HOLDER, token }, timeoutMs, () => {});
+      this.holdByName({ ...command, key, name: RECORD_HOLDER, token }, () => {});
     }
     if (command.step === Step.Finish) this.free(lock, [job]);
     if (attributes.outcome === "ok") lock.lastSuccess = id;
@@ -248,6 +253,12 @@ class MemoryTable implements Backend {
     const entries = [...this.lock(checkKey(key)).holders];
     if (entries.length > 0) this.free(this.lock(key), entries, loss);
     return entries.length > 0;
+  }
+
+  keepOpenFor(job: Grant): () => void {
+    if (this.isClosed) throw new TicketingError("closed");
+    this.jobs.add(job);
+    return () => this.jobs.delete(job);
   }
 
   async close(): Promise<void> {
@@ -329,7 +340,7 @@ function shapeError(schedule: string): TicketingError | undefined {
   const fields = schedule.toLowerCase().match(/\P{White_Space}+/gu) ?? [];
   if (fields.length === 5 || MACROS.includes(fields.join(" "))) return undefined;
   const expected = `five fields (minute, hour, day, month, weekday), or one of ${MACROS.join(", ")}`;
-  return new BadAttributeError("unsupported", `schedule: expected ${expected}`, "the request is invalid");
+  return new InvalidArgumentError("unsupported", `schedule: expected ${expected}`, "the request is invalid");
 }
 
 function nameByMinute({ now, at }: Attributes): Attributes {

@@ -27,10 +27,10 @@ export interface AcquireOptions {
   readonly leaseMs?: number;
   /**
    * The time that the work needs: its longest pauses and its commit or rollback included. A grant with
-   * less left of its lease is given back. It is 0 unless set. With `renew` it is the time that the work
+   * less left of its lease is given back. With `renew` it is the time that the work
    * needs to stop: the lock counts as lost that long, but at most half a lease, before its lease ends.
    * It also does before a maximum hold, but not until the ticket has been held for this long.
-   * 0 leaves no time to stop: when the work learns of the loss, another client may hold the lock already.
+   * Unless set, it is then a third of the lease, but at most half of `maxHoldMs`. Without `renew` it is 0.
    */
   readonly workBudgetMs?: number;
   /** Withdraws the request. If it was sent already, a grant that comes is given back. */
@@ -42,7 +42,10 @@ export interface AcquireOptions {
   readonly retry?: boolean;
   /** Shown to everyone who lists or watches the holders: up to 128 bytes without a newline. */
   readonly label?: string;
-  /** Renews the lease in the background until the ticket is released or the client is closed. */
+  /**
+   * Renews the lease in the background until the ticket is released or the client is closed. That is the default of
+   * `withLock` and `withLocks` without `leaseMs`.
+   */
   readonly renew?: boolean;
   /** The time after which a renewed lock is lost, to bound a holder that hangs. */
   readonly maxHoldMs?: number;
@@ -75,11 +78,12 @@ export interface Plan {
   readonly signal: AbortSignal | undefined;
 }
 
-/** Throws a `RangeError` for an invalid option. The wait starts at `now`. */
-export function plan(options: AcquireOptions, now: number): Plan {
+/** Throws a `RangeError` for an invalid option. The wait starts at `now`. A `block` renews by default. */
+export function plan(options: AcquireOptions, now: number, form?: "block"): Plan {
   checkShape(options, ACQUIRE_SHAPE);
-  const { waitMs = WAIT_MS_DEFAULT, leaseMs = LEASE_MS_DEFAULT, workBudgetMs: budgetMs = 0 } = options;
-  const { retry = false, label = "", renew = false, maxHoldMs, signal } = options;
+  const { waitMs = WAIT_MS_DEFAULT, leaseMs = LEASE_MS_DEFAULT, workBudgetMs } = options;
+  const { retry = false, label = "", maxHoldMs, signal } = options;
+  const renew = options.renew ?? (form === "block" && options.leaseMs === undefined);
   refuseNull("waitMs", waitMs);
   const waitSeconds = checkWait(waitMs, retry);
   if (leaseMs > LEASE_SECONDS_MAX * 1000) {
@@ -87,12 +91,13 @@ export function plan(options: AcquireOptions, now: number): Plan {
     throw new RangeError(`leaseMs must be 1000 to ${LEASE_SECONDS_MAX * 1000}, not ${leaseMs}: ${advice}`);
   }
   const leaseSeconds = wholeSeconds("leaseMs", leaseMs, 1, LEASE_SECONDS_MAX);
-  if (!(budgetMs >= 0 && budgetMs <= leaseSeconds * 1000)) {
-    throw new RangeError(`workBudgetMs must be 0 to the lease, not ${budgetMs}`);
-  }
   if (maxHoldMs !== undefined && !renew) throw new RangeError("maxHoldMs needs renew");
   if (maxHoldMs !== undefined && !(maxHoldMs > 0)) {
     throw new RangeError(`maxHoldMs must be positive, not ${maxHoldMs}`);
+  }
+  const budgetMs = workBudgetMs ?? (renew ? Math.min((leaseSeconds * 1000) / 3, (maxHoldMs ?? Infinity) / 2) : 0);
+  if (!(budgetMs >= 0 && budgetMs <= leaseSeconds * 1000)) {
+    throw new RangeError(`workBudgetMs must be 0 to the lease, not ${budgetMs}`);
   }
   refuse(labelFault(label));
   const request = {
@@ -103,6 +108,8 @@ export function plan(options: AcquireOptions, now: number): Plan {
     label,
     limit: checkLimit(options),
     renews: renew,
+    // A maximum hold asks for renewal.
+    plainBudgetMs: renew && !options.renew && maxHoldMs === undefined ? (workBudgetMs ?? 0) : undefined,
   };
   return { request, budgetMs, graceMs: budgetMs, maxHoldMs: maxHoldMs ?? Infinity, signal };
 }
@@ -128,6 +135,12 @@ export function checkWork(work: unknown): void {
   if (typeof work !== "function") throw new RangeError(`the work must be a function, not of type ${typeof work}`);
   if (!Object.prototype.toString.call(work).endsWith("GeneratorFunction]")) return;
   throw new RangeError("the work is a generator function, whose body would run after the lock is released");
+}
+
+/** Refuses a generator, as an arrow function can return it. */
+export function checkResult(value: unknown): void {
+  if (typeof value !== "object" || !Object.prototype.toString.call(value).endsWith("Generator]")) return;
+  throw new RangeError("the work returned a generator, whose body would run after the lock is released");
 }
 
 export function checkToken(token: bigint): bigint {

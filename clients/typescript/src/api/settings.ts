@@ -26,7 +26,8 @@ export interface TlsOptions {
 export interface ClientOptions {
   /**
    * The addresses of all nodes: 1 to 16, each as `host:port` and spelled as in the cluster's own
-   * configuration. No other address is dialled without `followLeader`.
+   * configuration. No other address is dialled without `followLeader`. If there are several and one turns out to be a
+   * single server, its acquires are rejected with a `RangeError`.
    */
   readonly addresses: readonly string[];
   /** The secret that clients and servers share, byte for byte. It is empty unless set. */
@@ -119,6 +120,11 @@ export function checkOptions(options: ClientOptions): void {
   if (tls) naming("tls is invalid", () => checkTls(tls));
 }
 
+/** Returns whether only a cluster will do: single servers share no locks. The default list also serves for one. */
+export function needsCluster(distinct: readonly string[]): boolean {
+  return distinct.length > 1 && [...distinct].sort().join() !== DEV_ADDRESSES;
+}
+
 export function isAddress(address: string): boolean {
   const port = Number(/^[^/]+:(\d{1,5})$/.exec(address)?.[1]);
   return typeof address === "string" && port >= 1 && port <= 65_535;
@@ -128,7 +134,7 @@ export function isAddress(address: string): boolean {
  * Reads the variables that the command line reads: `TICKETING_ADDRS`, `TICKETING_AUTH_TOKEN` or
  * `TICKETING_AUTH_TOKEN_FILE`, `TICKETING_CA` and `TICKETING_FOLLOW`. An empty variable counts as not
  * set, and quotes and whitespace around a value other than a path are removed. The default addresses are
- * those of `ticketing dev`. A bad value throws a `RangeError`.
+ * those of `ticketing dev`. A bad value throws a `RangeError`. Printing the result does not show the token.
  */
 export function optionsFromEnv(env: Environment = process.env): ClientOptions {
   const read = <T>(name: string, parse: (value: string) => T): T | undefined => {
@@ -145,12 +151,18 @@ export function optionsFromEnv(env: Environment = process.env): ClientOptions {
   const followLeader = read("TICKETING_FOLLOW", parseBoolean);
   return {
     addresses: read("TICKETING_ADDRS", parseAddresses) ?? parseAddresses(DEV_ADDRESSES),
-    authToken: tokenInFile ?? token,
+    authToken: tokenInFile || token ? hidden(Buffer.from(tokenInFile ?? token)) : "",
     ...(followLeader !== undefined && { followLeader }),
     ...(tls && { tls }),
     ...(tokenFile && { tokenFile }),
     ...(caFile && { caFile }),
   };
+}
+
+/** Keeps a token out of `console.log` and JSON, also after its options were spread into others. */
+function hidden(token: Buffer): Uint8Array {
+  const mask = { value: () => "[hidden]" };
+  return Object.defineProperties(token, { toJSON: mask, [Symbol.for("nodejs.util.inspect.custom")]: mask });
 }
 
 function checkAddress(address: string): string {

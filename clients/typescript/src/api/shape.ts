@@ -26,14 +26,16 @@ export function checkShape<Options>(options: Options, shape: Shape<Options>): vo
     throw new RangeError(`the options must be an object with any of ${namesOf(shape)}, not ${typeOf(options)}`);
   }
   for (const name of Object.keys(options as object) as (keyof Options & string)[]) {
-    if (!Object.hasOwn(shape, name)) throw new RangeError(`unknown option "${name}": the options are ${namesOf(shape)}`);
+    if (!Object.hasOwn(shape, name)) {
+      throw new RangeError(`unknown option "${name}": the options are ${namesOf(shape)}`);
+    }
     const [value, kind] = [options[name], KINDS[shape[name]]];
     if (value === undefined || value === null || kind.has(value)) continue;
     throw new RangeError(`${name} must be ${kind.expected}, not ${typeOf(value)}`);
   }
 }
 
-/** Throws a `RangeError` for `null`. This is for options in which it may stand for a value, as for `Infinity` in JSON. */
+/** Throws a `RangeError` for a `null` that may stand for a value, as it does for `Infinity` in JSON. */
 export function refuseNull(name: string, value: unknown): void {
   if (value === null) throw new RangeError(`${name} is null: give it a value, or leave it out to get the default`);
 }

@@ -2,9 +2,9 @@
 
 import { type Backend, type ReleaseOutcome, promised } from "../backend.js";
 import { LockLostError } from "../errors.js";
-import type { Grant, Loss } from "../lease/grant.js";
+import { type Grant, LOSSES, type Loss } from "../lease/grant.js";
 import type { Plan } from "./options.js";
-import { Renewal } from "../lease/renewal.js";
+import { Renewal, soon } from "../lease/renewal.js";
 import type { Time, Timer } from "../lease/time.js";
 
 declare global {
@@ -32,6 +32,7 @@ const forgotten = new FinalizationRegistry<readonly [Backend, readonly Grant[]]>
 export const abortWork = Symbol("abortWork");
 export const deliver = Symbol("deliver");
 export const grantsOf = Symbol("grantsOf");
+export const isInWork = Symbol("isInWork");
 export const releaseBy = Symbol("releaseBy");
 export const startRenewing = Symbol("startRenewing");
 export const stopRenewing = Symbol("stopRenewing");
@@ -42,6 +43,11 @@ export class Hold {
   private isSignalled = false;
   private timer: Timer | undefined;
   private renewals: Renewal[] = [];
+  private renewalDelay: Timer | undefined;
+  /** True if the release gave the lost signal, because work may still have been running. */
+  private isGivenUp = false;
+  /** Is set while a `withLock` runs, and returns whether the caller is part of its work. */
+  [isInWork]: (() => boolean) | undefined;
   private released: Promise<ReleaseOutcome> | undefined;
   /** The grant that was lost first, before any release. */
   private lost: Grant | undefined;
@@ -65,14 +71,20 @@ export class Hold {
 
   /** The reason why the lock was lost; none while it is held, and after a release in time. It is final. */
   get loss(): Loss | undefined {
+    return this.isGivenUp ? "released" : this.lapse;
+  }
+
+  /** The loss that came before any release. */
+  private get lapse(): Loss | undefined {
     if (!this.released) this.lost ??= this.grants.find(isLost);
     return this.lost?.loss;
   }
 
   /**
    * Is aborted when the lock is lost, so that work can be cancelled in time: pass it to `fetch`, for
-   * example. After a sleep of the machine that is noticed within a second. After a release it is not
-   * aborted any more. Its `aborted` and `throwIfAborted` read the clock, so they work in a busy loop.
+   * example. After a sleep of the machine that is noticed within a second. A release aborts it only if it comes
+   * from outside the work of `withLock`, or resigns.
+   * Its `aborted` and `throwIfAborted` read the clock, so they work in a busy loop.
    * In `once` it is also aborted with the option `signal`, and then has that one's reason.
    */
   get signal(): AbortSignal {
@@ -114,12 +126,13 @@ export class Hold {
    */
   release(): Promise<ReleaseOutcome> {
     const { backend } = this;
+    if (this.mayInterruptWork()) this.giveUp();
     return this[releaseBy]((grant) => promised((answer) => backend.release(grant.key, grant.token, answer, grant)));
   }
 
   [releaseBy](send: (grant: Grant) => Promise<ReleaseOutcome>): Promise<ReleaseOutcome> {
     if (!this.released) {
-      const { backend, grants, loss } = this;
+      const { backend, grants, lapse: loss } = this;
       const release = (grant: Grant) => {
         backend.held.delete(grant);
         grant.logger = undefined;
@@ -176,16 +189,39 @@ export class Hold {
     forgotten.register(this, [this.backend, this.grants], this);
   }
 
-  [startRenewing](plan: Plan): void {
-    const isWanted = () => this.remainingMs() > 0;
-    this.renewals = this.grants.map((grant) => new Renewal(this.backend, grant, this.time, isWanted, plan));
+  [startRenewing]({ budgetMs, graceMs, maxHoldMs, request }: Plan): void {
+    const { backend, grants, time } = this;
+    for (const grant of grants) {
+      grant.limitHold(maxHoldMs);
+      // The other half is left for renewing.
+      grant.marginMs = Math.min(budgetMs, grant.leaseMs / 2, maxHoldMs / 2);
+      grant.grace = { since: time.read(), ms: graceMs };
+    }
+    const start = () => {
+      this.renewals = grants.map((grant) => new Renewal(backend, grant, time, () => this.remainingMs() > 0));
+    };
+    if (request.plainBudgetMs === undefined) start();
+    else this.renewalDelay = soon(backend, time, start);
   }
 
   /** Stops renewing and checking the lease. */
   [stopRenewing](): void {
     this.timer?.cancel();
+    this.renewalDelay?.cancel();
     for (const grant of this.grants) grant.listeners.delete(this.check);
     for (const renewal of this.renewals.splice(0)) renewal.stop();
+  }
+
+  /** Returns whether work may still be running under the lock when the caller releases it. */
+  protected mayInterruptWork(): boolean {
+    return this[isInWork]?.() === false;
+  }
+
+  /** Gives the lost signal just before a release, so that no work continues beside the next holder. */
+  private giveUp(): void {
+    if (this.released || this.loss) return;
+    this.isGivenUp = true;
+    this.checkLease();
   }
 
   private checkLease(): void {
@@ -195,11 +231,12 @@ export class Hold {
     if (!this.over || this.isSignalled || !this.loss) return;
     // First, because aborting reads `aborted`.
     this.isSignalled = true;
-    this.over.abort(new LockLostError("lease_over", this.lossText()));
+    const message = this.isGivenUp ? LOSSES.released : undefined;
+    this.over.abort(new LockLostError("lease_over", this.lossText(), message));
   }
 
   private lossText(): string | undefined {
-    return this.loss && this.lost?.explanation;
+    return this.lapse && this.lost?.explanation;
   }
 
   private locks(): string {
@@ -264,9 +301,13 @@ export class TicketSet extends Hold {
 
 /** A won election, which renews itself. */
 export class Leadership extends Ticket {
-  /** Lets the next candidate lead. */
+  /** Aborts {@link signal}, and then lets the next candidate lead. */
   resign(): Promise<ReleaseOutcome> {
     return this.release();
+  }
+
+  protected override mayInterruptWork(): boolean {
+    return true;
   }
 }
 

@@ -3,10 +3,10 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 
 import type { AcquireRequest, Backend, Cancel } from "../backend.js";
-import { LockLostError, TicketingError } from "../errors.js";
+import { LockLostError, TicketingError, forCaller } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
-import { IMMEDIATE_TIMEOUT_MS, type Plan } from "../api/options.js";
-import { Hold, deliver as markDelivered, grantsOf, startRenewing, stopRenewing } from "../api/ticket.js";
+import { IMMEDIATE_TIMEOUT_MS, type Plan, checkResult } from "../api/options.js";
+import { Hold, deliver as markDelivered, grantsOf, isInWork, startRenewing, stopRenewing } from "../api/ticket.js";
 import type { Time, Timer } from "../lease/time.js";
 
 const EARLIER_LOST = "an earlier key was lost while waiting for the next one";
@@ -27,7 +27,7 @@ export function acquire<H extends Hold>(
   backend: Backend,
   time: Time,
 ): Promise<H> {
-  const { request, budgetMs, signal } = plan;
+  const { request, signal } = plan;
   signal?.throwIfAborted();
   const outer = enclosing.getStore() ?? [];
   /** Returns a description if the caller would wait for itself. That is not refused: the work may release the key. */
@@ -73,11 +73,14 @@ export function acquire<H extends Hold>(
     const deliver = (hold: H) => {
       if (isEnded) return;
       const remainingMs = hold.remainingMs();
+      // A server of level 1 cannot renew.
+      const plainBudgetMs = grants.at(-1)?.claim.isStored ? undefined : request.plainBudgetMs;
+      const [budgetMs, renews] = [plainBudgetMs ?? plan.budgetMs, request.renews && plainBudgetMs === undefined];
       if (remainingMs === 0 || remainingMs < budgetMs) return fail(new TicketingError("insufficient_lease"));
       end();
       hold[markDelivered]();
-      for (const grant of grants) grant.lacksRenew = !request.renews;
-      if (request.renews) hold[startRenewing](plan);
+      for (const grant of grants) grant.lacksRenew = !renews;
+      if (renews) hold[startRenewing](plan);
       resolve(hold);
     };
     const next = () => {
@@ -85,11 +88,12 @@ export function acquire<H extends Hold>(
       earlier?.[stopRenewing]();
       if (key === undefined) {
         const hold = new kind(grants, backend, time);
-        if (grants.length === 1 || hold.remainingMs() >= budgetMs) return deliver(hold);
+        if (grants.length === 1 || hold.remainingMs() >= plan.budgetMs) return deliver(hold);
         return void hold.renew().then(() => deliver(hold), () => deliver(hold));
       }
       // The earlier keys need a leader that can renew them.
-      let each: AcquireRequest = { ...request, key, renews: request.renews || key !== keys.at(-1) };
+      let each: AcquireRequest = { ...request, key };
+      if (key !== keys.at(-1)) each = { ...each, renews: true, plainBudgetMs: undefined };
       if (grants.length > 0) {
         const hold = new Hold([...grants], backend, time);
         earlier = hold;
@@ -105,7 +109,8 @@ export function acquire<H extends Hold>(
       const index = grants.length;
       const cancelThis = backend.acquire(each, (answer) => {
         if (answer instanceof TicketingError) {
-          return fail(answer.code === "timeout" && nesting(key) ? new TicketingError("timeout", nesting(key)) : answer);
+          const isNested = answer.code === "timeout" && nesting(key);
+          return fail(isNested ? new TicketingError("timeout", nesting(key)) : forCaller(answer));
         }
         answer.limit = request.limit;
         grants.push(answer);
@@ -120,18 +125,27 @@ export function acquire<H extends Hold>(
   });
 }
 
-/** Does `work`, and releases the locks. */
-export async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
+/** Does `work`, and releases the locks. A `job` must not resolve unless its work has. */
+export async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>, form?: "job"): Promise<T> {
+  const grants = hold[grantsOf];
   let done: T;
+  hold[isInWork] = () => enclosing.getStore()?.includes(grants[0] as Grant) ?? false;
   try {
     const outer = enclosing.getStore() ?? [];
-    done = await enclosing.run([...outer, ...hold[grantsOf]].slice(-NESTING_MAX), work, hold);
+    done = await enclosing.run([...outer, ...grants].slice(-NESTING_MAX), work, hold);
+    checkResult(done);
   } catch (error) {
+    hold[isInWork] = undefined;
     // The error may end the process, and with it a release in the background.
     await hold.release().catch(() => {});
-    if (!hold.loss || (error as Error | undefined)?.name !== "AbortError") throw error;
+    const isAbort = (error as Error | undefined)?.name === "AbortError";
+    if (hold.loss === "released" && form !== "job" && (isAbort || error === hold.signal.reason)) return undefined as T;
+    if (!hold.loss || !isAbort) throw error;
     throw Object.assign(new LockLostError("lock_lost", undefined, hold.signal.reason.message), { cause: error });
   }
+  hold[isInWork] = undefined;
+  // Work that has blocked the event loop got no renewal and no signal. It is done, so only the deadline counts.
+  for (const grant of grants) grant.marginMs = 0;
   await hold.finish();
   return done;
 }

@@ -82,7 +82,9 @@ export interface Query {
   readonly patienceMs?: number;
   /** True if it outlasts a refused token or certificate. */
   readonly isLasting: boolean;
-  /** True for a withdrawal or a step of a release. It outlasts any outage, and closing the client waits for it. */
+  /** The grant of a renewal. */
+  readonly renews?: Grant;
+  /** True for a withdrawal, a finish or a step of a release. It outlasts any outage, and closing waits for it. */
   readonly isRelease?: boolean;
   /** True if it comes from the backlog. It outlasts any outage too, but closing the client ends it. */
   readonly isBacklogged?: boolean;

@@ -12,7 +12,7 @@ import { Acquisition, type Attempts } from "./acquisition.js";
 import type { AcquireRequest, Answer, Cancel, ReleaseOutcome } from "../backend.js";
 import { Backlog, failureText } from "./backlog.js";
 import { AcquireCall, type Call, type Query, QueryCall, ReleaseCall, levelOf } from "./calls.js";
-import { type DisconnectReason, TicketingError, isDistrust, unsentError } from "../errors.js";
+import { type DisconnectReason, InvalidArgumentError, TicketingError, isDistrust, unsentError } from "../errors.js";
 import type { QueryReply } from "../connection/frames.js";
 import type { Claim } from "./claim.js";
 import { mustNotRelease } from "../level1.js";
@@ -50,7 +50,12 @@ const HEARSAY_TIMEOUT_MS = 1000;
 
 export interface DispatcherOptions {
   readonly followedMax?: number;
+  /** True if a single server is to be refused. */
+  readonly needsCluster?: boolean;
   readonly logger?: Logger;
+  /** Are called when closing begins, and when no call and no connection is left. */
+  readonly closing?: () => void;
+  readonly closed?: () => void;
   /** Is called for each new call. */
   readonly demanded?: () => void;
   /** Reads the files of the credentials again, and returns whether they have changed. */
@@ -74,7 +79,10 @@ export class Dispatcher implements SessionEvents, Attempts {
   /** The newest refusal of the auth token, until a leader serves. */
   private authRefusal: DisconnectReason | undefined;
   private loggedLeader: string | undefined;
-  private isClosing = false;
+  /** The grants of the running jobs, for which a client that is closing stays connected. */
+  private readonly jobs = new Set<Grant>();
+  private closeTimer: Timer | undefined;
+  isClosing = false;
   /** True once no call and no connection is left. */
   isClosed = false;
   private readonly closed: Promise<void>;
@@ -127,13 +135,14 @@ export class Dispatcher implements SessionEvents, Attempts {
 
   /** Sends a query to one leader after another, until it is answered. `timeoutMs` may be infinite. */
   ask(query: Query, timeoutMs: number): Cancel {
-    if (this.isClosed || (this.isClosing && !query.isRelease)) {
+    if (this.isClosed || (this.isClosing && !this.outlastsClosing(query))) {
       query.answer(new TicketingError("closed"));
       return () => {};
     }
     const call = new QueryCall(query);
     this.queries.add(call);
-    if (timeoutMs !== Infinity) {
+    // The timer of a finish also keeps the process running, which the connections of a closed client do not.
+    if (timeoutMs !== Infinity || query.isRelease) {
       call.timer = this.time.after(timeoutMs, () => {
         const isUnknown = call.session !== undefined && !query.isReadOnly;
         this.queryAnswered(call, isUnknown ? new TicketingError("indeterminate") : this.unserved());
@@ -185,23 +194,31 @@ export class Dispatcher implements SessionEvents, Attempts {
     return this.routes.isWellConnected();
   }
 
+  keepOpenFor(job: Grant): () => void {
+    if (this.isClosing) throw new TicketingError("closed");
+    this.jobs.add(job);
+    return () => {
+      this.jobs.delete(job);
+      if (this.isClosing) this.drain();
+    };
+  }
+
   /**
    * Ends the acquires, finishes the releases and withdrawals, and closes the connections. Returns a
-   * promise of the end of that.
+   * promise of the end of that. The connections of a client with running jobs close later, after the last one.
    */
   close(): Promise<void> {
     if (!this.isClosing) {
       this.isClosing = true;
+      this.options.closing?.();
       this.backlog.close();
       for (const acquisition of [...this.acquisitions]) acquisition.abandon();
       // Calls that were abandoned earlier get less time now.
       for (const call of [...this.acquires]) this.abandonAttempt(call);
       for (const call of [...this.queries]) {
-        if (!call.query.isRelease) this.queryAnswered(call, new TicketingError("closed"));
+        if (!this.outlastsClosing(call.query)) this.queryAnswered(call, new TicketingError("closed"));
       }
-      const timer = this.time.after(CLOSE_TIMEOUT_MS, () => this.endAll());
-      void this.closed.then(() => timer.cancel());
-      this.endIfIdle();
+      this.drain();
     }
     return this.closed;
   }
@@ -336,6 +353,12 @@ export class Dispatcher implements SessionEvents, Attempts {
     if (leader !== undefined) this.dialNow(leader);
     const named = this.routes.leaderSession();
     if (former && named && named !== former && named !== session) this.doubt(named, former);
+  }
+
+  singleServerError({ index }: Session): TicketingError | undefined {
+    if (!this.options.needsCluster) return undefined;
+    const problem = `${this.address(index)} is a single server, which shares no locks with the other addresses`;
+    return new InvalidArgumentError("unsupported", "list only that one, or run a cluster", problem);
   }
 
   refused(session: Session, address: string | undefined): void {
@@ -567,8 +590,26 @@ export class Dispatcher implements SessionEvents, Attempts {
     return this.queries.delete(call);
   }
 
+  private outlastsClosing({ isRelease, renews }: Query): boolean {
+    return Boolean(isRelease || (renews && this.jobs.has(renews)));
+  }
+
+  /** Gives the last requests their time. */
+  private drain(): void {
+    if (this.isClosed) return;
+    this.closeTimer?.cancel();
+    this.closeTimer = this.time.after(CLOSE_TIMEOUT_MS, () => this.drained());
+    this.endIfIdle();
+  }
+
   private endIfIdle(): void {
-    if (this.isClosing && this.isIdle()) this.endAll();
+    if (this.isClosing && this.isIdle()) this.drained();
+  }
+
+  private drained(): void {
+    this.closeTimer?.cancel();
+    if (this.jobs.size === 0) this.endAll();
+    this.resolveClosed();
   }
 
   /** Ends all calls and connections. */
@@ -582,7 +623,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     }
     for (const call of [...this.queries]) this.queryAnswered(call, new TicketingError("closed"));
     for (const session of this.routes.sessions()) session.end({ kind: "closed" });
-    this.resolveClosed();
+    this.options.closed?.();
   }
 
   newOwner(): bigint {

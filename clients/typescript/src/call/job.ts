@@ -9,9 +9,8 @@ import { LABEL_BYTES_MAX, STICKY_SECONDS_MAX, keyFault, numberOf } from "../conn
 import { TicketingError } from "../errors.js";
 import type { Logger } from "../logger.js";
 
-/** The time for which a run is remembered unless set: at least this for a period, and this for an id. */
+/** The time for which a run is remembered at least, unless set. */
 export const REMEMBER_PERIOD_MS_MIN = 300_000;
-const REMEMBER_ID_MS = 86_400_000;
 
 /** The time by which a timer may fire before its period begins, but at most a tenth of the period. */
 const EARLY_MS_MAX = 5000;
@@ -21,6 +20,9 @@ const NAMING_WAIT_MS = 300_000;
 
 /** The maximum size of a schedule, and of its zone. Both fit into the attributes of one request. */
 const SCHEDULE_BYTES_MAX = 480;
+
+/** A time in 1973. Any time in Unix seconds before the year 5000 is less, so a smaller `at` has the wrong unit. */
+const AT_MS_MIN = 1e11;
 
 /** The last second of the year 9999. */
 const TIME_SECONDS_MAX = 253_402_300_799;
@@ -58,7 +60,7 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
   /** Names the run, such as a release. */
   readonly id?: string;
   /**
-   * The time for which the record lasts: two ticks or periods and at least five minutes, or a day for `id`. A call
+   * The time for which the record lasts: two ticks or periods, and at least five minutes. `id` needs it. A call
    * that has waited this long and finds no record is rejected with `timeout`.
    */
   readonly rememberMs?: number;
@@ -119,14 +121,13 @@ export function planRun(key: string, options: OnceOptions, now: number, logger: 
   const label = holds.label || cut(`${hostname()}:${process.pid}`, "");
   const waitMs = holds.waitMs ?? (schedule ? NAMING_WAIT_MS : Infinity);
   const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now);
-  const budgetMs = holds.workBudgetMs ?? Math.min((request.leaseSeconds * 1000) / 3, planned.maxHoldMs / 2);
   // The default wait is one period, which may be longer than any valid `waitMs`.
   const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + perMs : request.deadline);
   if (perMs && perMs > STICKY_SECONDS_MAX * 1000) {
     const ends = "ends before its period does, after 366 days at most";
     logger?.warn(`ticketing: the record of ${JSON.stringify(key)} ${ends}: it may run again`);
   }
-  return [record, { ...planned, budgetMs, graceMs: budgetMs, request: { ...request, deadline, level: 3 } }];
+  return [record, { ...planned, request: { ...request, deadline, level: 3 } }];
 }
 
 /** Completes a record with the reply to its request `naming`. Also returns the default wait, until the next tick. */
@@ -145,7 +146,6 @@ export function named(record: RunRecord, options: OnceOptions, reply: Attributes
 }
 
 function periodTicks(period: number, seconds: number): Attributes {
-  // An `at` in the wrong unit is sent as the largest time, so that the cluster reports it.
   const start = (later: number) => String(Math.min((period + later) * seconds, TIME_SECONDS_MAX));
   return { due: start(2), tick: start(0), next: start(1) };
 }
@@ -164,7 +164,8 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
   if (perMs !== undefined && !(perMs > 0 && perMs % 1000 === 0)) {
     throw new RangeError(`perMs must be a positive whole number of seconds, not ${perMs}`);
   }
-  const usualMs = perMs ? Math.max(2 * perMs, REMEMBER_PERIOD_MS_MIN) : REMEMBER_ID_MS;
+  // With a schedule, the server's value replaces this.
+  const usualMs = Math.max(2 * (perMs ?? 0), REMEMBER_PERIOD_MS_MIN);
   const ms = rememberMs ?? Math.min(usualMs, STICKY_SECONDS_MAX * 1000);
   const grace = graceMs === undefined ? graceMs : wholeSeconds("graceMs", graceMs, 0, STICKY_SECONDS_MAX);
   const [seconds, calledAtMs] = [wholeSeconds("rememberMs", ms, 1, STICKY_SECONDS_MAX), Date.now()];
@@ -172,7 +173,12 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
   if (schedule !== undefined) {
     return { ...record, name: checkId(key, "-"), naming: namingOf(key, schedule, tz, calledAtMs, at) };
   }
-  if (!perMs) return { ...record, name: checkId(key, id) };
+  if (!perMs) {
+    const name = checkId(key, id);
+    if (rememberMs) return { ...record, name };
+    const example = "rememberMs: 30 * 86_400_000, or up to 366 days";
+    throw new RangeError(`id needs rememberMs, because the job runs again once its record has expired: ${example}`);
+  }
   const nowMs = calledAtMs + Math.min(EARLY_MS_MAX, perMs / 10);
   const period = Math.floor((checkTime(at) ?? nowMs) / perMs);
   const name = checkId(key, String(period));
@@ -194,7 +200,6 @@ function namingOf(key: string, schedule: string, tz: unknown, nowMs: number, at:
   for (const [name, ms] of Object.entries({ now: nowMs, at: checkTime(at) })) {
     if (ms !== undefined) attributes[name] = String(Math.floor(ms / 1000));
   }
-  if (Number(attributes.at) > TIME_SECONDS_MAX) throw new RangeError(`at must be before the year 10000, not ${at}`);
   const claim = new Uint8Array(16).fill(1);
   return { op: "u", step: Step.Begin, key, name: "-", seconds: 1, claim, attributes, level: 4 };
 }
@@ -207,9 +212,10 @@ function checkId(key: string, name: unknown): string {
 }
 
 function checkTime(at: OnceOptions["at"]): number | undefined {
-  const ms = at?.valueOf();
-  if (ms === undefined || (Number.isFinite(ms) && ms >= 0)) return ms;
-  throw new RangeError(`at must be a Date or Unix time in ms, from 1970 on, not the ${typeof at} ${at}`);
+  // Fake timers may put the clock itself into 1970.
+  const [ms, msMin] = [at?.valueOf(), Date.now() < AT_MS_MIN ? 0 : AT_MS_MIN];
+  if (ms === undefined || (Number.isFinite(ms) && ms >= msMin && ms <= TIME_SECONDS_MAX * 1000)) return ms;
+  throw new RangeError(`at must be a Date or Unix time in ms, from 1973 to 9999, not the ${typeof at} ${at}`);
 }
 
 /** Returns a label of the first characters of `who` and all of `outcome`. */

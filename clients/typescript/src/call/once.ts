@@ -4,11 +4,14 @@
  * The runner holds the job's key under a renewed lease, so the next caller takes over if it dies. The record
  * is written in the step that releases the key, so no caller finds the key free and a finished run unrecorded.
  *
+ * Work that has ended runs again unless it is recorded, so its finish is sent through an outage, even past the lease.
+ * That is safe, because a leader refuses a finish whose grant has ended. For the same reason, a run outlasts `close`.
+ *
  * A call that is early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then
  * continues as if it had been made on time.
  */
 
-import { IMMEDIATE_TIMEOUT_MS, type Plan, checkKey, checkWork } from "../api/options.js";
+import { IMMEDIATE_TIMEOUT_MS, type Plan, checkKey, checkResult, checkWork } from "../api/options.js";
 import { type Run, Ticket, abortWork, grantsOf, releaseBy } from "../api/ticket.js";
 import type { Attributes, Backend, Cancel, Command, ReleaseOutcome, StepReply } from "../backend.js";
 import { DETAILS, LEADER_CHECK_KEY, Step, promised } from "../backend.js";
@@ -20,8 +23,8 @@ import { acquire, holding } from "./acquiring.js";
 import { BUSY_PAUSE_MS_FIRST, BUSY_PAUSE_MS_MAX } from "./acquisition.js";
 import { type OnceOptions, type RunRecord, cut, named, planRun } from "./job.js";
 
-/** The time beyond the lease for which the record is tried. After a failover the cluster may still have the grant. */
-const FINISH_GRACE_MS = 5000;
+/** The time for which the finish is sent, unless the call's wait is longer. */
+const FINISH_TIMEOUT_MS = 600_000;
 
 /** The time between a waiting call's checks for a leader, and for each check. So an outage is logged within 30 s. */
 const LEADER_CHECK_PAUSE_MS = 5000;
@@ -69,6 +72,7 @@ export async function once<T>(
   const grant = ticket[grantsOf][0] as Grant;
   /** True from the begin until the outcome is recorded. */
   let isOpen = false;
+  let allowClosing: (() => void) | undefined;
 
   /** Returns whether a record that was written since the wait began may have expired. */
   const isTooLate = () => elapsed(calledAt, time.read()) >= record.earlyMs + record.seconds * 1000;
@@ -91,16 +95,20 @@ export async function once<T>(
       return;
     }
     if (ticket.remainingMs() === 0) {
-      if (ticket.loss) return;
-      throw new TicketingError("not_recorded", "the work released its ticket");
+      if (ticket.loss && ticket.loss !== "released") return;
+      throw new TicketingError("not_recorded", "its ticket was released");
     }
     await ticket[releaseBy](async () => {
+      const waiting = `ticketing: the run ${nameOf(record)} has ended, and is still waiting for a leader to record it`;
+      const warning = time.after(LEADER_CHECK_TIMEOUT_MS, () => logger?.warn(waiting), "background");
+      const timeoutMs = Math.max(FINISH_TIMEOUT_MS, planned.request.deadline - started - record.earlyMs);
       try {
-        await send(backend, command, grant.remainingMs() + FINISH_GRACE_MS);
+        await send(backend, command, timeoutMs, signal).finally(() => warning.cancel());
         isOpen = false;
         return "released";
       } catch (error) {
         await new Promise((resolve) => backend.release(key, grant.token, resolve, grant));
+        signal?.throwIfAborted();
         const cause = workError ?? error;
         throw Object.assign(new TicketingError("not_recorded", (error as Error).message), { cause });
       }
@@ -130,7 +138,8 @@ export async function once<T>(
     if (ticket.loss) throw new LockLostError("lock_lost", grant.explanation, "the lock was lost before the work began");
     signal?.throwIfAborted();
     Object.assign(ticket, { run: runOf(record, attributes) });
-    return await holding(ticket, async () => {
+    allowClosing = backend.keepOpenFor(grant);
+    const workAndFinish = async () => {
       let value: T;
       signal?.addEventListener("abort", abort);
       try {
@@ -143,11 +152,14 @@ export async function once<T>(
       signal?.removeEventListener("abort", abort);
       // Work that notices the signal may return before it is done.
       signal?.throwIfAborted();
+      checkResult(value);
       await finish("ok");
       return { ran: true, value, outcome: "ok" } as const;
-    });
+    };
+    return await holding(ticket, workAndFinish, "job");
   } finally {
     await ticket.release().catch(() => {});
+    allowClosing?.();
     const run = `ticketing: the run ${nameOf(record)}`;
     if (isOpen && atMostOnce) logger?.warn(`${run} stays recorded as started; ${howToRepeat(record)}`);
     else if (isOpen) logger?.warn(`${run} ended without a record, and may be repeated`);

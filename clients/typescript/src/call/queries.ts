@@ -1,6 +1,6 @@
 /** Renewals, withdrawals, polls, look-ups and commands: their frames, and what their answers mean. */
 
-import type { Answer, Command, Holders, PollLimits } from "../backend.js";
+import { type Answer, type Command, type Holders, type PollLimits, Step } from "../backend.js";
 import { type Backlog, failureText } from "./backlog.js";
 import type { Query } from "./calls.js";
 import { ForbiddenError, TicketingError, endedError, namedRefusal, refusalError, reworded } from "../errors.js";
@@ -25,6 +25,7 @@ export function renewal(grant: Grant, answer: Answer<undefined>): Query {
   return {
     key,
     op: "k",
+    renews: grant,
     isLasting: true,
     patienceMs: (leaseMs - marginMs) / 3,
     frame: (owner) => renewFrame(lease, owner, token, claim.secret, key),
@@ -109,7 +110,7 @@ export function execution<Op extends Query["op"]>(command: Command, op: Op, answ
     op,
     level: command.level ?? 3,
     isLasting: true,
-    isRelease: command.op === "x",
+    isRelease: command.op === "x" || command.step === Step.Finish,
     isReadOnly,
     frame: (owner, level) => withAttributes(commandFrame(owner, command), command.attributes, level),
     replied(_, sentAt, level) {

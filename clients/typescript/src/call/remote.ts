@@ -31,7 +31,6 @@ export class Remote implements Backend {
   constructor(
     private readonly dispatcher: Dispatcher,
     readonly logger: Logger | undefined,
-    private readonly stopDialling: () => void,
   ) {}
 
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
@@ -107,8 +106,11 @@ export class Remote implements Backend {
     return !this.dispatcher.isIdle();
   }
 
-  async close(): Promise<void> {
-    await this.dispatcher.close();
-    this.stopDialling();
+  keepOpenFor(job: Grant): () => void {
+    return this.dispatcher.keepOpenFor(job);
+  }
+
+  close(): Promise<void> {
+    return this.dispatcher.close();
   }
 }

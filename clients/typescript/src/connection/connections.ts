@@ -6,7 +6,7 @@ import type { Backend } from "../backend.js";
 import { Connector } from "./connector.js";
 import { Dispatcher } from "../call/dispatcher.js";
 import { Remote } from "../call/remote.js";
-import { type ClientOptions, Credentials, checkOptions } from "../api/settings.js";
+import { type ClientOptions, Credentials, checkOptions, needsCluster } from "../api/settings.js";
 import { DEFAULT_LOGGER, type Logger } from "../logger.js";
 import { systemTime } from "../lease/time.js";
 
@@ -41,15 +41,20 @@ export function connect(options: ClientOptions): Backend {
 
   const dispatcher = new Dispatcher(addresses, systemTime, dialNow, {
     followedMax: followLeader ? FOLLOWED_MAX : 0,
+    needsCluster: needsCluster(addresses),
     logger,
     reread: () => credentials.reread(),
     demanded() {
       for (const connector of connectors.values()) connector.demanded();
     },
+    closing() {
+      for (const connector of connectors.values()) connector.unref();
+    },
+    closed() {
+      for (const connector of connectors.values()) connector.stop();
+    },
   });
-  const remote = new Remote(dispatcher, logger, () => {
-    for (const connector of connectors.values()) connector.stop();
-  });
+  const remote = new Remote(dispatcher, logger);
   for (const index of addresses.keys()) dialNow(index);
   return remote;
 }

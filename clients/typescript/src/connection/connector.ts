@@ -29,6 +29,7 @@ const WORKING_AFTER_MS = 5000;
 
 export class Connector {
   private dialling: Dial | undefined;
+  private socket: Connection["socket"] | undefined;
   private pause: { readonly timer: Timer; readonly end: () => void; readonly isIdle: boolean } | undefined;
   private readonly address: string;
   isStopped = false;
@@ -96,6 +97,11 @@ export class Connector {
     if (this.pause?.isIdle) this.pause.end();
   }
 
+  /** A client that is closed stays connected for its jobs. It must not keep the process running for one that hangs. */
+  unref(): void {
+    this.socket?.unref();
+  }
+
   stop(): void {
     this.isStopped = true;
     this.dialling?.abort();
@@ -124,7 +130,8 @@ export class Connector {
       };
       socket.on("data", (bytes) => session.received(bytes));
       socket.on("end", () => lost()).on("error", lost).on("close", () => lost());
-      socket.resume();
+      this.socket = socket.resume();
+      if (this.dispatcher.isClosing) this.unref();
       if (this.dispatcher.isClosed) session.end({ kind: "closed" });
     });
   }
@@ -136,17 +143,19 @@ export class Connector {
         this.pause = undefined;
         resolve();
       };
+      const after = (delayMs: number, next: () => void) =>
+        this.time.after(delayMs, next, this.dispatcher.isClosing ? "background" : undefined);
       const stepMs = PAUSE_IN_DEMAND_MS_MAX * (0.5 + 0.5 * Math.random());
       let leftMs = ms;
       const step = () => {
-        this.pause = { timer: this.time.after(Math.min(leftMs, stepMs), afterStep), end, isIdle: false };
+        this.pause = { timer: after(Math.min(leftMs, stepMs), afterStep), end, isIdle: false };
       };
       const afterStep = () => {
         leftMs -= stepMs;
         if (leftMs <= 0) end();
         else if (this.dispatcher.isWellConnected()) step();
         else if (this.isInDemand()) end();
-        else this.pause = { timer: this.time.after(leftMs, end), end, isIdle: true };
+        else this.pause = { timer: after(leftMs, end), end, isIdle: true };
       };
       step();
     });

@@ -3,6 +3,9 @@
  *
  * A lease counts from before its request was sent, plus the time that the grant reports as waited.
  *
+ * A cluster's leader announces itself before it decides an acquire. So a grant or a `T` without any announcement
+ * proves a single server, which is an error if the client has other addresses: they would each grant the same lock.
+ *
  * The level is negotiated when the connection gets its first call. A node of level 1 that does not lead
  * refuses a hello, so one on every new connection would end each of them.
  */
@@ -70,6 +73,8 @@ export interface SessionEvents {
   strayGrant(key: string, token: bigint): void;
   /** The first answer from the lock table came. */
   served(session: Session): void;
+  /** Returns the error for an acquire that a single server has decided, unless the client may use one. */
+  singleServerError(session: Session): TicketingError | undefined;
   /** The node announces a leader. Returns whether that may be this node. */
   leaderAnnounced(session: Session, address: string): boolean;
   /** The node refuses the session; the leader is at `address`, if it knows one. */
@@ -79,7 +84,7 @@ export interface SessionEvents {
   ended(session: Session, reason: DisconnectReason): void;
 }
 
-/** A release that was sent; without a call it is a hello or a check of the leader. */
+/** A release that was sent; without a call it is a hello, a check of the leader, or for a single server's grant. */
 export interface SentRelease {
   readonly key: string;
   readonly token: bigint;
@@ -123,6 +128,7 @@ export class Session {
   answered: ClockReading | undefined;
   /** True if the node may have announced itself as the leader, which it does before it serves. */
   private mayHaveLed = false;
+  private hasAnnounced = false;
   private isWriting = false;
   /** The reason why the connection ended, once it has. */
   endReason: DisconnectReason | undefined;
@@ -323,9 +329,10 @@ export class Session {
     call: ReleaseCall | undefined,
     now: number,
     at: ClockReading,
+    grant = call?.grant,
   ): Buffer {
     const due = now + RELEASE_ANSWER_MS_MAX;
-    const claim = call?.grant?.claim.isStored && !this.level1.isNeeded ? call.grant.claim : undefined;
+    const claim = grant?.claim.isStored && !this.level1.isNeeded ? grant.claim : undefined;
     const owner = claim && this.events.newOwner();
     const sent = { key, token, at, due, call, owner, wasTriedBefore: call?.wasTried ?? false };
     this.releases.add(sent);
@@ -342,7 +349,7 @@ export class Session {
       case "g":
         return this.takeGrant(reply);
       case "T":
-        return this.takeRefusal(reply, new TicketingError("timeout"));
+        return this.takeRefusal(reply, this.singleServerError() ?? new TicketingError("timeout"));
       case "b": {
         if (!this.acquires.has(reply.owner)) return this.takeQueryReply(reply);
         const error = reply.cause === "silent" ? undefined : refusalError(reply.cause);
@@ -360,6 +367,7 @@ export class Session {
       case "N":
         return this.takeReleased(this.findRelease(reply.token, reply.key), reply.op === "R");
       case "L":
+        this.hasAnnounced = true;
         if (this.events.leaderAnnounced(this, reply.address)) this.mayHaveLed = true;
         return;
       case "M":
@@ -396,8 +404,23 @@ export class Session {
     const term = { since: at, ms: leaseMs + Math.min(reply.waitedMs, elapsed(at, this.time.read())) };
     const grant = new Grant(call.sentUnder, token, leaseMs, term, this.time);
     grant.slot = slotOf(reply, this.level, call.request.limit === 1);
-    this.events.acquireAnswered(call, grant);
+    const error = this.singleServerError();
+    // Here, because no other address knows this grant.
+    if (error) this.giveBack(grant);
+    this.events.acquireAnswered(call, error ?? grant);
     this.served();
+  }
+
+  private singleServerError(): TicketingError | undefined {
+    return this.hasAnnounced ? undefined : this.events.singleServerError(this);
+  }
+
+  /** Writes at once, because the error of its call may end the program. */
+  private giveBack(grant: Grant): void {
+    const { key, token } = grant;
+    this.isWriting = true;
+    this.link.send(this.releaseFrame(key, token, undefined, this.time.now(), this.time.read(), grant));
+    this.awaitReleases();
   }
 
   /** Without an error the acquire was dropped as silent. */

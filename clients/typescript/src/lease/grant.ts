@@ -14,13 +14,15 @@ import { type ClockReading, type Time, elapsed } from "./time.js";
  * - `expired`: the lease ended without a renewal that was answered in time.
  * - `refused`: the server refused a renewal, for example because the lock was released by force.
  * - `max_hold`: the caller's or the identity's maximum hold is reached.
+ * - `released`: the leader resigned, or the ticket of a `withLock` was released from outside its work.
  */
-export type Loss = "expired" | "refused" | "max_hold";
+export type Loss = "expired" | "refused" | "max_hold" | "released";
 
-const LOSSES: Record<Loss, string> = {
+export const LOSSES: Record<Loss, string> = {
   expired: "the lease expired",
   refused: "the server refused to renew the lease",
   max_hold: "the maximum hold was reached",
+  released: "the lock was given up",
 };
 
 /** A time for which a grant lasts at least. */

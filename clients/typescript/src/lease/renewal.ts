@@ -13,7 +13,6 @@
 import { type Backend, type Cancel, WATCH_WAIT_SECONDS } from "../backend.js";
 import { TicketingError } from "../errors.js";
 import type { Grant } from "./grant.js";
-import type { Plan } from "../api/options.js";
 import type { Time, Timer } from "./time.js";
 
 /** The time for which a lock is held before it is watched. Most locks are released earlier. */
@@ -24,6 +23,26 @@ const WATCH_PAUSE_MS = 100;
 
 /** The longest pause before a renewal that failed is retried. */
 const RETRY_PAUSE_MS = 200;
+
+/** The time for which {@link soon} collects its callbacks. It is a small part of the default lease. */
+const COLLECT_MS = 250;
+
+const collected = new WeakMap<Backend, Set<() => void>>();
+
+/** Calls `start` shortly, with one timer for all callers. Most blocks have ended by then, and need no other. */
+export function soon(backend: Backend, time: Time, start: () => void): Timer {
+  const starts = collected.get(backend) ?? new Set();
+  if (!collected.has(backend)) {
+    collected.set(backend, starts);
+    const startAll = () => {
+      collected.delete(backend);
+      for (const each of starts) each();
+    };
+    time.after(COLLECT_MS, startAll, "background");
+  }
+  starts.add(start);
+  return { cancel: () => starts.delete(start) };
+}
 
 /** Renews one grant until it is lost, `isWanted` returns false, or {@link stop} is called. */
 export class Renewal {
@@ -40,14 +59,9 @@ export class Renewal {
     private readonly grant: Grant,
     private readonly time: Time,
     private readonly isWanted: () => boolean,
-    { budgetMs, graceMs, maxHoldMs, request }: Plan,
   ) {
-    grant.limitHold(maxHoldMs);
-    // The other half is left for renewing.
-    grant.marginMs = Math.min(budgetMs, grant.leaseMs / 2, maxHoldMs / 2);
-    grant.grace = { since: time.read(), ms: graceMs };
     this.schedule(0);
-    if (request.limit === 1) this.watchTimer = time.after(WATCH_AFTER_MS, () => this.startWatch(), "background");
+    if (grant.limit === 1) this.watchTimer = time.after(WATCH_AFTER_MS, () => this.startWatch(), "background");
   }
 
   stop(): void {

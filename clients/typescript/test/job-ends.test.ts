@@ -1,0 +1,83 @@
+/** A job's record is true: under `close`, and whatever its options and its work. once.test.ts has the outages. */
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import test from "node:test";
+import { fileURLToPath } from "node:url";
+
+import { MemoryClient, type Ticket } from "../src/index.js";
+import { fourBytes, frame } from "./cluster.js";
+import { Service, until } from "./loopback.js";
+
+const RUN = { id: "1", rememberMs: 3_600_000 };
+
+function nothing(): void {}
+
+test("an id needs rememberMs", async () => {
+  await assert.rejects(new MemoryClient().once("k", { id: "1" }, nothing), /RangeError: id needs rememberMs/);
+});
+
+test("a time in seconds is refused, and a backfill is not", async () => {
+  const client = new MemoryClient();
+  for (const run of [{ perMs: 86_400_000 }, { schedule: "@daily", tz: "UTC" }]) {
+    for (const at of [1_800_000_000, new Date(1_800_000_000), 1.8e15]) {
+      await assert.rejects(client.once("k", { ...run, at }, nothing), /RangeError: at must be .* in ms/);
+    }
+    assert((await client.once("k", { ...run, at: new Date("1980-01-01") }, nothing)).ran);
+  }
+});
+
+test("a returned generator is refused and not recorded, and another iterable is a result", async () => {
+  const client = new MemoryClient({ logger: { debug: nothing, warn: nothing } });
+  for (const rows of [function* () {}, async function* () {}]) {
+    await assert.rejects(client.once<unknown>("k", RUN, () => rows()), /returned a generator/);
+    await assert.rejects(client.withLock<unknown>("k", {}, () => rows()), /returned a generator/);
+  }
+  assert((await client.once("k", RUN, () => new Set([1]).values())).ran);
+});
+
+test("a job may close its own client", async () => {
+  const client = new MemoryClient();
+  assert((await client.once("k", RUN, () => client.close())).ran);
+  await assert.rejects(client.acquire("k"), { code: "closed" });
+});
+
+test("a job whose ticket is released from outside does not look like a success", async () => {
+  for (const retryFailed of [false, true]) {
+    for (const end of [nothing, (signal: AbortSignal) => signal.throwIfAborted()]) {
+      const client = new MemoryClient({ logger: { debug: nothing, warn: nothing } });
+      const tickets: Ticket[] = [];
+      const call = client.once("k", { ...RUN, retryFailed }, async (ticket) => {
+        tickets.push(ticket);
+        await until(() => ticket.remainingMs() === 0);
+        end(ticket.signal);
+      });
+      await until(() => tickets.length > 0);
+      void tickets[0]?.release();
+      await assert.rejects(call, { name: "TicketingError" });
+    }
+  }
+});
+
+test("after the close, a process stays for a job's record, and not for a job that waits for nothing", async () => {
+  const program = `
+    const { Client } = require(process.argv[1]);
+    const client = new Client({ addresses: [process.argv[2]], authToken: "secret" });
+    process.exitCode = process.argv[3] === "hangs" ? 0 : 1;
+    client.once("k", { id: "1", rememberMs: 1000000 }, async () => {
+      await client.close();
+      await new Promise((resolve) => process.argv[3] === "hangs" || setTimeout(resolve, 100));
+    }).then(() => { process.exitCode = 0; });`;
+  const service = new Service(false, ({ op, owner, key }, socket) => {
+    if (op === "R") socket.write(frame("H", ["03"], ""));
+    if (op === "a") socket.write(frame("g", [1n, owner, fourBytes(0)], key));
+    if (op === "u") socket.write(frame("U", [owner, "0001"], key));
+    return true;
+  });
+  const words = ["-e", program, fileURLToPath(new URL("../src/index.js", import.meta.url)), await service.listen()];
+  const run = (job: string) =>
+    new Promise((resolve) => execFile(process.execPath, [...words, job], { timeout: 60_000 }, resolve));
+  const errors = [await run("ends"), await run("hangs")];
+  service.close();
+  assert.deepEqual(errors, [null, null]);
+});
