@@ -30,7 +30,7 @@ assert grant.lease_ms is None, grant
 assert renew.sync(client=client, body=models.RenewByName(**name)).token == grant.token
 assert release.sync(client=client, body=models.ReleaseByName(**name, token=grant.token)).released
 
-job = models.OnceRequest(key="generated", id="1")
+job = models.OnceRequest(key="generated", id="1", remember=3600)
 run = once.sync(client=client, body=job)
 assert finish.sync(client=client, body=models.FinishRequest(handle=run.handle, ok=True)).outcome == "ok"
 assert once.sync(client=client, body=job).record.outcome == "ok"

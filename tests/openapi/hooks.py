@@ -14,6 +14,8 @@ def before_load_schema(_context: schemathesis.HookContext, description: dict) ->
     for body in description["components"]["schemas"].values():
         # Only the bodies of requests are closed.
         if body.get("additionalProperties") is False:
+            # It would count a field that is null as present.
+            body.pop("dependentRequired", None)
             for field, schema in body["properties"].items():
                 others = [{"type": "null"}] * (field not in body["required"])
                 others += [NUMERIC_TEXT] * (field in NUMBERS) + [BOOLEAN_TEXT] * (schema.get("type") == "boolean")
