@@ -37,17 +37,7 @@ pub(crate) fn next_version() -> PathBuf {
 
 /// The path of the server of the last release.
 pub(crate) fn released_version() -> PathBuf {
-    release("b463f570")
-}
-
-/// The path of the server of 0.3.0, the last release with format version 4.
-pub(crate) fn release_of_format_4() -> PathBuf {
-    release("4cd49f37")
-}
-
-fn release(commit: &str) -> PathBuf {
-    let name = format!("ticketing-{commit}");
-    let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name(name);
+    let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name("ticketing-de87f944");
     assert!(path.exists(), "run tests/it/released_version/build first");
     path
 }

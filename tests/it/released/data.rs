@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use client::Token;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::jobs::Jobs;
+use super::jobs::{Jobs, call};
 use super::{ADMIN_TOKEN, releases, run};
 use crate::harness::claims::{Claiming, Session, renew, watch};
 use crate::harness::holder::Holder;
@@ -17,7 +18,8 @@ use crate::harness::http::try_get;
 use crate::harness::loop_disk;
 use crate::harness::process::binary_path;
 use crate::harness::{
-    Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, gate, programs, release,
+    Cluster, DEFAULT_TIMERS, Frame, Raw, SETTLE, Server, acquire, eventually, gate, programs,
+    release,
 };
 
 /// The only member of each stored cluster. A node refuses data with another address than its own,
@@ -26,6 +28,9 @@ const MEMBER: &str = "127.77.0.1:9225";
 
 /// The longest lease. Cluster time stands still while no node runs, so the locks are still held.
 const LEASE_SECONDS: u8 = 250;
+
+/// The time from the start of a node in which `once` must work, whatever the format of its data.
+const ONCE_WITHIN: Duration = Duration::from_secs(10);
 
 /// The key that readers share, since the release that has level 2.
 const READ_KEY: &str = "read";
@@ -66,7 +71,8 @@ impl State {
 
 /// Prepares a node with the address of the stored clusters.
 pub(super) fn prepare() -> Cluster {
-    let mut cluster = Cluster::prepare(gate::shared(), 1, &["--snapshot-entries", "64"]);
+    let flags = [DEFAULT_TIMERS, &["--snapshot-entries", "64"]].concat();
+    let mut cluster = Cluster::prepare(gate::shared(), 1, &flags);
     let node = &mut cluster.nodes[0];
     // The peer port is fixed, so each test takes a loopback address of its own.
     let (_, port) = node.address.split_once(':').expect("it has a port");
@@ -150,8 +156,11 @@ fn the_data_directory_of_each_release_opens_whole() {
         let (state, mut cluster) = (State::of(&release), prepare());
         let node = &mut cluster.nodes[0];
         unpack(&release, node.data_dir());
-        // The second start reads what the first one has written.
+        // The second start reads what the first one has written, also after a switch.
         start(node);
+        eventually("the switch to format version 5", SETTLE, || {
+            (status(node)["format_version_written"] == 5).then_some(())
+        });
         assert!(status(node)["term"].as_u64() > Some(state.term), "the vote");
         node.kill();
         let mut session = start(node);
@@ -173,24 +182,39 @@ fn the_data_directory_of_each_release_opens_whole() {
     }
 }
 
+/// Starts the node, and checks that it runs a scheduled job in time.
+fn assert_runs_once(node: &mut Server) {
+    node.spawn();
+    eventually("`once` runs its command", ONCE_WITHIN, || {
+        node.assert_running();
+        let line = "once --schedule @daily --tz UTC --wait 1 new-job -- echo ran";
+        (call(&binary_path(), node, line).stdout == b"ran\n").then_some(())
+    });
+}
+
 #[test]
-#[ignore = "heavy: makes hundreds of commits"]
-fn the_data_of_each_release_takes_sticky_locks_without_a_version_in_between() {
+#[ignore = "heavy: repeats its work for each release"]
+fn once_soon_works_on_the_data_and_the_backup_of_each_release() {
     for release in releases() {
         println!("{}", release.display());
-        let (state, mut cluster) = (State::of(&release), prepare());
-        let node = &mut cluster.nodes[0];
-        node.set_variable("CLUSTER_DOWNGRADE_MINUTES", "0");
-        unpack(&release, node.data_dir());
-        start(node);
-        let holder = Holder::connect(std::slice::from_ref(node));
-        let token = eventually("level 3", SETTLE, || holder.try_hold_as("new", "ops").ok());
-        node.kill();
-        let mut session = start(node);
-        assert_eq!(holder.token_of("new", "ops"), Some(token));
-        holder.release_as("new", "ops").expect("the node serves");
-        assert_holds(node, &mut session, &state);
+        let mut cluster = prepare();
+        unpack(&release, cluster.nodes[0].data_dir());
+        assert_runs_once(&mut cluster.nodes[0]);
+        drop(cluster);
+        if release.join("backup").exists() {
+            assert_runs_once(&mut restore(&release).nodes[0]);
+        }
     }
+}
+
+/// Prepares a node from the backup of a release.
+fn restore(release: &Path) -> Cluster {
+    let cluster = prepare();
+    let mut arguments = vec!["snapshot", "restore", "backup", "--quarantine=0", "--yes"];
+    arguments.extend(cluster.nodes[0].flags().iter().map(String::as_str));
+    let restored = run(&binary_path(), release, &arguments, &[]);
+    assert!(restored.status.success(), "{restored:?}");
+    cluster
 }
 
 #[test]
@@ -201,12 +225,7 @@ fn the_backup_of_each_release_can_be_restored() {
     assert!(!releases.is_empty());
     for release in releases {
         println!("{}", release.display());
-        let (state, mut cluster) = (State::of(&release), prepare());
-        let mut arguments = vec!["snapshot", "restore", "backup", "--quarantine=0", "--yes"];
-        arguments.extend(cluster.nodes[0].flags().iter().map(String::as_str));
-        let restored = run(&binary_path(), &release, &arguments, &[]);
-        assert!(restored.status.success(), "{restored:?}");
-
+        let (state, mut cluster) = (State::of(&release), restore(&release));
         let node = &mut cluster.nodes[0];
         let mut session = start(node);
         assert_holds(node, &mut session, &state);
@@ -215,7 +234,7 @@ fn the_backup_of_each_release_can_be_restored() {
 }
 
 /// Has `binary` write a data directory with a snapshot, a log tail and held locks into `folder`,
-/// and a backup if it can make one.
+/// and a backup.
 pub(super) fn record(binary: &Path, folder: &Path) {
     let mut cluster = prepare().with_real_files();
     let node = &mut cluster.nodes[0];
@@ -285,17 +304,8 @@ pub(super) fn record(binary: &Path, folder: &Path) {
     let json = serde_json::to_string_pretty(&state).expect("plain data");
     fs::write(folder.join("state.json"), json + "\n").expect("it can be written");
 
-    let succeeds = |arguments: &[&str]| run(binary, folder, arguments, &[]).status.success();
-    if succeeds(&["snapshot", "--help"]) {
-        let _ = fs::remove_file(folder.join("backup"));
-        assert!(succeeds(&[
-            "snapshot",
-            "save",
-            "backup",
-            "--admin",
-            &node.admin
-        ]));
-    }
+    let save = ["snapshot", "save", "backup", "--admin", &node.admin];
+    assert!(run(binary, folder, &save, &[]).status.success());
     node.kill();
     pack(node.data_dir(), &folder.join("data.tar.gz"));
 }

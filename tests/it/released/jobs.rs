@@ -27,9 +27,13 @@ pub(super) struct Jobs {
     slots: BTreeMap<String, u64>,
 }
 
-fn call(binary: &Path, node: &Server, line: &str) -> Output {
+pub(super) fn call(binary: &Path, node: &Server, line: &str) -> Output {
     let arguments = Vec::from_iter(line.split(' '));
-    let variables = [("TICKETING_ADDRS", &*node.address)];
+    // The node announces the address of the stored cluster, where it does not listen.
+    let variables = [
+        ("TICKETING_ADDRS", &*node.address),
+        ("TICKETING_FOLLOW", "false"),
+    ];
     run(binary, Path::new("/"), &arguments, &variables)
 }
 

@@ -1,15 +1,12 @@
-//! Guards for what was released: its data opens, and programs written against it keep working.
+//! Guards for what was released: the data of every release opens, and the surface of the last one is
+//! still there.
 //!
-//! Each folder in `fixtures` is named after a released commit. The script `add` makes one.
-//!
-//! | file | content | guard |
-//! |---|---|---|
-//! | `data.tar.gz`, `state.json`, `backup` | a data directory and a backup that the commit's binary wrote, and what they hold | [`data`] |
+//! Each folder in `fixtures` is named after a released commit, and the script `add` makes one. It has
+//! a data directory and a backup that the commit's binary wrote, and in `state.json` what they hold.
+//! [`data`] opens them.
 //!
 //! `fixtures/surface.txt` lists the subcommands, flags, variables, exit codes, frames, routes, JSON
-//! fields and metrics of all releases together, and [`surface`] guards them.
-//!
-//! The programs for the other clients are in `clients/compat`.
+//! fields and metrics of the last release. [`surface`] guards them, and lists each difference.
 //!
 //! Never edit a fixture to make a guard pass.
 

@@ -1,7 +1,8 @@
-//! Everything of a release that scripts and monitoring can depend on is still there.
+//! Everything of the last release that scripts and monitoring can depend on is still there, but for
+//! the [`DIFFERENCES`].
 //!
 //! One probe observes a binary and lists what it finds, one fact a line. The facts of the binary
-//! under test must include those of each release. Subcommands, flags, variables and metrics are
+//! under test must include those of the release. Subcommands, flags, variables and metrics are
 //! discovered; a new route or JSON output needs a line in [`ROUTES`] or [`COMMANDS`], and a
 //! new frame or route for clients one in [`frames`] or [`http_api`].
 
@@ -20,8 +21,39 @@ use crate::recovery::await_ready;
 
 pub(super) type Facts = BTreeSet<String>;
 
-/// The facts of all releases together.
+/// The facts of the last release.
 const FILE: &str = "surface.txt";
+
+/// The beginnings of the facts that were changed on purpose. The changelog has a step for each.
+const DIFFERENCES: &[&str] = &[
+    // The command needs `--` or `-c`.
+    "ticketing lock bare true:",
+    // A `-c` line must set `pipefail` if it has a pipe, and must not end with `&`.
+    "ticketing lock piped -c false|true:",
+    "ticketing lock background -c true&:",
+    // A name must not have an unexpanded variable.
+    "ticketing lock $(NAME) -- true:",
+    r#"api POST /v1/acquire {"key":"$(NAME)"}:"#,
+    // A holder needs a lease.
+    "ticketing acquire lapsing --holder me:",
+    r#"api POST /v1/acquire {"key":"lapsing","holder":"me"}:"#,
+    // An id needs `remember`.
+    "ticketing once --id 1 forgetful -- true:",
+    r#"api POST /v1/once {"key":"forgetful","id":"1"}:"#,
+    // `5M` and `EST` are ambiguous.
+    "ticketing once --per 1m --remember 5M months -- true:",
+    "ticketing once --schedule @yearly --tz EST winter -- true:",
+    r#"api POST /v1/once {"key":"months","per":60,"remember":"5M"}:"#,
+    r#"api POST /v1/once {"key":"winter","schedule":"@yearly","tz":"EST"}:"#,
+    // Skipping a run that has failed exits 1.
+    "ticketing once --id 4 --remember 1d failed -- true:",
+    // `jobs --check` requires the exact key.
+    "ticketing jobs dail --check --admin ADMIN:",
+    // These spellings were deprecated.
+    "ticketing acquire: flag --once",
+    "ticketing lock: flag --once",
+    "ticketing locks --admin ADMIN --output table:",
+];
 
 /// Probes before a fact counts as missing: on a busy machine a command may meet an election.
 const ATTEMPTS_MAX: usize = 3;
@@ -69,21 +101,21 @@ const COMMANDS: &[&str] = &[
     "watch claimed --once --json",
     "watch nobodys --once",
     "acquire named --holder me --lease 2h --json",
-    "acquire named --holder other --wait 0",
+    "acquire named --holder other --wait 0 --lease 30",
     "renew named --holder me --lease forever --json",
     "renew named --holder other",
     "release named --holder other",
     "inspect named --admin ADMIN --json",
     "release named --holder me",
-    "once --id 1 job env",
-    "once --id 1 job false",
+    "once --id 1 --remember 1d job -- env",
+    "once --id 1 --remember 1d job -- false",
     "once --id 1 --show --json job",
     "once --id 1 --forget job",
-    "once --per 1d --at-most-once job false",
-    "once --schedule @yearly --tz UTC --grace 1h daily env",
-    "once --id 1 --max-attempts 2 --retry-failed tried false",
-    "once --id 1 --max-attempts 2 tried true",
-    "once --id 2 tried env",
+    "once --per 1d --at-most-once job -- false",
+    "once --schedule @yearly --tz UTC --grace 1h daily -- env",
+    "once --id 1 --remember 1d --max-attempts 2 --retry-failed tried -- false",
+    "once --id 1 --remember 1d --max-attempts 2 tried -- true",
+    "once --id 2 --remember 1d tried -- env",
     "once --id 1 --show --json tried",
     "jobs --admin ADMIN --json",
     "jobs daily --check --admin ADMIN",
@@ -91,22 +123,22 @@ const COMMANDS: &[&str] = &[
     "jobs --retire tried --yes --admin ADMIN",
     "acquire pool --permits 2 --urgent --lease 250 --json",
     "inspect pool --admin ADMIN --json",
-    "lock --permits 2 pool env",
+    "lock --permits 2 pool -- env",
     "history tried --admin ADMIN --json",
     "history job --admin ADMIN --json",
     "history --admin ADMIN --json",
-    "lock --renew --max-hold 1h --wait forever g --also h env",
-    "lock --shared i true",
-    "lock --permits 2 j true",
-    "lock a true",
+    "lock --renew --max-hold 1h --wait forever g --also h -- env",
+    "lock --shared i -- true",
+    "lock --permits 2 j -- true",
+    "lock a -- true",
     "lock a --command false",
-    "once --id 3 job -c env",
-    "lock b false",
-    "lock c env",
-    "lock d ./wrong-token",
-    "lock e ./missing",
-    "lock --lease 4 --kill-after 1 f sleep 60",
-    "lock --wait 0 held true",
+    "once --id 3 --remember 1d job -c env",
+    "lock b -- false",
+    "lock c -- env",
+    "lock d -- ./wrong-token",
+    "lock e -- ./missing",
+    "lock --lease 4 --kill-after 1 f -- sleep 60",
+    "lock --wait 0 held -- true",
     "bench --operations 20 --tasks 2",
     "bench --operations 20 --tasks 2 --json",
     "status --admin ADMIN",
@@ -128,10 +160,26 @@ const COMMANDS: &[&str] = &[
     "completions bash",
     "man",
     "serve --port 0",
+    "lock bare true",
+    "lock piped -c false|true",
+    "lock background -c true&",
+    "lock $(NAME) -- true",
+    "acquire lapsing --holder me",
+    "once --id 1 forgetful -- true",
+    "once --per 1m --remember 5M months -- true",
+    "once --schedule @yearly --tz EST winter -- true",
+    "once --id 4 --remember 1d failed -- false",
+    "once --id 4 --remember 1d failed -- true",
+    "jobs dail --check --admin ADMIN",
+    "locks --admin ADMIN --output table",
 ];
 
-/// Flags that still work but are in no help: the subcommand, the flag and a value.
-const HIDDEN_FLAGS: &[[&str; 3]] = &[["once", "--skip-code", "0"]];
+/// Flags that are in no help: the subcommand, the flag and the word after it.
+const HIDDEN_FLAGS: &[[&str; 3]] = &[
+    ["once", "--skip-code", "0"],
+    ["acquire", "--once", "key"],
+    ["lock", "--once", "key"],
+];
 
 /// Commands that need the first node stopped.
 const STOPPED_COMMANDS: &[&str] = &["data inspect node-1 --json"];
@@ -141,28 +189,28 @@ const OPEN_LABELS: &[&str] = &["le", "peer", "version"];
 
 #[test]
 #[ignore = "heavy: runs every command"]
-fn the_surface_of_each_release_is_still_there() {
-    let mut missing = released_facts();
+fn the_surface_of_the_last_release_is_still_there() {
+    let text = fs::read_to_string(fixtures().join(FILE)).expect("it is a fixture");
+    let mut missing = Facts::from_iter(text.lines().map(str::to_owned));
     assert!(missing.len() > 100, "{missing:?}");
+    let is_listed = |fact: &&String| DIFFERENCES.iter().any(|it| fact.starts_with(it));
     for _ in 0..ATTEMPTS_MAX {
         missing = &missing - &probe(&binary_path());
-        if missing.is_empty() {
-            return;
+        if missing.iter().all(|fact| is_listed(&fact)) {
+            break;
         }
     }
-    panic!("released, and gone: {missing:#?}");
+    let gone = Vec::from_iter(missing.iter().filter(|fact| !is_listed(fact)));
+    assert!(gone.is_empty(), "released, and gone: {gone:#?}");
+    let is_true = |listed: &str| missing.iter().any(|fact| fact.starts_with(listed));
+    let unchanged = Vec::from_iter(DIFFERENCES.iter().filter(|listed| !is_true(listed)));
+    assert!(unchanged.is_empty(), "no difference: {unchanged:#?}");
 }
 
-fn released_facts() -> Facts {
-    let text = fs::read_to_string(fixtures().join(FILE)).expect("it is a fixture");
-    text.lines().map(str::to_owned).collect()
-}
-
-/// Adds the facts of `binary` to the released ones. Those that depend on the run are left out.
+/// Writes the facts of `binary` as the released ones. Those that depend on the run are left out.
 pub(super) fn record(binary: &Path) {
     let stable = &probe(binary) & &probe(binary);
-    let facts = &released_facts() | &stable;
-    let text: String = facts.into_iter().map(|fact| fact + "\n").collect();
+    let text: String = stable.into_iter().map(|fact| fact + "\n").collect();
     fs::write(fixtures().join(FILE), text).expect("it can be written");
 }
 
@@ -271,7 +319,7 @@ fn probe_help(binary: &Path, command: &[&str], facts: &mut Facts) {
     }
 }
 
-/// Adds the exit code and the output's fields of a command line, if the binary has all its words.
+/// Adds the exit code and the output's fields of a command line.
 fn probe_command(
     binary: &Path,
     cluster: &Cluster,
@@ -279,22 +327,9 @@ fn probe_command(
     words: &[(&str, &str)],
     facts: &mut Facts,
 ) {
-    let arguments: Vec<_> = line.split(' ').collect();
-    let names = (0..=arguments.len()).map(|end| [&["ticketing"], &arguments[..end]].concat());
-    let mut names = names.map(|name| name.join(" "));
-    let name = names.rfind(|name| facts.contains(&format!("{name}: exists")));
-    let name = name.expect("the program itself exists");
-    let mut flags = arguments.iter().filter(|word| word.starts_with("--"));
-    if (name == "ticketing" && !line.starts_with("--"))
-        || flags.any(|flag| !facts.contains(&format!("{name}: flag {flag}")))
-    {
-        return;
-    }
     let value = |word| words.iter().find(|(name, _)| *name == word);
-    let arguments = arguments
-        .iter()
-        .map(|word| value(*word).map_or(*word, |found| found.1));
-    let arguments: Vec<_> = arguments.collect();
+    let arguments = line.split(' ');
+    let arguments = Vec::from_iter(arguments.map(|word| value(word).map_or(word, |found| found.1)));
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| &*node.address).collect();
     let variables = [("TICKETING_ADDRS", &*addresses.join(","))];
     let ended = run(binary, cluster.dir(), &arguments, &variables);
@@ -316,13 +351,10 @@ fn probe_command(
     }
 }
 
-/// Adds the status and the content of the answer, if the binary has the route.
+/// Adds the status and the content of the answer.
 fn probe_route(admin: &str, route: &str, facts: &mut Facts) {
     let (method, path) = route.split_once(' ').expect("a method and a path");
     let answer = request(method, admin, path, &format!("Bearer {ADMIN_TOKEN}"));
-    if answer.status == 404 {
-        return;
-    }
     facts.insert(format!("{route}: status {}", answer.status));
     add_json(route, &answer.body, facts);
     for line in answer.body.lines() {

@@ -1,66 +1,114 @@
-//! The state of jobs through a rolling upgrade, with callers of both versions at every stage.
+//! The state of jobs through a rolling upgrade, with callers of both releases at every stage.
 
 use std::process::Command;
 
 use serde_json::Value;
 
-use super::{await_equal_states, restart_with, start_released, transfer};
-use crate::harness::process::{binary, clean, release_of_format_4};
-use crate::harness::{Cluster, SETTLE, eventually};
+use super::{await_equal_states, await_format_5, restart_with, start_released, transfer};
+use crate::harness::Cluster;
+use crate::harness::process::{binary, clean, older_format, released_version};
 use crate::recovery::jobs::{await_jobs, call};
-use crate::recovery::{kill_all, status};
+use crate::recovery::{Ended, await_ready, await_status, kill_all};
+
+fn released() -> Command {
+    clean(Command::new(released_version()))
+}
+
+/// Returns a caller of a daily job. Its tick was hours ago, so all calls name the same run.
+fn daily() -> impl Fn(Command, &Cluster, &str, &str) -> Ended {
+    let hour = (jiff::Timestamp::now() - jiff::SignedDuration::from_hours(3)).strftime("%H");
+    let flags = format!("--quiet --tz UTC --schedule 0\t{hour}\t*\t*\t*");
+    move |program, cluster, key, command| {
+        call(
+            program,
+            cluster,
+            &format!("once {flags} {key} -- {command}"),
+        )
+    }
+}
+
+fn assert_kept(before: &[Value], after: &[Value]) {
+    let kept =
+        |job: &Value| ["key", "run", "last_success", "due_unix_ms"].map(|it| job[it].clone());
+    let mut pairs = before.iter().zip(after);
+    assert!(pairs.all(|(old, new)| kept(old) == kept(new)), "{after:?}");
+}
 
 #[test]
 #[ignore = "needs the released version"]
-fn jobs_and_records_are_kept_and_callers_of_both_versions_skip_each_other() {
-    let released = release_of_format_4();
-    let old = || clean(Command::new(&released));
-    let mut cluster = start_released(&released);
-    // Its tick was hours ago, so all calls name the same run.
-    let hour = (jiff::Timestamp::now() - jiff::SignedDuration::from_hours(3)).strftime("%H");
-    let daily = format!("--quiet --tz UTC --schedule 0\t{hour}\t*\t*\t*");
-    let mut states = vec![["bad", "failed"]];
-    assert_eq!(
-        call(old(), &cluster, &format!("once {daily} bad -- false")).code,
-        1
-    );
+fn the_command_lines_of_both_releases_skip_each_other_on_the_servers_of_both() {
+    let (mut cluster, daily) = (start_released(&released_version()), daily());
+    let mut states = Vec::new();
     let mut stage = |cluster: &Cluster, keys: [&'static str; 2]| {
         let ran = |program, key: &str| {
-            let end = call(program, cluster, &format!("once {daily} {key} -- echo ran"));
+            let end = daily(program, cluster, key, "echo ran");
             assert_eq!(end.code, 0, "{end:?}");
             !end.output.is_empty()
         };
-        assert!(ran(binary(), keys[0]) && ran(old(), keys[1]));
+        assert!(ran(binary(), keys[0]) && ran(released(), keys[1]));
         states.extend(keys.map(|key| [key, "ok"]));
         for [key, _] in &states {
-            assert!(!ran(old(), key) && !ran(binary(), key), "{key}");
+            assert!(!ran(released(), key) && !ran(binary(), key), "{key}");
+        }
+        for (first, second) in [
+            (released as fn() -> Command, binary as fn() -> Command),
+            (binary, released),
+        ] {
+            let lock = |program| call(program, cluster, "lock --wait 0 k -- true").code;
+            let acquire = "acquire --holder me --lease 1h k";
+            assert_eq!(call(first(), cluster, acquire).code, 0);
+            assert_eq!(lock(second()), 75);
+            assert_eq!(call(second(), cluster, "release --holder me k").code, 0);
+            assert_eq!(lock(first()), 0);
         }
         await_equal_states(cluster);
         await_jobs(cluster, &states)
     };
     let before = stage(&cluster, ["c1", "c2"]);
-    for node in &mut cluster.nodes {
-        node.set_variable("CLUSTER_DOWNGRADE_MINUTES", "0");
-    }
     (0..2).for_each(|index| restart_with(&mut cluster.nodes[index], None));
     for (leader, keys) in [(2, ["d1", "d2"]), (0, ["e1", "e2"])] {
         transfer(&mut cluster, leader);
         stage(&cluster, keys);
     }
     restart_with(&mut cluster.nodes[2], None);
-    for node in &cluster.nodes {
-        eventually("the switch", SETTLE, || {
-            (status(node)["format_version_written"] == 5).then_some(())
-        });
-    }
+    assert_kept(&before, &stage(&cluster, ["f1", "f2"]));
+}
+
+#[test]
+#[ignore = "needs the released version"]
+fn once_names_the_member_that_blocks_format_5_and_works_when_that_is_upgraded() {
+    let (mut cluster, daily) = (start_released(&older_format(4)), daily());
+    // The released command line can do without the attributes of format version 5.
+    assert_eq!(daily(released(), &cluster, "bad", "false").code, 1);
+    assert_eq!(daily(released(), &cluster, "good", "true").code, 0);
+    let mut states = vec![["bad", "failed"], ["good", "ok"]];
+    let before = await_jobs(&cluster, &states);
+    (0..2).for_each(|index| restart_with(&mut cluster.nodes[index], None));
+    transfer(&mut cluster, 0);
+    let assert_blocked = |cluster: &Cluster, cause: &str| {
+        let end = daily(binary(), cluster, "new", "echo ran");
+        let is_named = format!("{end:?}").contains("a member is down or runs an older");
+        assert!(
+            end.code != 0 && end.output.is_empty() && is_named,
+            "{end:?}"
+        );
+        await_status(cluster, &format!("{} {cause}", cluster.nodes[2].address));
+    };
+    assert_blocked(&cluster, "runs an older version");
+    cluster.nodes[2].kill();
+    assert_blocked(&cluster, "does not answer");
+
+    cluster.nodes[2].set_binary(None);
+    cluster.nodes[2].start();
+    await_format_5(&cluster);
     kill_all(&mut cluster);
     cluster.start_all();
-    let after = stage(&cluster, ["f1", "f2"]);
-    let kept =
-        |job: &Value| ["key", "run", "last_success", "due_unix_ms"].map(|it| job[it].clone());
-    assert!(
-        after.iter().take(3).map(kept).eq(before.iter().map(kept)),
-        "{after:?}"
-    );
+    cluster.nodes.iter().for_each(await_ready);
+    assert_eq!(daily(binary(), &cluster, "good", "echo ran").output, "");
+    assert_eq!(daily(binary(), &cluster, "new", "echo ran").output, "ran\n");
+    states.push(["new", "ok"]);
+    await_equal_states(&cluster);
+    let after = await_jobs(&cluster, &states);
+    assert_kept(&before, &after);
     assert_eq!(after[0]["failure"]["reason"], "failed");
 }

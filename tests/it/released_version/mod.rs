@@ -3,8 +3,8 @@
 //! `build` makes that server from the history of the repository. These tests guard every format
 //! that two builds share: the data directory, Raft's messages, snapshots and control requests.
 //!
-//! 0.3.0 is built too, and older releases are not. For the switch from their formats,
-//! which their stored data still needs, a current server plays an older one.
+//! Only the last release is built. For the switch from older formats, which stored data still
+//! needs, a current server plays an older one.
 
 mod encryption;
 mod jobs;
@@ -17,7 +17,7 @@ use client::Error;
 
 use crate::harness::clients::Clients;
 use crate::harness::holder::Holder;
-use crate::harness::process::{binary, clean, older_format, release_of_format_4, released_version};
+use crate::harness::process::{binary, clean, older_format, released_version};
 use crate::harness::{
     Cluster, DEFAULT_TIMERS, Frame, SETTLE, Server, acquire, eventually, release,
 };
@@ -29,30 +29,31 @@ use crate::recovery::{
 
 const SNAPSHOT_ENTRIES: u64 = 50;
 
+/// The numbers of nodes to upgrade before a rollback. A cluster on an older format than 5 switches
+/// once its last node is upgraded.
+const ALL: usize = 3;
+const ALL_BUT_ONE: usize = 2;
+
 #[test]
 #[ignore = "needs the released version"]
 fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
-    upgrade_with_sticky_locks_and_records(&released_version(), |_| ());
+    upgrade_with_sticky_locks_and_records(&released_version(), ALL);
 }
 
 #[test]
 #[ignore = "needs the released version"]
-fn a_cluster_of_format_4_is_upgraded_and_rolled_back_too() {
-    upgrade_with_sticky_locks_and_records(&release_of_format_4(), |cluster| {
-        await_status(cluster, "runs an older version");
-    });
+fn a_cluster_of_format_4_is_rolled_back_before_its_last_node_and_then_upgraded() {
+    upgrade_with_sticky_locks_and_records(&older_format(4), ALL_BUT_ONE);
 }
 
 #[test]
 #[ignore = "needs the released version"]
-fn a_cluster_of_level_3_is_upgraded_and_rolled_back_too() {
-    upgrade_with_sticky_locks_and_records(&older_format(3), |cluster| {
-        await_status(cluster, "runs an older version");
-    });
+fn a_cluster_of_level_3_is_rolled_back_before_its_last_node_and_then_upgraded() {
+    upgrade_with_sticky_locks_and_records(&older_format(3), ALL_BUT_ONE);
 }
 
-/// Upgrades, rolls back and upgrades for good. `while_mixed` runs before each of the last restarts.
-fn upgrade_with_sticky_locks_and_records(released: &Path, while_mixed: impl Fn(&Cluster)) {
+/// Upgrades `count` nodes, rolls them back, and upgrades all for good.
+fn upgrade_with_sticky_locks_and_records(released: &Path, count: usize) {
     let mut cluster = start_released(released);
     let holder = Holder::connect(&cluster.nodes);
     let ticket = holder.try_hold("renewed").expect("a leader");
@@ -77,18 +78,12 @@ fn upgrade_with_sticky_locks_and_records(released: &Path, while_mixed: impl Fn(&
             );
         }
     };
-    upgrade_and_roll_back(&mut cluster, released, &mut assert_all_is_kept);
+    upgrade_and_roll_back(&mut cluster, released, count, &mut assert_all_is_kept);
 
-    for index in 0..3 {
-        while_mixed(&cluster);
-        cluster.nodes[index].set_variable("CLUSTER_DOWNGRADE_MINUTES", "0");
-        restart_with(&mut cluster.nodes[index], None);
+    for node in &mut cluster.nodes {
+        restart_with(node, None);
     }
-    for node in &cluster.nodes {
-        eventually("the switch to format version 5", SETTLE, || {
-            (status(node)["format_version_written"] == 5).then_some(())
-        });
-    }
+    await_format_5(&cluster);
     kill_all(&mut cluster);
     cluster.start_all();
     assert_all_is_kept();
@@ -102,7 +97,7 @@ fn jobs_and_slots_begin_at_the_switch_and_include_those_of_released_clients() {
     let mut cluster = start_released(&older_format(3));
     let assert_each_skips_the_other = |cluster: &Cluster, id: &str| {
         for (key, programs) in [("old", [old(), binary()]), ("new", [binary(), old()])] {
-            let line = format!("once --id {id} {key} -- echo ran");
+            let line = format!("once --id {id} --remember 1d {key} -- echo ran");
             let ends = programs.map(|program| call(program, cluster, &line));
             let found = ends.each_ref().map(|end| (end.code, &*end.output));
             assert_eq!(found, [(0, "ran\n"), (0, "")], "{ends:?}");
@@ -114,9 +109,6 @@ fn jobs_and_slots_begin_at_the_switch_and_include_those_of_released_clients() {
         1
     );
     assert_eq!(["a", "c"].map(|name| slot_of(&cluster, name)), [None; 2]);
-    for node in &mut cluster.nodes {
-        node.set_variable("CLUSTER_DOWNGRADE_MINUTES", "0");
-    }
     (0..2).for_each(|index| restart_with(&mut cluster.nodes[index], None));
     transfer(&mut cluster, 0);
     assert_each_skips_the_other(&cluster, "mixed");
@@ -151,6 +143,14 @@ fn jobs_and_slots_begin_at_the_switch_and_include_those_of_released_clients() {
     assert_eq!(assert_all_is_shown(&cluster), jobs);
 }
 
+fn await_format_5(cluster: &Cluster) {
+    for node in &cluster.nodes {
+        eventually("the switch to format version 5", SETTLE, || {
+            (status(node)["format_version_written"] == 5).then_some(())
+        });
+    }
+}
+
 fn await_equal_states(cluster: &Cluster) {
     eventually("all nodes have the same state hash", SETTLE, || {
         let [a, b, c] = [0, 1, 2].map(|index| status(&cluster.nodes[index])["state_hash"].clone());
@@ -160,12 +160,12 @@ fn await_equal_states(cluster: &Cluster) {
 
 #[test]
 #[ignore = "needs the released version"]
-fn a_cluster_of_level_2_is_upgraded_and_rolled_back_too() {
+fn a_cluster_of_level_2_is_rolled_back_before_its_last_node() {
     let released = older_format(2);
     let mut cluster = start_released(&released);
     let holder = Holder::connect(&cluster.nodes);
     let ticket = holder.try_hold("renewed").unwrap();
-    upgrade_and_roll_back(&mut cluster, &released, || {
+    upgrade_and_roll_back(&mut cluster, &released, ALL_BUT_ONE, || {
         assert!(holder.renew(&ticket));
         assert_level_3_is_refused(&holder);
     });
@@ -193,25 +193,17 @@ fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_ba
         assert!(
             await_status(&cluster, &reason).contains("level 2, format version 2: not switched")
         );
-        restart_with(&mut cluster.nodes[index], None);
-        transfer(&mut cluster, index);
         assert_level_3_is_refused(&holder);
         clients.check("before the switch");
+        restart_with(&mut cluster.nodes[index], None);
+        transfer(&mut cluster, index);
     }
-    await_status(&cluster, "a rollback is still possible");
-
-    // The leader's setting decides when the window ends.
-    cluster.nodes[0].set_variable("CLUSTER_DOWNGRADE_MINUTES", "0");
-    restart_with(&mut cluster.nodes[0], None);
     let token = eventually("level 3", SETTLE, || {
-        transfer(&mut cluster, 0);
         holder.try_hold_as("freeze", "ops").ok()
     });
     assert!(holder.try_run("job", "1").expect("a leader"));
     clients.check("after the switch");
-    eventually("a follower has switched", SETTLE, || {
-        (status(&cluster.nodes[1])["format_version_written"] == 5).then_some(())
-    });
+    await_format_5(&cluster);
 
     kill_all(&mut cluster);
     let node = &mut cluster.nodes[1];
@@ -233,9 +225,14 @@ fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_ba
 
 #[test]
 #[ignore = "needs the released version"]
-fn a_cluster_of_level_1_is_upgraded_and_rolled_back_too() {
+fn a_cluster_of_level_1_is_rolled_back_before_its_last_node() {
     let released = older_format(1);
-    upgrade_and_roll_back(&mut start_released(&released), &released, || ());
+    upgrade_and_roll_back(
+        &mut start_released(&released),
+        &released,
+        ALL_BUT_ONE,
+        || (),
+    );
 }
 
 fn start_released(released: &Path) -> Cluster {
@@ -256,6 +253,7 @@ fn start_released(released: &Path) -> Cluster {
 fn upgrade_and_roll_back(
     cluster: &mut Cluster,
     released: &Path,
+    count: usize,
     mut after_each_step: impl FnMut(),
 ) {
     let clients = start_clients(cluster);
@@ -263,7 +261,7 @@ fn upgrade_and_roll_back(
 
     let mut grants = vec![grant(cluster, "before")];
     for (binary, step) in [(None, "upgrade"), (Some(released), "rollback")] {
-        for index in 0..cluster.nodes.len() {
+        for index in 0..count {
             restart_with(&mut cluster.nodes[index], binary);
             clients.check(&format!("{step} of node {index}"));
             if index == 0 {
@@ -307,7 +305,7 @@ fn empty_nodes_of_both_builds_form_one_cluster() {
 #[ignore = "needs the released version"]
 fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_connected() {
     let released = older_format(1);
-    let mut cluster = prepare(3, &["--cluster-downgrade-minutes", "0"]);
+    let mut cluster = prepare(3, &[]);
     for node in &mut cluster.nodes {
         node.set_binary(Some(&released));
     }
@@ -453,7 +451,9 @@ fn sticky_calls_are_unsupported_by_a_cluster_of_level_2() {
             .err(),
         client.renew_sticky("k", "me", None).err(),
         client.release_sticky("k", "me", None).err(),
-        client.once("k", client::Once::id("1"), |_| Ok(())).err(),
+        client
+            .once("k", client::Once::id("1").remember(SETTLE), |_| Ok(()))
+            .err(),
     ] {
         assert!(matches!(error, Some(Error::Unsupported)), "{error:?}");
     }
