@@ -158,7 +158,7 @@ class Proxies(unittest.TestCase):
         self.start_proxy(name, block("reference/HTTP.md", "Proxies", index))
         handle = self.leave_the_queue()
         await_that("the caller has left the queue", lambda: self.waiters() == 0)
-        run = self.call(self.proxy, "/v1/once", {"key": "job", "id": "1", "lease": 250, "wait": 30})[1]
+        run = self.call(self.proxy, "/v1/once", {"key": "job", "id": "1", "remember": 250, "lease": 250, "wait": 30})[1]
         finish = {"handle": json.loads(run)["handle"], "ok": True}
 
         # Only the next node can answer for one that is frozen or dead. A proxy takes the nodes in turn.

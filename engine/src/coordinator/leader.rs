@@ -1,4 +1,7 @@
 //! The leader's address, as sessions are told it: by an `L`, and in the refusal of a request.
+//!
+//! A cluster's node serves no session before it has sent that session an `L`. Clients rely on that
+//! to tell it from a single server.
 
 use wire::{Reason, Reply};
 

@@ -215,7 +215,8 @@ mod tests {
         );
         let clean = format!("{a}{b}");
         let withdrawn = section("CERTIFICATE", "Aw==").replace('\n', "\n# ");
-        let utf16 = clean.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let marked = format!("\u{feff}{clean}");
+        let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let latin1 = [&b"subject=M\xfcller\n"[..], clean.as_bytes()].concat();
         let texts = [
             format!("\u{feff}{a}\u{feff}{b}"),

@@ -52,6 +52,27 @@ fn a_node_without_its_peers_is_no_single_server() {
 }
 
 #[test]
+fn a_near_miss_of_a_protection_is_refused_unless_the_real_one_is_set() {
+    for (typed, meant) in [
+        ("TLS_CERT_FILE", "TLS_CERT"),
+        ("AUTH_TOKENFILE", "AUTH_TOKEN_FILE"),
+    ] {
+        for command in [["config", "check"], ["serve", "--port=0"]] {
+            let (code, _, line) = said(&run(&command, &[(typed, "/file")]));
+            let advice = format!("{typed} is not a setting, and {meant} is not set");
+            assert!(code == Some(USAGE) && line.contains(&advice), "{line}");
+        }
+    }
+    let others = [
+        ("AUTH_TOKENFILE", "/of/another/program"),
+        ("SSL_CERT_FILE", "/etc/ssl/cert.pem"),
+        ("TLS_CERT_FILE", ""),
+    ];
+    let (code, _, line) = said(&run(&["config", "check", "--auth-token=x"], &others));
+    assert_eq!(code, Some(0), "{line}");
+}
+
+#[test]
 fn each_value_is_shown_with_its_origin_and_no_secret_is() {
     let environment = [
         ("AUTH_TOKEN", "0123456789abcdef"),

@@ -101,7 +101,7 @@ fn the_command_line_reads_values_as_a_server_does() {
     };
     for arguments in [
         &["acquire", "--output", "JSON", "job"][..],
-        &["locks", "--output", "Table"],
+        &["locks", "--output", "Text"],
     ] {
         let said = run(arguments);
         assert!(said.status.success(), "{said:?}");
@@ -143,11 +143,14 @@ fn a_name_with_an_invisible_character_is_not_acquired_but_can_be_released() {
     for (name, character) in [("\u{feff}job", "U+FEFF"), ("job\t", "U+0009")] {
         for (subcommand, rest) in [
             ("acquire", &[name][..]),
-            ("acquire", &["--holder", name, "job"]),
-            ("lock", &[name, "true"]),
-            ("lock", &["--also", name, "job", "true"]),
-            ("once", &["--per", "1d", name, "true"]),
-            ("once", &["--id", name, "job", "true"]),
+            ("acquire", &["--holder", name, "--lease=1h", "job"]),
+            ("lock", &[name, "--", "true"]),
+            ("lock", &["--also", name, "job", "--", "true"]),
+            ("once", &["--per", "1d", name, "--", "true"]),
+            (
+                "once",
+                &["--id", name, "--remember=1d", "job", "--", "true"],
+            ),
         ] {
             let (code, _, said) = result_of(client(subcommand, &server.address, rest));
             assert!(
@@ -166,7 +169,10 @@ fn a_name_with_an_invisible_character_is_not_acquired_but_can_be_released() {
 #[test]
 fn both_flags_for_json_give_json() {
     let server = Server::single(&[]);
-    assert_eq!(ran("once", &server.address, "--id 1 job true").0, 0);
+    assert_eq!(
+        ran("once", &server.address, "--id 1 --remember 1d job -- true").0,
+        0
+    );
     for flag in ["--json", "--output=json"] {
         for words in [
             "acquire --shared key",

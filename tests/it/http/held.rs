@@ -72,7 +72,10 @@ fn on_a_leader_and_on_a_follower() {
         ));
         // The name comes in a second log entry, which a follower may not have applied yet.
         let refusal = eventually("this node knows the holder's name", SETTLE, || {
-            let refusal = refusal(caller, &json!({"key": key, "holder": "ci-813"}));
+            let refusal = refusal(
+                caller,
+                &json!({"key": key, "holder": "ci-813", "lease": 30}),
+            );
             let is_named = refusal["holders"][0]["holder"].is_string();
             is_named.then_some(refusal)
         });

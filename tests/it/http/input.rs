@@ -160,6 +160,30 @@ fn a_key_with_an_invisible_character_cannot_be_acquired_but_can_be_released() {
 }
 
 #[test]
+fn an_unexpanded_name_cannot_be_acquired_but_can_be_released() {
+    let with = single(&[]);
+    let mut caller = with.caller(0);
+    let sticky = |key, holder| json!({"key": key, "holder": holder, "lease": 60});
+    for (route, body, says) in [
+        ("acquire", json!({"key": "deploy/$STAGE"}), "not expanded"),
+        ("acquire", json!({"key": "\"deploy\""}), "in quotes"),
+        ("acquire", sticky("k", "$(POD_NAME)"), "`holder` is invalid"),
+        ("once", json!({"key": "{{job}}", "per": 60}), "not expanded"),
+    ] {
+        let detail = problem(caller.post(route, body), 400, "bad_request");
+        assert!(detail.contains(says), "{detail}");
+    }
+    for meant in ["{user}:42", "Outer$Inner", "HOST$", "\"public\".\"users\""] {
+        ok(caller.post("acquire", sticky(meant, meant)));
+    }
+    let holder = Holder::connect(std::slice::from_ref(&with.servers));
+    holder.try_hold_as("${K}", "$ME").expect("the key is free");
+    for route in ["renew", "release"] {
+        ok(caller.post(route, json!({"key": "${K}", "holder": "$ME"})));
+    }
+}
+
+#[test]
 fn wrong_paths_methods_and_sizes_are_refused() {
     let with = single(&[]);
     problem(with.caller(0).get("/v1/locks"), 404, "not_found");

@@ -1,17 +1,17 @@
 //! Running a job once.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
 use super::{Caller, await_waiters, cluster, ok, problem, single, waiting};
 use crate::harness::http::{Answer, get};
-use crate::harness::{SETTLE, eventually};
+use crate::harness::{SETTLE, Server, eventually};
 
 /// Returns the body for run 1 of `key`, with `more` fields.
 fn job(key: &str, more: Value) -> Value {
     let mut body = waiting(key);
-    body["id"] = json!("1");
+    (body["id"], body["remember"]) = (json!("1"), json!("1d"));
     for (name, value) in more.as_object().expect("fields") {
         body[name] = value.clone();
     }
@@ -55,7 +55,7 @@ fn attempts_are_counted_and_each_end_is_logged_with_its_outcome() {
         let skip = json!({"id": "1", "record": record, "due_unix_ms": null, "durable": false});
         assert_eq!(ok(caller.post("once", &body)), skip);
         logs("skipped");
-        let next = ok(caller.post("once", json!({"key": key, "id": "2"})));
+        let next = ok(caller.post("once", job(key, json!({"id": "2"}))));
         assert_eq!(
             next["last_success"],
             json!((recorded == "ok").then_some("1"))
@@ -90,6 +90,28 @@ fn a_handle_and_a_waiter_outlast_the_leader_and_a_finish_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "heavy: waits for the length of a lease"]
+fn a_finish_after_an_outage_that_outlasts_the_lease_is_recorded() {
+    const LEASE_SECONDS: u64 = 8;
+    let (mut with, leader, [follower, _]) = cluster();
+    let body = job("k", json!({"lease": LEASE_SECONDS}));
+    let run = ok(with.caller(leader).post("once", &body));
+    with.servers.nodes.iter_mut().for_each(Server::kill);
+    let lease_end = Instant::now() + Duration::from_secs(LEASE_SECONDS);
+    with.servers.nodes[follower].start();
+    let mut caller = with.caller(follower);
+    while Instant::now() < lease_end {
+        problem(finish(&mut caller, &run, true, false), 503, "no_leader");
+    }
+    with.servers.nodes[leader].start();
+    let finished = eventually("a leader answers", SETTLE, || {
+        Some(finish(&mut caller, &run, true, false)).filter(|answer| answer.status != 503)
+    });
+    assert_eq!(ok(finished)["outcome"], "ok");
+    assert_eq!(ok(caller.post("once", &body))["record"]["outcome"], "ok");
+}
+
+#[test]
 fn a_lost_handle_is_taken_over_unless_the_record_could_have_expired() {
     let with = single(&[]);
     let mut caller = with.caller(0);
@@ -114,7 +136,7 @@ fn a_lost_handle_is_taken_over_unless_the_record_could_have_expired() {
 fn an_early_request_sleeps_until_its_period_and_its_lease_counts_from_its_arrival() {
     let (with, _, [follower, _]) = cluster();
     let mut caller = with.caller(follower);
-    ok(caller.post("once", json!({"key": "warm-up", "id": "1", "wait": 30})));
+    ok(caller.post("once", job("warm-up", json!({}))));
     // A period of months with a boundary in three to four seconds, or the next second that has one.
     let now = || UNIX_EPOCH.elapsed().unwrap();
     let (start, period, sent) = eventually("a boundary is near", SETTLE, || {
@@ -152,7 +174,22 @@ fn a_follower_names_runs_by_period_and_schedule_and_refuses_invalid_fields() {
     assert!(run["id"].as_str().unwrap().ends_with("T15:00Z"), "{run}");
     for (mut body, says) in [
         (json!({}), "one of `id`"),
-        (json!({"id": "a@b"}), "'@'"),
+        (json!({"id": "v42"}), "`id` needs `remember`"),
+        (json!({"id": "a@b", "remember": 5}), "'@'"),
+        (json!({"id": "$(RELEASE)", "remember": 5}), "not expanded"),
+        (json!({"id": "1", "remember": "5M"}), "write 5m or 5months"),
+        (
+            json!({"id": "1", "remember": format!("{}s 1000ms", u64::MAX)}),
+            "`remember` must be",
+        ),
+        (
+            json!({"schedule": "@daily", "tz": "EST"}),
+            "America/New_York",
+        ),
+        (
+            json!({"schedule": "@daily", "tz": "mst"}),
+            "America/Phoenix",
+        ),
         (json!({"id": "1", "per": 5}), "`per` cannot"),
         (json!({"id": "1", "grace": 5}), "`grace` cannot"),
         (json!({"id": "1", "max_attempts": 0}), "1 to 1000"),
@@ -167,6 +204,10 @@ fn a_follower_names_runs_by_period_and_schedule_and_refuses_invalid_fields() {
         body["key"] = json!("k");
         let detail = problem(caller.post("once", &body), 400, "bad_request");
         assert!(detail.contains(says), "{body}: {detail}");
+    }
+    for (key, tz) in [("c", "America/New_York"), ("d", "Etc/GMT+5")] {
+        let body = json!({"key": key, "schedule": "@daily", "tz": tz, "remember": "5months"});
+        ok(caller.post("once", body));
     }
     let lock = caller.hold("k");
     for (grant, is_ok, says) in [
@@ -224,7 +265,7 @@ fn no_optional_field_of_a_finish_costs_the_run_its_record() {
     .into_iter()
     .enumerate()
     {
-        let begin = json!({"key": "job", "id": id.to_string()});
+        let begin = job("job", json!({"id": id.to_string()}));
         let handle = ok(caller.post("once", &begin))["handle"].take();
         ok(caller.post(
             "finish",

@@ -78,7 +78,10 @@ fn a_missing_right_is_named() {
     let mut caller = with.caller(0).with_token(token);
     let urgent = caller.post("acquire", json!({"key": "k", "urgent": true}));
     assert!(problem(urgent, 403, "forbidden").contains("right `urgent`"));
-    let run = caller.post("once", json!({"key": "k", "id": "1", "lease": 250}));
+    let run = caller.post(
+        "once",
+        json!({"key": "k", "id": "1", "remember": "1d", "lease": 250}),
+    );
     assert!(problem(run, 403, "forbidden").contains("right `sticky`"));
     // The refused run has left the key free.
     caller.hold("k");
@@ -127,10 +130,10 @@ fn the_relay_works_in_both_directions_beside_an_older_format() {
         await_waiters(&with.servers.nodes[leader], 1);
         for (route, body) in [
             ("acquire", json!({"key": key, "urgent": true})),
-            ("once", json!({"key": key, "id": "1"})),
+            ("once", json!({"key": key, "per": "1d"})),
         ] {
             let detail = problem(with.caller(new).post(route, body), 501, "not_upgraded");
-            assert!(detail.contains("format version 4"), "{detail}");
+            assert!(detail.contains("runs an older release"), "{detail}");
         }
         await_waiters(&with.servers.nodes[leader], 1);
     }

@@ -66,7 +66,8 @@ fn a_name_acquires_again_renews_and_releases(api: &str, _: &Server, key: &str) {
         ok(caller.get(&format!("/v1/holders?key={key}")))["holders"],
         json!([{"token": grant["token"], "label": "a freeze", "slot": 0}])
     );
-    problem(caller.post("acquire", named(key, "other")), 409, "held");
+    let other = json!({"key": key, "holder": "other", "lease": 30});
+    problem(caller.post("acquire", other), 409, "held");
     problem(caller.post("renew", named(key, "other")), 410, "ended");
     problem(caller.post("release", named(key, "other")), 410, "ended");
     let release = |token: u64| json!({"key": key, "holder": "me", "token": token.to_string()});
@@ -311,6 +312,7 @@ fn invalid_fields_are_named() {
         let body = json!({"handle": handle, "lease": lease});
         refuses("renew", body, "`holder`");
     }
+    refuses("acquire", named("k", "freeze"), "`holder` needs `lease`");
     refuses("renew", json!({"key": "k"}), "`holder` is required");
     refuses("release", json!({"holder": "me"}), "`key` is required");
     for (route, field, value, says) in [
@@ -323,6 +325,9 @@ fn invalid_fields_are_named() {
         ("release", "token", json!("0"), "`token` is invalid"),
     ] {
         let mut body = named("k", "me");
+        if route == "acquire" {
+            body["lease"] = json!(30);
+        }
         body[field] = value;
         refuses(route, body, says);
     }
@@ -352,9 +357,13 @@ fn beside_an_older_format_a_holder_is_refused_and_other_requests_keep_their_plac
     waiter.send("acquire", waiting("k"));
     await_waiters(&with.servers.nodes[leader], 1);
     for route in ["acquire", "renew", "release"] {
-        let answer = with.caller(upgraded).post(route, named("free", "me"));
+        let mut body = named("free", "me");
+        if route == "acquire" {
+            body["lease"] = json!(30);
+        }
+        let answer = with.caller(upgraded).post(route, body);
         let detail = problem(answer, 501, "not_upgraded");
-        assert!(detail.contains("format version 3"), "{detail}");
+        assert!(detail.contains("runs an older release"), "{detail}");
     }
     await_waiters(&with.servers.nodes[leader], 1);
 }

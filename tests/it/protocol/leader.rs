@@ -87,6 +87,24 @@ fn a_change_of_leader_is_pushed_and_a_refused_session_stays_refused() {
 }
 
 #[test]
+fn a_node_announces_itself_before_its_first_grant_or_timeout() {
+    let mut cluster = Cluster::prepare(gate::shared(), 3, &[]);
+    // The first of these sessions opens while no leader is known.
+    let mut early = Vec::from_iter((0..3).map(|index| {
+        cluster.nodes[index].start();
+        cluster.session(index)
+    }));
+    let leader = cluster.settle();
+    let sessions = [early.swap_remove(leader), cluster.session(leader)];
+    let replies = [Frame::granted(1, 1, "k"), Frame::wait_over(1, "k")];
+    for (mut session, reply) in sessions.into_iter().zip(replies) {
+        session.send(acquire("k", 0, 250, 1));
+        assert!(matches!(session.frame(), Frame::Leads(_)));
+        assert_eq!(session.reply(), reply);
+    }
+}
+
+#[test]
 fn a_single_server_never_speaks_of_leaders() {
     let server = Server::single(&[]);
     let mut raw = Raw::connect(&server.address);
@@ -125,7 +143,6 @@ fn addresses_are_announced_byte_for_byte() {
     let node = &mut cluster.nodes[0];
     let port = node.address.rsplit(':').next().expect("a port").to_owned();
     let written = format!("LocalHost:{port}");
-    node.set_flag("--cluster-bootstrap", "auto");
     node.set_flag("--cluster-self", &written);
     node.set_flag(
         "--cluster-peers",

@@ -1,6 +1,10 @@
 //! Section 12 in bytes. The coordinator's scripts have the rules of each attribute.
 
-use crate::harness::claims::{Claiming, Reply, Session, begin_run, renew, with, withdraw};
+use std::time::UNIX_EPOCH;
+
+use crate::harness::claims::{
+    Claiming, Reply, Session, begin_run, renew, run_step, with, withdraw,
+};
 use crate::harness::metrics::Page;
 use crate::harness::{Cluster, SETTLE, Server, eventually};
 
@@ -128,5 +132,36 @@ fn the_schedules_of_a_closed_session_are_not_evaluated() {
     for _ in 0..1_024 {
         let (reply, named) = ask(&mut session, Vec::new());
         assert!(named.starts_with("id "), "{:?}", reply.fields);
+    }
+}
+
+#[test]
+fn a_slow_clock_may_begin_only_a_run_after_the_last_success() {
+    let mut cluster = Cluster::start_with(1, &[]);
+    let mut session = Session::over(cluster.leader_session());
+    let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
+    // How many seconds the tick and the caller's clock are behind, and whether the run begins.
+    for (claim, (tick, clock, begins)) in (1..).zip([
+        (600, 0, true),
+        (1200, 1200, false),
+        (1200, 0, true),
+        (300, 300, true),
+    ]) {
+        let token = session.hold(Claiming::new("job", claim));
+        let (tick, next, clock) = (now - tick, now - tick + 60, now - clock);
+        let step = |step| run_step(step, 60, &format!("job {tick}"), claim, token);
+        let times = format!("due {next}|tick {tick}|next {next}|now {clock}");
+        let (reply, attributes) = ask(&mut session, with(&times, step(1)));
+        if begins {
+            assert!(attributes.starts_with("attempt 1"), "{attributes}");
+            assert_eq!(
+                ask(&mut session, with("outcome ok", step(3))).0.op,
+                reply.op
+            );
+        } else {
+            let refusal = "cause slow_clock|message this host's clock is 20 minutes behind";
+            assert!(attributes.starts_with(refusal), "{attributes}");
+            assert_eq!(session.ask(withdraw("job", claim, token)).op, 'd');
+        }
     }
 }

@@ -44,6 +44,45 @@ fn a_file_with_a_secret_is_refused_if_all_users_can_get_at_it() {
 }
 
 #[test]
+fn a_placeholder_is_refused_as_any_secret_beyond_loopback() {
+    let (_file, path) = secret_file("");
+    let (_other, other) = secret_file(SECRET);
+    let token = format!("--auth-token-file={other}");
+    // The setting of the secret, and what exposes it.
+    let cases: [(&str, &[&str]); 6] = [
+        ("auth-token", &["--bind=0.0.0.0"]),
+        ("auth-token", &["--http-bind=0.0.0.0:3"]),
+        ("admin-token", &["--admin-bind=0.0.0.0:2"]),
+        ("cluster-secret", &["--peer-bind=0.0.0.0", &token]),
+        ("identities", &["--bind=0.0.0.0"]),
+        ("identities", &["--admin-bind=0.0.0.0:2"]),
+    ];
+    for (secret, fault) in [
+        ("replace-with-a-random-token-1", Some("an example")),
+        ("${CLUSTER_SECRET}", Some("not expanded")),
+        ("k3J9x${qT7&vLm2Rb8", None),
+    ] {
+        for (setting, exposure) in cases {
+            let identity = "[[identity]]\nname = 'a'\nprefixes = ['']\nrights = []";
+            let identities = format!("{identity}\ntokens = ['{secret}']");
+            let is_identities = setting == "identities";
+            fs::write(&path, if is_identities { &identities } else { secret }).unwrap();
+            let flag = format!("--{setting}-file={path}");
+            let mut local = vec![&*flag];
+            local.extend(NODE[..3].iter().filter(|_| setting == "cluster-secret"));
+            assert!(!check(&local).unwrap().contains("warning"), "{flag}");
+            match (check(&[&local[..], exposure].concat()), fault) {
+                (Err(line), Some(fault)) => {
+                    assert!(line.contains(fault) && !line.contains(secret), "{line}");
+                }
+                (Ok(_), None) => {}
+                (checked, _) => panic!("{secret} in {flag} {exposure:?}: {checked:?}"),
+            }
+        }
+    }
+}
+
+#[test]
 fn a_secret_in_a_flag_gets_a_warning_that_says_why() {
     for flag in ["--auth-token", "--admin-token", "--cluster-secret"] {
         let said = check(&[&NODE[..], &[flag, SECRET]].concat()).unwrap();

@@ -32,7 +32,7 @@ fn a_comment_or_a_blank_line_is_never_a_token() {
     for (content, token) in [
         (format!("{COMMENT}\n   \nsecond\nfirst\n"), "second"),
         (
-            format!("{COMMENT}\n#k3J9x!qT7&vLm2Rb8\n"),
+            format!("{COMMENT}\n'#k3J9x!qT7&vLm2Rb8'\n"),
             "#k3J9x!qT7&vLm2Rb8",
         ),
         // This file is refused, so the token before it stays.
@@ -75,8 +75,24 @@ fn the_token_is_the_one_that_its_file_or_variable_shows() {
             &format!("{token}\n")
         ));
     }
-    assert!(
-        is_valid(&server, "three ")[0],
-        "a client that trims nothing"
-    );
+    assert!(!is_valid(&server, "three ")[0], "an untrimmed spelling");
+}
+
+#[test]
+fn config_check_reports_a_file_that_would_need_a_guess() {
+    let (_file, path) = secret_file("");
+    for (content, cure) in [
+        (&b"\x9c\x01\xff\x85raw bytes of a secret"[..], "raw bytes"),
+        (b"t\0o\0k\0e\0n\0\n\0", "save the file as UTF-8"),
+        (b"#k3J9x!qT7&vLm2Rb8\n", "a secret in quotes"),
+        (b"token # the new one\n", "a comment on its own line"),
+        (b"```\ntoken\n```\n", "fence of a code block"),
+    ] {
+        fs::write(&path, content).unwrap();
+        for secret in ["auth-token", "admin-token", "cluster-secret"] {
+            let flag = format!("--{secret}-file={path}");
+            let line = check(&[&NODE[..], &[&flag]].concat()).unwrap_err();
+            assert!(line.contains("line 1") && line.contains(cure), "{line}");
+        }
+    }
 }

@@ -28,6 +28,7 @@ struct Session {
     node: usize,
     input: Input,
     refused: bool,
+    knows_leader: bool,
     /// Refusals of requests that can't be told apart.
     refusals: usize,
 }
@@ -78,6 +79,7 @@ impl Observer {
             node,
             input: Input::Open,
             refused: false,
+            knows_leader: false,
             refusals: 0,
         };
         self.sessions.insert(id, session);
@@ -269,9 +271,14 @@ impl Observer {
 
     fn observe_reply(&mut self, world: &World, id: SessionId, sent: &Envelope<Reply>, lost: bool) {
         let reply = &sent.message;
-        let session = self.sessions.get(&id);
+        let session = self.sessions.get_mut(&id);
         let session = session.unwrap_or_else(|| panic!("{reply:?} to {id:?}, which is gone"));
         assert_eq!(session.node, world.here);
+        session.knows_leader |= matches!(reply, Reply::Leader(_));
+        if let Reply::Granted { .. } | Reply::Claimed { .. } | Reply::TimedOut { .. } = reply {
+            // Clients would take this node for a single server.
+            assert!(session.knows_leader, "{reply:?} before any L");
+        }
         let (owner, key) = match reply {
             Reply::Leader(_) => return assert_eq!(session.input, Input::Open),
             Reply::Moved(_) | Reply::Error(Reason::NoLeader | Reason::NotActive) => {
