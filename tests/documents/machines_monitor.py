@@ -31,6 +31,7 @@ class Monitor(unittest.TestCase):
             self.first.run(f"echo {setting} | tee --append ticketing-cluster/nodes/*/ticketing.env")
         for node in self.nodes:
             self.install_folder(node)
+        await_that("the cluster forms", lambda: self.first.succeeds("sudo ticketing bootstrap"), pause=0.5)
         self.first.run(". ticketing-cluster/clients/env.sh; ticketing once --per 1d --wait 2m backup -- true")
         self.first.copy("ticketing-cluster/operator", self.host)
         self.host.run(INSTALL)
