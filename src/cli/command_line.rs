@@ -12,7 +12,6 @@ use super::exit::EXIT_USAGE;
 #[cfg(target_os = "linux")]
 use super::locks::lock::{launch, supervisor};
 use super::locks::{acquire, history, inspect, jobs, list, lock, once, release, renew, watch};
-use super::slips::lookup;
 use super::tools::{bench, conformance, reference};
 use super::{doubtful_values, help, signals, slips};
 use crate::VERSION;
@@ -95,9 +94,6 @@ enum Internal {
     /// Becomes the command of a `lock`
     #[command(name = launch::NAME)]
     Launch(launch::LaunchArgs),
-    /// Looks a file up for the checks of a `lock` or `once`
-    #[command(name = lookup::NAME)]
-    Lookup(lookup::LookupArgs),
 }
 
 /// Parses the command line and runs one subcommand; returns the exit code. After Ctrl-C on a
@@ -118,12 +114,11 @@ pub fn run() -> u8 {
 fn parse_and_dispatch() -> Result<(), CliError> {
     #[cfg(target_os = "linux")]
     if let Some(name) = std::env::args_os().nth(1)
-        && (name == supervisor::NAME || name == launch::NAME || name == lookup::NAME)
+        && (name == supervisor::NAME || name == launch::NAME)
     {
         return match Internal::try_parse() {
             Ok(Internal::Supervisor(args)) => supervisor::run(&args),
             Ok(Internal::Launch(args)) => launch::run(&args),
-            Ok(Internal::Lookup(args)) => lookup::run(&args),
             Err(error) => refuse(&error),
         };
     }
@@ -135,16 +130,12 @@ fn parse_and_dispatch() -> Result<(), CliError> {
     match parsed.and_then(|matches| Ok((CommandLine::from_arg_matches(&matches)?, matches))) {
         Ok((line, matches)) => {
             doubtful_values::warn(&program, &matches);
-            let findings = slips::examine(&program, &words, &lookup::ThisHost);
-            for warning in findings.warnings {
-                complain!("warning: {warning}");
-            }
-            match findings.refusal {
+            match slips::refusal(&program, &words, &matches) {
                 Some(refusal) => Err(CliError::usage(refusal)),
                 None => dispatch(line.command),
             }
         }
-        Err(error) => match slips::misplaced_help(&program, &words) {
+        Err(error) => match slips::misplaced_help(&words) {
             Some(refusal) if error.kind() == ErrorKind::DisplayHelp => {
                 Err(CliError::usage(refusal))
             }
@@ -341,11 +332,9 @@ mod tests {
                     _ => vec![part],
                 });
                 let words = Vec::from_iter(words.map(OsString::from));
-                if let Err(error) = CommandLine::try_parse_from(&words) {
-                    panic!("{line}: {error}");
-                }
-                let findings = slips::examine(&program, &words, &slips::host::FileSystem);
-                assert_eq!(findings, slips::Findings::default(), "{line}");
+                let matches = definition().try_get_matches_from(&words);
+                let matches = matches.unwrap_or_else(|error| panic!("{line}: {error}"));
+                assert_eq!(slips::refusal(&program, &words, &matches), None, "{line}");
             }
             commands.extend(command.get_subcommands());
         }
@@ -358,7 +347,7 @@ mod tests {
             "the following required arguments were not provided: <COMMAND>..."
         );
         assert_eq!(
-            said(&["lock", "--kill-after", "soon", "job", "true"]),
+            said(&["lock", "--kill-after", "soon", "job", "--", "true"]),
             "invalid value 'soon' for '--kill-after <DURATION>': expected seconds, or a duration \
              such as 30s, 2m or 1h"
         );

@@ -14,7 +14,6 @@ mod job_mails;
 mod job_order;
 mod lease_end;
 mod lock;
-mod lookups;
 mod messages;
 mod names;
 mod once;

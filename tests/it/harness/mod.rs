@@ -5,7 +5,6 @@ pub(crate) mod claims;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod container;
-pub(crate) mod dead_mount;
 pub(crate) mod gate;
 pub(crate) mod holder;
 pub(crate) mod http;

@@ -10,7 +10,7 @@
 //! A command may itself exit with 126 or 127. So this process tells the supervisor whether it has
 //! become the command: `true` before the `exec`, and `false` if that returns.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -40,7 +40,7 @@ pub(in crate::cli::locks) struct CommandArgs {
     #[arg(short = 'c', long = "command", value_name = "LINE", conflicts_with = "command",
           value_parser = OsStringValueParser::new().try_map(check_line))]
     line: Option<OsString>,
-    /// Command to run; TICKETING_KEY, TICKETING_TOKEN, TICKETING_SLOT, TICKETING_KEYS,
+    /// Command to run, after `--`; TICKETING_KEY, TICKETING_TOKEN, TICKETING_SLOT, TICKETING_KEYS,
     /// TICKETING_TOKENS, TICKETING_SLOTS and TICKETING_LEASE_SECONDS are set for it
     #[arg(
         required_unless_present = "line",
@@ -51,11 +51,6 @@ pub(in crate::cli::locks) struct CommandArgs {
 }
 
 impl CommandArgs {
-    /// Returns the command's first word, unless a line takes its place.
-    pub(in crate::cli::locks) fn program(&self) -> Option<&OsStr> {
-        self.command.first().map(OsString::as_os_str)
-    }
-
     /// Returns the program and its arguments.
     pub(super) fn words(&self) -> Vec<OsString> {
         match &self.line {

@@ -6,13 +6,18 @@
 //!
 //! This needs no time limit, because it touches only what the failed `exec` has just read.
 
+use std::env;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::cli::slips::host::program_paths;
+/// Where `execvp` searches if `PATH` is unset.
+const DEFAULT_PATH: &str = match cfg!(target_env = "musl") {
+    true => "/usr/local/bin:/bin:/usr/bin",
+    false => "/bin:/usr/bin",
+};
 
 /// How much of a script Linux reads to find its interpreter.
 const HEAD_BYTES_MAX: u64 = 256;
@@ -33,6 +38,17 @@ pub(super) fn hint(program: &OsStr) -> Option<String> {
         // For example, a binary for glibc on Alpine.
         _ => "The file exists, but an interpreter or loader that it needs does not".to_owned(),
     })
+}
+
+/// Returns the paths that the `exec` has tried for `word`, in order.
+fn program_paths(word: &OsStr) -> Vec<PathBuf> {
+    if word.as_bytes().contains(&b'/') {
+        return vec![word.into()];
+    }
+    let path = env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into());
+    // An empty entry gives a relative path, and so means the working directory.
+    let directories = env::split_paths(&path);
+    directories.map(|directory| directory.join(word)).collect()
 }
 
 /// Returns the first word after `#!`.

@@ -44,7 +44,6 @@ use crate::cli::exit::{
 };
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
-use crate::cli::slips;
 use crate::schedule::NamedRun;
 
 /// A command that dies of one of these was asked to stop. A service manager signals all processes
@@ -246,7 +245,6 @@ async fn run_or_skip(
         }
         begun.decision
     });
-    let is_skipped = matches!(decision, Ok(RunDecision::Skip { .. }));
     let has_succeeded = |record: &Label| RunOutcome::of_label(record.as_str()) == RunOutcome::Ok;
     let mut result = match decision {
         Ok(RunDecision::Work) => {
@@ -281,14 +279,6 @@ async fn run_or_skip(
     }
     // If the release fails, the lease ends the grant.
     let _ = ticket.release().await;
-    // After the release, so that a slow file system keeps no other host waiting.
-    if is_skipped
-        && !request.is_quiet()
-        && let Some(program) = args.command.program()
-        && let Some(warning) = slips::skipped_program(program, &slips::lookup::ThisHost)
-    {
-        complain!("warning: {record:?} is skipped, but {warning}");
-    }
     result
 }
 

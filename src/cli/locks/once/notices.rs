@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::RunOutcome;
 
 use crate::cli::error::CliError;
-use crate::cli::output::is_watched;
+use crate::cli::output::{is_watched, shell_word};
 
 /// Explains the sleep of an early call, if a person is watching.
 pub(super) fn early(record: &str, early: Duration, is_quiet: bool) {
@@ -65,12 +65,4 @@ fn how_to_repeat(key: &str, id: &str) -> String {
     let before_key = if key.starts_with('-') { " -- " } else { " " };
     let (key, id) = (shell_word(key), shell_word(id));
     format!("To run it again, first: ticketing once --forget --id{before_id}{id}{before_key}{key}")
-}
-
-/// Quotes `text` if a shell would interpret it.
-fn shell_word(text: &str) -> String {
-    if (text.chars()).all(|it| it.is_ascii_alphanumeric() || "-_./:@".contains(it)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
