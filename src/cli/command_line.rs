@@ -254,7 +254,7 @@ mod tests {
             let (Some(output), Some(_)) = (flag("output"), flag("json")) else {
                 panic!("`{command}` must flatten `FormatArgs`");
             };
-            for format in ["json", "text", "table"] {
+            for format in ["json", "text"] {
                 assert!(accepts(output, format), "{command} --output {format}");
             }
         }

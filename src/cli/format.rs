@@ -13,7 +13,7 @@ pub(super) trait Format: ValueEnum + Copy + Send + Sync + 'static {
 pub(super) enum OutputFormat {
     /// Text or a table, for people
     #[default]
-    #[value(name = "text", alias = "table")]
+    #[value(name = "text")]
     Table,
     /// JSON, for programs
     Json,

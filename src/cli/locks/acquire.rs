@@ -30,7 +30,6 @@ use crate::escape;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum GrantFormat {
     /// One name and value per line
-    #[value(alias = "table")]
     Text,
     /// One JSON object
     Json,
@@ -56,7 +55,7 @@ pub struct AcquireArgs {
     request: LockRequestArgs,
     /// Hold the lock under this name, such as a host or a pipeline run, for up to 366 days or
     /// without an end. Repeating the command returns the same token. A name is not a secret
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["claim_file", "no_retry", "once"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["claim_file", "no_retry"])]
     holder: Option<HolderName>,
     #[command(flatten)]
     format: FormatArgs<GrantFormat>,

@@ -1,7 +1,6 @@
 //! The file in which `acquire` leaves the secret that `renew` and `release` need.
 //!
-//! Its first line is the claim in 32 hexadecimal digits, and its second the grant's lease. Earlier
-//! releases write the claim alone.
+//! Its first line is the claim in 32 hexadecimal digits, and its second the grant's lease.
 //!
 //! It is a file because every user of the machine sees command lines, and output ends up in logs.
 
@@ -17,18 +16,13 @@ use wire::Lease;
 use crate::cli::error::CliError;
 use crate::input::text;
 
-/// The length of the first line. Earlier releases read this much and accept only blanks after the
-/// claim, so the line is padded to keep the file readable for them.
-const CLAIM_LINE_BYTES: usize = 256;
-
 /// More than both lines have.
 const FILE_BYTES_MAX: u64 = 512;
 
 /// The content of a claim file.
 pub(super) struct SavedClaim {
     pub(super) claim: Claim,
-    /// `None` in the file of an earlier release.
-    pub(super) lease_seconds: Option<u8>,
+    pub(super) lease_seconds: u8,
 }
 
 /// A file that is ready to take a claim.
@@ -59,8 +53,7 @@ impl ClaimFile {
             self.0.set_len(0)?;
         }
         let digits = format!("{:032x}", u128::from_be_bytes(claim.to_bytes()));
-        let (width, seconds) = (CLAIM_LINE_BYTES - 1, lease.as_secs());
-        let lines = format!("{digits:width$}\nlease-seconds {seconds}\n");
+        let lines = format!("{digits}\nlease-seconds {}\n", lease.as_secs());
         self.0.write_all(lines.as_bytes())
     }
 }
@@ -79,14 +72,10 @@ pub(super) fn read(path: &Path) -> Result<SavedClaim, CliError> {
 
 fn parse(content: &str) -> Option<SavedClaim> {
     let words: Vec<_> = text::trim(content).split_whitespace().collect();
-    let (digits, lease_seconds) = match words[..] {
-        [digits] => (digits, None),
-        [digits, "lease-seconds", seconds] => {
-            let lease = Lease::from_seconds(seconds.parse().ok()?).ok()?;
-            (digits, Some(lease.seconds()))
-        }
-        _ => return None,
+    let [digits, "lease-seconds", seconds] = words[..] else {
+        return None;
     };
+    let lease_seconds = Lease::from_seconds(seconds.parse().ok()?).ok()?.seconds();
     let number = u128::from_str_radix(digits, 16).ok();
     let number = number.filter(|_| digits.len() == 32)?;
     Some(SavedClaim {

@@ -158,8 +158,7 @@ fn show_holders(
     during: &RangeInclusive<u64>,
     output: OutputFormat,
 ) -> Result<(), CliError> {
-    let too_old = || CliError::unavailable("--at needs a node of version 0.3.0 or later");
-    let is_certain = history.certain.ok_or_else(too_old)?;
+    let is_certain = history.certain == Some(true);
     let range = format!(
         "between {} and {}",
         time(*during.start()),

@@ -6,7 +6,7 @@ use clap::Args;
 use serde::Serialize;
 use wire::HOLDERS_MAX;
 
-use super::list::{holder, identity, lease_and_left, list, warn_unless_leader};
+use super::list::{holder, lease_and_left, list, warn_unless_leader};
 use crate::admin::{LOCKS_MAX, ListedLock, ListedSticky, ListedTerms};
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::answering_nodes::{AnsweringNode, AnsweringNodes};
@@ -68,7 +68,7 @@ impl<'a> From<&'a ListedLock> for InspectedHolder<'a> {
     fn from(lock: &'a ListedLock) -> Self {
         Self {
             token: lock.token,
-            identity: identity(lock),
+            identity: lock.identity.as_deref(),
             address: lock.holder.as_ref().map(|holder| holder.address),
             terms: &lock.terms,
             lease_seconds: lock.lease_seconds,

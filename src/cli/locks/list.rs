@@ -74,16 +74,10 @@ pub(super) async fn list(
     locks.map_err(|error| CliError::unavailable(error).context(&node.admin))
 }
 
-/// Returns the holder's identity, which older servers report only together with its address.
-pub(super) fn identity(lock: &ListedLock) -> Option<&str> {
-    let with_address = lock.holder.as_ref().map(|holder| &*holder.identity);
-    lock.identity.as_deref().or(with_address)
-}
-
 /// Returns the holder's identity and address, as far as they are known.
 pub(super) fn holder(lock: &ListedLock) -> Option<String> {
     let with_address = lock.holder.as_ref().map(ToString::to_string);
-    with_address.or_else(|| Some(identity(lock)?.escape_debug().to_string()))
+    with_address.or_else(|| Some(lock.identity.as_ref()?.escape_debug().to_string()))
 }
 
 /// Returns the lease and what is left of it, or `None` if the grant has no end.

@@ -58,9 +58,6 @@ pub(super) struct LockRequestArgs {
     /// and with 75 if the server is busy
     #[arg(long)]
     no_retry: bool,
-    /// Deprecated name of --no-retry. To run a job only once, use `ticketing once`
-    #[arg(long, hide_short_help = true)]
-    once: bool,
 }
 
 /// The flags that `once` has as well.
@@ -90,12 +87,11 @@ impl LockRequestArgs {
             permits: None,
             urgent: false,
             no_retry: false,
-            once: false,
         }
     }
 
     fn retries(&self) -> bool {
-        !(self.no_retry || self.once)
+        !self.no_retry
     }
 
     /// Returns true if only errors are to be printed.
@@ -193,12 +189,6 @@ pub(super) struct LockRequest<'a> {
 impl LockRequest<'_> {
     /// Waits for the locks. Without them, leaves nothing queued. A signal ends the wait.
     pub(super) async fn acquire(&self, signals: &mut Signals) -> Result<TicketSet, CliError> {
-        if self.flags.once && is_watched() {
-            complain!(
-                "warning: --once is now called --no-retry. It does not keep a job from running \
-                 again: `ticketing once` does"
-            );
-        }
         if !self.flags.retries() && self.flags.wait > Duration::from_secs(u8::MAX.into()) {
             return Err(CliError::usage(
                 "--wait must be 0 to 255 seconds with --no-retry: a longer wait needs retries",

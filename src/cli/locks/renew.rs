@@ -90,7 +90,7 @@ async fn renew(args: &RenewArgs, file: &Path, token: Token) -> Result<(), CliErr
     args.lease.map(check_short_lease).transpose()?;
     let saved = claim_file::read(file)?;
     let (client, key) = (args.connect.client()?, &args.key);
-    let own = saved.lease_seconds.unwrap_or(0).max(LEASE_SECONDS_DEFAULT);
+    let own = saved.lease_seconds.max(LEASE_SECONDS_DEFAULT);
     let lease = args.lease.unwrap_or(Duration::from_secs(own.into()));
     match client.renew(key, token, saved.claim, lease).await {
         Ok(left) => Ok(print_grant(

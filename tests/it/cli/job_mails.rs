@@ -48,7 +48,7 @@ fn a_record_is_not_counted_as_a_held_lock() {
     let server = Server::single(&[]);
     assert_eq!(ran("once", &server.address, "--id 7 job true").0, 0);
     assert_eq!(ran("acquire", &server.address, "--lease 250 key").0, 0);
-    for (output, expected) in [("table", "locks held 1,"), ("json", r#""active_keys": 2"#)] {
+    for (output, expected) in [("text", "locks held 1,"), ("json", r#""active_keys": 2"#)] {
         let mut command = binary();
         command.args([
             "status",

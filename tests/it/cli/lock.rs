@@ -101,7 +101,7 @@ fn exit_codes_tell_what_happened() {
     for wrong in [
         &["--lease", "0", "job", "--", "true"][..],
         &["--lease", "251", "job", "--", "true"],
-        &["--once", "--wait", "256", "job", "--", "true"],
+        &["--no-retry", "--wait", "256", "job", "--", "true"],
         &["a b", "--", "true"],
         &["", "--", "true"],
         &["job"],

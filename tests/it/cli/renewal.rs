@@ -213,12 +213,6 @@ fn a_renewal_without_a_lease_keeps_that_of_the_grant() {
     assert_eq!(lease_after("acquire", &["--lease", "240", "long"]), 240);
     assert_eq!(lease_after("renew", &["long", "1"]), 240);
     assert_eq!(lease_after("renew", &["--lease", "9", "long", "1"]), 9);
-    // Earlier releases read 256 bytes, and write what is left of those without the blanks.
-    let content = std::fs::read_to_string(&file).expect("it was written");
-    let claim = content[..256].trim();
-    assert_eq!(claim.len(), 32);
-    std::fs::write(&file, format!("{claim}\n")).expect("it can be written");
-    assert_eq!(lease_after("renew", &["long", "1"]), 30);
 
     assert_eq!(lease_after("acquire", &["--lease", "20", "short"]), 20);
     assert_eq!(lease_after("renew", &["short", "2"]), 30);

@@ -85,7 +85,7 @@ fn a_wait_goes_on_when_the_leader_is_killed_unless_told_otherwise() {
         let rest = [&["--wait", "100"], flags, &["job", "--", "echo", "mine"]].concat();
         Running::start(lock(&addresses, &rest))
     };
-    let (mut once, mut again) = (waits(&["--once"]), waits(&[]));
+    let (mut once, mut again) = (waits(&["--no-retry"]), waits(&[]));
     let mut no_retry = waits(&["--no-retry"]);
     let leader = queued(&mut cluster, 3);
     cluster.nodes[leader].kill();

@@ -7,7 +7,6 @@
 mod table;
 
 use clap::Args;
-use hyper::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::admin::Jobs;
@@ -59,10 +58,6 @@ async fn list(client: &AdminClient, admin: &str, prefix: &str) -> Result<Jobs, C
     let answer = client
         .download(admin, &format!("/v1/jobs?prefix={prefix}"))
         .await?;
-    if answer.status == StatusCode::NOT_FOUND {
-        let line = "the state of the jobs is unknown: this node runs an older version";
-        return Err(CliError::unavailable(line).context(admin));
-    }
     Ok(serde_json::from_str(&answer.success(admin)?.text)?)
 }
 
@@ -145,12 +140,7 @@ async fn retire(client: &AdminClient, args: &JobsArgs, named: &str) -> Result<()
     let change = async {
         let value = utf8_percent_encode(value, NON_ALPHANUMERIC);
         let path = format!("/v1/jobs/retire?{parameter}={value}");
-        let answer = client.change(&leader, &path).await?;
-        if prefix.is_some() && answer.status == StatusCode::BAD_REQUEST {
-            let line = "the leader runs an older version, which retires only one key at a time";
-            return Err(CliError::unavailable(line).context(&leader));
-        }
-        answer.success(&leader)?;
+        client.change(&leader, &path).await?.success(&leader)?;
         Ok(match prefix {
             Some(_) => format!("the jobs {subject} are retired"),
             None => format!("{subject} is retired"),
