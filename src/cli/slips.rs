@@ -24,7 +24,9 @@ pub(super) fn refusal(
     words: &[OsString],
     matches: &ArgMatches,
 ) -> Option<String> {
-    let (name, matches) = matches.subcommand().filter(|(name, _)| runs_command(name))?;
+    let (name, matches) = matches
+        .subcommand()
+        .filter(|(name, _)| runs_command(name))?;
     let subcommand = definition.find_subcommand(name)?;
     let length = matches.get_raw("command").map_or(0, |words| words.len());
     if length == 0 && !matches.contains_id("line") {

@@ -14,9 +14,8 @@ use wire::HolderName;
 
 use super::claim_file::ClaimFile;
 use super::durations::{check_short_lease, parse_sticky_lease};
-use super::lock_request::{
-    LockRequest, LockRequestArgs, Renewal, WaitStyle, check_visible, parse_keys,
-};
+use super::lock_request::{LockRequest, LockRequestArgs, Renewal, WaitStyle};
+use super::names::{check_visible, parse_keys};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;

@@ -15,6 +15,7 @@ pub mod lock;
 #[path = "lock_refusal.rs"]
 pub mod lock;
 mod lock_request;
+mod names;
 #[cfg(target_os = "linux")]
 pub mod once;
 #[cfg(not(target_os = "linux"))]

@@ -1,0 +1,32 @@
+//! Checks the keys, ids and holder names that an acquire is given.
+
+use client::{KEYS_MAX, Key};
+
+use crate::cli::error::CliError;
+
+/// Refuses a name that looks like another one, and would silently be a second lock. Only acquires
+/// check this, so that a lock under such a name can still be inspected and released.
+pub(super) fn check_visible(what: &str, name: &str) -> Result<(), CliError> {
+    crate::input::key::check_visible(name)
+        .map_err(|fault| CliError::usage(format!("{what} is {name:?}: {fault}")))
+}
+
+/// Returns `key` and `others` in the order given. One that is named twice is acquired once.
+pub(super) fn parse_keys(key: &str, others: &[String]) -> Result<Vec<Key>, CliError> {
+    if others.len() >= KEYS_MAX {
+        return Err(CliError::usage(format!(
+            "--also is given {} times: at most {KEYS_MAX} keys can be locked together",
+            others.len()
+        )));
+    }
+    check_visible("the key", key)?;
+    let mut keys = vec![Key::try_from(key).map_err(CliError::usage)?];
+    for other in others {
+        check_visible("--also", other)?;
+        keys.push(
+            Key::try_from(other)
+                .map_err(|error| CliError::usage(format!("--also is {other:?}: {error}")))?,
+        );
+    }
+    Ok(keys)
+}
