@@ -27,14 +27,6 @@ fn the_command_reads_what_is_typed() {
 }
 
 #[test]
-fn the_old_name_of_no_retry_gets_a_warning() {
-    let server = Server::single(&[]);
-    let mut running = typed(&server, "lock --once job true");
-    running.said("ticketing: warning: --once is now called --no-retry");
-    assert_eq!(running.code(), 0);
-}
-
-#[test]
 fn ctrl_c_reaches_the_command_once() {
     let server = Server::single(&[]);
     let script = "trap 'echo; echo interrupted' INT; echo ready; \

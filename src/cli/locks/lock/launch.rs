@@ -33,10 +33,10 @@ pub(in crate::cli) const NAME: &str = "lock-launch";
 /// A command with its arguments, or a line for the shell.
 #[derive(clap::Args, Clone, Debug)]
 pub(in crate::cli::locks) struct CommandArgs {
-    /// Run this line in place of COMMAND: with /bin/sh, or with bash if it is installed and the
-    /// line has syntax that only bash has, such as &>, source or $RANDOM. Use it for a line with
-    /// |, > or &&: outside the quotes, those also act if the command is not run. A pipeline has the
-    /// exit code of its last command. In a crontab, write \% for %
+    /// Run this line in place of COMMAND: with bash if SHELL names it or the line needs it, and
+    /// otherwise with /bin/sh. Use it for a line with |, > or &&: outside the quotes, those also
+    /// act if the command is not run. A line with a pipe must begin with `set -o pipefail;`. In a
+    /// crontab, write \% for %
     #[arg(short = 'c', long = "command", value_name = "LINE", conflicts_with = "command",
           value_parser = OsStringValueParser::new().try_map(check_line))]
     line: Option<OsString>,
@@ -51,6 +51,12 @@ pub(in crate::cli::locks) struct CommandArgs {
 }
 
 impl CommandArgs {
+    /// Refuses a line that could not report its failure.
+    pub(super) fn check(&self) -> Result<(), CliError> {
+        let checked = self.line.as_deref().map_or(Ok(()), shell::check);
+        checked.map_err(CliError::usage)
+    }
+
     /// Returns the program and its arguments.
     pub(super) fn words(&self) -> Vec<OsString> {
         match &self.line {

@@ -17,7 +17,6 @@
 //! **The exit code** is the command's, as shells report it, or one of [`exit`](crate::cli::exit);
 //! `exit_code` decides which, from the answer to the release.
 
-mod bash_syntax;
 mod channel;
 mod clock;
 mod end_policy;
@@ -31,6 +30,7 @@ mod process_table;
 mod process_tree;
 mod sessions;
 mod shell;
+mod shell_syntax;
 mod shield;
 mod stop_signal;
 mod supervised;
@@ -257,6 +257,7 @@ impl<'a> LockedJob<'a> {
     pub(super) fn new(args: &'a LockArgs) -> Result<Self, CliError> {
         let keys = parse_keys(&args.key, &args.also)?;
         let budget = args.budget()?;
+        args.command.check()?;
         let wanted = WantedLocks {
             keys,
             limit: args.request.limit(),

@@ -1,7 +1,10 @@
-//! Chooses the shell for the line of `-c`.
+//! Checks the line of `-c`, and chooses its shell.
 //!
-//! It is not `$SHELL`, which may be `nologin`, and would change the result of lines for `/bin/sh`.
-//! Where a line may rely on `SHELL=/bin/bash` without showing it, the user is asked to choose.
+//! Handles: *a line from a crontab with `SHELL=/bin/bash`.* It may rely on bash without showing it,
+//! as in a file that it reads with `.`. Any other `SHELL` is ignored: it may be `nologin` or fish.
+//!
+//! Handles: *a pipe that hides a failure.* Setting `pipefail` for every line would be no cure,
+//! because `| head` and `| grep -q` then fail by chance. So the line must choose.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -9,55 +12,65 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use super::bash_syntax::{Host, needs_bash, sources_file};
+use super::shell_syntax::{Host, scan};
+use crate::cli::output::shell_word;
 
 const SH: &str = "/bin/sh";
 
 /// The directory in which crontabs name bash. It is searched before `PATH`.
 const BASH_DIRECTORY: &str = "/bin";
 
-/// Returns the program and the arguments that run `line`.
-pub(super) fn words(line: &OsStr) -> Vec<OsString> {
-    if needs_bash(&line.to_string_lossy(), &ThisHost) {
-        if let Some(bash) = program_in(BASH_DIRECTORY.into(), "bash").or_else(|| in_path("bash")) {
-            // bash would read ~/.bashrc if it seems to be started by sshd.
-            return vec![bash.into(), "--norc".into(), "-c".into(), line.into()];
-        }
-        // Other shells, such as BusyBox's, understand most of it.
-        if sh_is_dash() {
-            complain!(
-                "warning: the line has syntax that only bash has, and bash is not installed. It \
-                 runs with {SH}, which may misread it"
-            );
-        }
-    } else if env::var_os("SHELL").is_some_and(|shell| Path::new(&shell).ends_with("bash"))
-        && sh_is_dash()
-        && let Some(difference) = difference_in_dash(line)
-    {
-        complain!(
-            "warning: SHELL is bash, but -c runs this line with dash, which {difference}. Replace \
-             -c with `-- bash -c`, or with `-- sh -c` to keep dash"
+/// Refuses a line that would report a success for work that has failed, or was never done.
+pub(super) fn check(line: &OsStr) -> Result<(), String> {
+    let line = line.to_string_lossy();
+    let found = scan(&line);
+    if found.ends_in_background {
+        return Err(
+            "the line ends with a job in the background, which would be killed. Remove the `&`, \
+             or `wait` for the job. To leave a daemon running, start it with `setsid -f`"
+                .to_owned(),
         );
     }
-    vec![SH.into(), "-c".into(), line.into()]
+    if found.hides_failure {
+        return Err(format!(
+            "the line has a pipe, which hides a failure of the command before it. To ignore such \
+             failures, begin it with `set +o pipefail;`, or use `-- sh -c`. Otherwise write: -c {}",
+            shell_word(&format!("set -o pipefail; {line}"))
+        ));
+    }
+    // Other shells, such as BusyBox's, understand most of bash's syntax.
+    if bash().is_none() && sh_is_dash() && found.needs_bash(&ThisHost) {
+        return Err(format!(
+            "the line has syntax that only bash has, which {SH} may misread. Install bash, or use \
+             `-- sh -c`"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the program and the arguments that run `line`.
+pub(super) fn words(line: &OsStr) -> Vec<OsString> {
+    let wants_bash = users_bash().is_some() || scan(&line.to_string_lossy()).needs_bash(&ThisHost);
+    match wants_bash.then(bash).flatten() {
+        // bash would read ~/.bashrc if it seems to be started by sshd.
+        Some(bash) => vec![bash.into(), "--norc".into(), "-c".into(), line.into()],
+        None => vec![SH.into(), "-c".into(), line.into()],
+    }
+}
+
+/// Returns `SHELL` if it names bash. A container may have inherited a path that it lacks.
+fn users_bash() -> Option<PathBuf> {
+    Some(PathBuf::from(env::var_os("SHELL")?)).filter(|shell| shell.ends_with("bash"))
+}
+
+fn bash() -> Option<PathBuf> {
+    (users_bash().filter(|shell| shell.is_absolute() && is_program(shell)))
+        .or_else(|| program_in(BASH_DIRECTORY.into(), "bash"))
+        .or_else(|| in_path("bash"))
 }
 
 fn sh_is_dash() -> bool {
     fs::canonicalize(SH).is_ok_and(|shell| shell.ends_with("dash"))
-}
-
-/// Returns what dash would silently do differently from bash, although it can parse `line`.
-fn difference_in_dash(line: &OsStr) -> Option<&'static str> {
-    let path = env::var_os("PATH").unwrap_or_default();
-    if sources_file(&line.to_string_lossy(), &ThisHost) {
-        Some("may misread the file after `.`")
-    } else if env::var_os("BASH_ENV").is_some_and(|file| !file.is_empty()) {
-        Some("ignores BASH_ENV")
-    } else if env::split_paths(&path).any(|entry| entry.to_string_lossy().starts_with('~')) {
-        Some("does not expand the ~ in PATH")
-    } else {
-        None
-    }
 }
 
 struct ThisHost;

@@ -1,4 +1,4 @@
-//! Finds syntax in a shell line that only bash has.
+//! Scans a shell line for syntax that only bash has, and for syntax that hides a failure.
 //!
 //! Handles: *a line from a crontab with `SHELL=/bin/bash` that dash reads differently.* To dash,
 //! `job &>log` starts `job` in the background, and exits 0.
@@ -6,6 +6,9 @@
 //! Handles: *a line for `/bin/sh` whose result bash would change,* as it does that of
 //! `echo 'a\nb'`. So syntax counts only where a shell would act on it: not in quoted text, comments
 //! or here-documents, and a builtin only in the place of a command. In doubt, it does not count.
+//!
+//! Handles: *a line that exits 0 although its work has failed or is killed.* A pipeline has the
+//! exit code of its last command, and `job &` has none of the job's.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -49,6 +52,9 @@ const KEYWORDS: [&str; 9] = [
     "if", "then", "elif", "else", "while", "until", "do", "!", "{",
 ];
 
+/// These do no work, so after one of them a job in the background is still the line's last.
+const IDLE_COMMANDS: [&str; 7] = ["}", "done", "fi", "esac", "disown", "echo", "exit"];
+
 /// The characters that end a word.
 const SEPARATORS: [char; 10] = [' ', '\t', '\n', ';', '&', '|', '<', '>', '(', ')'];
 
@@ -64,55 +70,63 @@ pub(super) trait Host {
     fn has_variable(&self, name: &str) -> bool;
 }
 
-/// Returns true if `line` has syntax that only bash has.
-pub(super) fn needs_bash(line: &str, host: &dyn Host) -> bool {
-    Scanner::new(line, host).commands() == Break(Stop::Found)
+/// What a line has.
+#[derive(Debug, Default)]
+pub(super) struct Findings<'a> {
+    /// True if it has a pipe, and has not set or unset `pipefail` before.
+    pub(super) hides_failure: bool,
+    /// True if its last job runs in the background, and not as a daemon.
+    pub(super) ends_in_background: bool,
+    bash: BashUse<'a>,
 }
 
-/// Returns true if `line`, which does not need bash, reads a file with the command `.`.
-pub(super) fn sources_file(line: &str, host: &dyn Host) -> bool {
-    let mut scanner = Scanner::new(line, host);
-    scanner.commands().is_continue() && scanner.sources_file
+#[derive(Debug, Default)]
+struct BashUse<'a> {
+    has_syntax: bool,
+    /// The builtins and the variables of bash that the line uses, and has not defined.
+    builtins: Vec<&'a str>,
+    variables: Vec<&'a str>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stop {
-    Found,
-    TooDeep,
-}
-
-type Scan<T = ()> = ControlFlow<Stop, T>;
-
-fn found_if(is_bash: bool) -> Scan {
-    if is_bash {
-        Break(Stop::Found)
-    } else {
-        Continue(())
+impl Findings<'_> {
+    /// Returns true if the line has syntax that only bash has.
+    pub(super) fn needs_bash(&self, host: &dyn Host) -> bool {
+        self.bash.has_syntax
+            || self.bash.variables.iter().any(|it| !host.has_variable(it))
+            || self.bash.builtins.iter().any(|it| !host.has_program(it))
     }
 }
 
+/// Reads `line` to its end, or until it nests more deeply than [`DEPTH_MAX`].
+pub(super) fn scan(line: &str) -> Findings<'_> {
+    let mut scanner = Scanner {
+        rest: line,
+        ..Scanner::default()
+    };
+    let _ = scanner.commands();
+    scanner.found
+}
+
+struct TooDeep;
+
+type Scan<T = ()> = ControlFlow<TooDeep, T>;
+
+#[derive(Default)]
 struct Scanner<'a> {
     rest: &'a str,
-    host: &'a dyn Host,
     depth: usize,
     /// The variables and functions that the line has defined so far.
     defined: Vec<&'a str>,
-    /// The delimiters of the here-documents that begin on the next line.
-    here_documents: Vec<String>,
-    /// True if one of the commands so far is `.`.
-    sources_file: bool,
+    /// The delimiters of the here-documents that begin on the next line, as they are written.
+    here_documents: Vec<&'a str>,
+    /// True if the current shell has set or unset `pipefail`.
+    has_chosen_pipefail: bool,
+    found: Findings<'a>,
 }
 
 impl<'a> Scanner<'a> {
-    fn new(line: &'a str, host: &'a dyn Host) -> Self {
-        Self {
-            rest: line,
-            host,
-            depth: 0,
-            defined: Vec::new(),
-            here_documents: Vec::new(),
-            sources_file: false,
-        }
+    fn bash_if(&mut self, is_bash: bool) {
+        self.found.bash.has_syntax |= is_bash;
     }
 
     /// Reads commands up to the end, or past the `)` that closes them.
@@ -121,36 +135,67 @@ impl<'a> Scanner<'a> {
         let mut words: Vec<&str> = Vec::new();
         loop {
             self.take_while(|it| it == ' ' || it == '\t');
-            found_if(OPERATORS.iter().any(|it| self.rest.starts_with(it)))?;
+            self.bash_if(OPERATORS.iter().any(|it| self.rest.starts_with(it)));
             let is_pattern = words.first() == Some(&"case");
-            if self.rest.is_empty() || !is_pattern && self.eat(")") {
+            let is_test = words.first() == Some(&"[[") && !words.contains(&"]]");
+            if is_test && self.rest.starts_with(SEPARATORS) {
+                self.next();
+            } else if self.rest.is_empty() || !is_pattern && self.eat(")") {
                 return Continue(());
             } else if self.eat("\\\n") {
                 // The command continues on the next line.
             } else if self.eat("#") {
                 self.take_while(|it| it != '\n');
-            } else if self.eat(";;") {
+            } else if [";;&", ";;", ";&"].iter().any(|it| self.eat(it)) {
                 words = vec!["case"];
             } else if self.eat(")") {
                 words.clear();
-            } else if self.rest.starts_with('(') && !is_pattern {
-                found_if(matches!(words[..], [] | ["for"]) && is_arithmetic_command(self.rest))?;
-                self.eat("(");
-                self.nested(Self::commands)?;
+            } else if matches!(words[..], [] | ["for"]) && is_arithmetic_command(self.rest) {
+                self.bash_if(true);
+                self.eat("((");
+                self.nested(Self::arithmetic)?;
                 words.clear();
-            } else if self.rest.starts_with(['<', '>']) {
+            } else if !is_pattern && self.eat("(") {
+                self.subshell()?;
+                words.clear();
+            } else if self.eat("<(") || self.eat(">(") {
+                self.subshell()?;
+            } else if self.rest.starts_with(['<', '>']) || self.rest.starts_with("&>") {
                 self.redirection()?;
             } else if self.rest.starts_with(SEPARATORS) {
-                if self.eat("\n") {
-                    self.skip_here_documents();
-                } else if !self.eat("&&") {
-                    self.next();
-                }
+                self.separator(&words, is_pattern)?;
                 words.truncate(usize::from(is_pattern));
             } else {
                 self.command_word(&mut words)?;
             }
         }
+    }
+
+    /// Reads commands in a shell of their own, whose options end with it.
+    fn subshell(&mut self) -> Scan {
+        let outer = self.has_chosen_pipefail;
+        self.nested(Self::commands)?;
+        self.has_chosen_pipefail = outer;
+        Continue(())
+    }
+
+    /// Reads the operator that ends a command of these `words`, or a pattern of `case`.
+    fn separator(&mut self, words: &[&str], is_pattern: bool) -> Scan {
+        if self.eat("\n") {
+            return self.here_documents();
+        }
+        match ["&&", "||", "|&", "|", "&"]
+            .into_iter()
+            .find(|it| self.eat(it))
+        {
+            Some("|" | "|&") => {
+                self.found.hides_failure |= !is_pattern && !self.has_chosen_pipefail;
+            }
+            Some("&") => self.found.ends_in_background |= !words.contains(&"setsid"),
+            Some(_) => {}
+            None => drop(self.next()),
+        }
+        Continue(())
     }
 
     /// Reads the next word of a command, and adds it to `words` if it is its name or an argument.
@@ -159,64 +204,83 @@ impl<'a> Scanner<'a> {
         let (name, after_name) = word.split_at(word.find(|it| !is_name(it)).unwrap_or(word.len()));
         if is_number(word) && self.rest.starts_with(['<', '>']) {
             // dash has ten descriptors, and takes a larger number for a word.
-            return found_if(word.len() > 1 && matches!(words[..], [] | ["exec"] | ["}"]));
+            self.bash_if(word.len() > 1 && matches!(words[..], [] | ["exec"] | ["}"]));
+            return Continue(());
         }
-        // nvm's instructions write it with a backslash.
-        self.sources_file |= words.is_empty() && matches!(word, "." | r"\.");
         match words[..] {
             [] if KEYWORDS.contains(&word) => return Continue(()),
             [] if !name.is_empty() && after_name.starts_with('=') => {
                 self.defined.push(name);
-                return found_if(after_name == "=" && self.rest.starts_with('('));
+                self.bash_if(after_name == "=" && self.rest.starts_with('('));
+                return Continue(());
             }
             // The definition of a function.
             [] if self.rest.trim_start().starts_with("()") => self.defined.push(word),
+            ["function", _] if word == "{" => {
+                words.clear();
+                return Continue(());
+            }
             [] if word == "." => self.defined.extend(COMMON_VARIABLES),
             [] => {
                 let is_element = after_name.starts_with('[') && after_name.contains("]=");
-                found_if(!name.is_empty() && (is_element || after_name.starts_with("+=")))?;
-                let is_builtin = COMMANDS.contains(&word) && !self.defined.contains(&word);
-                found_if(is_builtin && !self.host.has_program(word))?;
+                self.bash_if(!name.is_empty() && (is_element || after_name.starts_with("+=")));
+                if COMMANDS.contains(&word) && !self.defined.contains(&word) {
+                    self.found.bash.builtins.push(word);
+                }
             }
             ["case", ..] if word == "esac" => words.clear(),
             ["for"] | ["export" | "readonly" | "local" | "read", ..] => self.defined.push(name),
             _ => {}
         }
-        found_if(is_bash_argument(words, word))?;
+        if words.is_empty() && !IDLE_COMMANDS.contains(&word) {
+            self.found.ends_in_background = false;
+        }
+        let is_pipefail = is_pipefail_option(words, word);
+        self.has_chosen_pipefail |= is_pipefail;
+        self.bash_if(is_pipefail || is_bash_argument(words, word));
         words.push(word);
         Continue(())
     }
 
     fn redirection(&mut self) -> Scan {
-        let operators = ["<<-", "<<", ">>", ">&", "<&", ">|", "<>", "<", ">"];
+        self.eat("&");
+        let operators = ["<<<", "<<-", "<<", ">>", ">&", "<&", ">|", "<>", "<", ">"];
         let operator = operators.into_iter().find(|it| self.eat(it));
         self.take_while(|it| it == ' ' || it == '\t');
         let target = self.word()?;
         match operator {
-            Some("<<" | "<<-") => {
-                let delimiter = target.replace(['\'', '"', '\\'], "");
-                self.here_documents.push(delimiter);
-                Continue(())
-            }
+            Some("<<" | "<<-") => self.here_documents.push(target),
             Some(">&") => {
                 let target = target.trim_matches(['\'', '"']);
                 let may_be_number = target.starts_with(['$', '`']) && !target.contains(['/', '.']);
-                found_if(!(is_number(target) || target == "-" || may_be_number))
+                self.bash_if(!(is_number(target) || target == "-" || may_be_number));
             }
-            _ => found_if(target.starts_with("/dev/tcp/") || target.starts_with("/dev/udp/")),
+            _ => self.bash_if(target.starts_with("/dev/tcp/") || target.starts_with("/dev/udp/")),
         }
+        Continue(())
     }
 
-    fn skip_here_documents(&mut self) {
-        for delimiter in std::mem::take(&mut self.here_documents) {
+    /// Reads the pending here-documents. Only the pipes in their substitutions count.
+    fn here_documents(&mut self) -> Scan {
+        for written in std::mem::take(&mut self.here_documents) {
+            let delimiter = written.replace(['\'', '"', '\\'], "");
+            let (start, mut length) = (self.rest, 0);
             while !self.rest.is_empty() {
                 let line = self.take_while(|it| it != '\n');
                 self.next();
                 if line.trim_start_matches('\t') == delimiter {
                     break;
                 }
+                length = start.len() - self.rest.len();
+            }
+            if delimiter == written {
+                let bash = std::mem::take(&mut self.found.bash);
+                let after = std::mem::replace(&mut self.rest, &start[..length]);
+                self.nested(|this| this.text(&[], true))?;
+                (self.rest, self.found.bash) = (after, bash);
             }
         }
+        Continue(())
     }
 
     /// Reads one word, and returns it as it is written.
@@ -239,7 +303,7 @@ impl<'a> Scanner<'a> {
                 Some('"') => self.enclosed('"', true)?,
                 Some('`') => self.backquotes()?,
                 Some('$') => self.expansion(is_quoted)?,
-                Some('{') => found_if(!is_quoted && is_brace_expansion(self.rest))?,
+                Some('{') => self.bash_if(!is_quoted && is_brace_expansion(self.rest)),
                 Some(_) => {}
             }
         }
@@ -253,16 +317,22 @@ impl<'a> Scanner<'a> {
         Continue(())
     }
 
-    fn backquotes(&mut self) -> Scan {
+    /// Reads past the first `end` that has no backslash, and returns the text before it.
+    fn until_unescaped(&mut self, end: char) -> &'a str {
         let mut is_escaped = false;
         let inside = self.take_while(|it| {
-            let is_end = it == '`' && !is_escaped;
+            let is_end = it == end && !is_escaped;
             is_escaped = it == '\\' && !is_escaped;
             !is_end
         });
         self.next();
+        inside
+    }
+
+    fn backquotes(&mut self) -> Scan {
+        let inside = self.until_unescaped('`');
         let after = std::mem::replace(&mut self.rest, inside);
-        self.nested(Self::commands)?;
+        self.subshell()?;
         self.rest = after;
         Continue(())
     }
@@ -275,8 +345,8 @@ impl<'a> Scanner<'a> {
             // `$(<file)` is the file's content.
             let file = self.rest.trim_start().strip_prefix('<');
             let file = file.and_then(|file| file.split(')').next());
-            found_if(file.is_some_and(|file| !file.trim().contains(SEPARATORS)))?;
-            self.nested(Self::commands)
+            self.bash_if(file.is_some_and(|file| !file.trim().contains(SEPARATORS)));
+            self.subshell()
         } else if self.eat("{") {
             let is_indirect = self.eat("!");
             self.eat("#");
@@ -285,19 +355,24 @@ impl<'a> Scanner<'a> {
                 let is_slice = (self.rest.strip_prefix(':'))
                     .is_some_and(|after| !after.starts_with(['-', '=', '?', '+']));
                 let has_operator = self.rest.starts_with(['/', '^', ',', '[', '@']);
-                found_if(is_indirect || is_slice || has_operator)?;
+                self.bash_if(is_indirect || is_slice || has_operator);
             }
             // With a default, as in `${RANDOM:-0}`, the line is meant for any shell.
             if self.rest.starts_with(['}', '%', '#']) {
-                self.variable(name)?;
+                self.variable(name);
             }
             self.enclosed('}', is_quoted)
         } else if self.eat("$") {
             Continue(())
+        } else if !is_quoted && self.rest.starts_with(['\'', '[']) {
+            self.bash_if(true);
+            let end = self.next().filter(|it| *it == '\'');
+            self.until_unescaped(end.unwrap_or(']'));
+            Continue(())
         } else {
-            found_if(!is_quoted && self.rest.starts_with(['\'', '[']))?;
             let name = self.take_while(is_name);
-            self.variable(name)
+            self.variable(name);
+            Continue(())
         }
     }
 
@@ -306,10 +381,10 @@ impl<'a> Scanner<'a> {
         let mut open = 2;
         while open > 0 {
             let name = self.take_while(is_name);
-            self.variable(name)?;
+            self.variable(name);
             let has_base = is_number(name) && self.rest.starts_with('#');
             let operators = ["**", "++", "--)"];
-            found_if(has_base || operators.iter().any(|it| self.rest.starts_with(it)))?;
+            self.bash_if(has_base || operators.iter().any(|it| self.rest.starts_with(it)));
             match self.next() {
                 None => break,
                 Some('(') => open += 1,
@@ -322,14 +397,16 @@ impl<'a> Scanner<'a> {
         Continue(())
     }
 
-    fn variable(&self, name: &str) -> Scan {
+    fn variable(&mut self, name: &'a str) {
         let is_special = VARIABLES.contains(&name) || COMMON_VARIABLES.contains(&name);
-        found_if(is_special && !self.defined.contains(&name) && !self.host.has_variable(name))
+        if is_special && !self.defined.contains(&name) {
+            self.found.bash.variables.push(name);
+        }
     }
 
     fn nested(&mut self, scan: impl FnOnce(&mut Self) -> Scan) -> Scan {
         if self.depth == DEPTH_MAX {
-            return Break(Stop::TooDeep);
+            return Break(TooDeep);
         }
         self.depth += 1;
         scan(self)?;
@@ -365,10 +442,17 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit())
 }
 
+/// Returns true if `word` is the option in `set -o pipefail`, `set +o pipefail` or the like.
+fn is_pipefail_option(before: &[&str], word: &str) -> bool {
+    let is_option = |flag: &str| flag.starts_with(['-', '+']) && flag.contains('o');
+    matches!(before, ["set", .., flag] if is_option(flag))
+        && word.trim_matches(['\'', '"']) == "pipefail"
+        && !before.contains(&"--")
+}
+
 /// Returns true if only bash's builtin takes `word` after these words.
 fn is_bash_argument(before: &[&str], word: &str) -> bool {
     match before {
-        ["set", .., _] => word == "pipefail",
         ["[" | "test", .., _] => word == "==",
         ["echo"] => matches!(word, "-e" | "-ne" | "-en"),
         ["printf"] => word == "-v",
@@ -412,139 +496,4 @@ fn is_brace_expansion(text: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A host that has the program `time`, and `OSTYPE` in its environment.
-    struct Sample;
-
-    impl Host for Sample {
-        fn has_program(&self, name: &str) -> bool {
-            name == "time"
-        }
-
-        fn has_variable(&self, name: &str) -> bool {
-            name == "OSTYPE"
-        }
-    }
-
-    const FOR_BASH: &str = r#"
-        ./job &>>log
-        ./job&>/dev/null
-        ./job >& /dev/null
-        ./job >&"$HOME/log"
-        ./job |& logger
-        cd app && source ./activate && ./job
-        A=1 2>&1 source ./activate
-        if [[ -e flag ]]; then ./job; fi
-        ! { pushd app; }
-        [ "$(date +%u)" == 1 ] && ./job
-        set -euo pipefail; a | b
-        sleep $RANDOM
-        sleep $((RANDOM % 60))
-        sleep $(( (1 + $RANDOM) % 60 ))
-        sleep $[RANDOM%60]
-        . ./env; ./job >"${HOSTNAME%%.*}.log"
-        ./job -u $UID:$UID
-        echo "it's $(source ./x) o'clock"
-        echo "`./job &>log`"
-        echo $((10#$(date +%d) % 2))
-        echo $((2 ** 3))
-        echo "$(<file)"
-        echo "${name/a/b}"
-        echo ${name:0:3}
-        echo ${!name}
-        echo ${name:-$RANDOM}
-        a | b; exit ${PIPESTATUS[0]}
-        echo $'a\tb'
-        echo -e 'a\tb'
-        diff <(a) b
-        a | tee >(b)
-        cat <<<text
-        files=(a b)
-        PATH+=:/opt/bin
-        cp log{,.old}
-        rm /tmp/{a,b}/*
-        for n in {1..5}; do ./job; done
-        for ((n = 0; n < 5; n++)); do ./job; done
-        (( $(date +%s) > 5 )) && ./job
-        (flock -n 200 && ./job) 200>lock
-        trap cleanup SIGTERM; ./job
-        echo up >/dev/tcp/localhost/2003
-        case $1 in a) ./job;; b) source ./x;; esac
-        case $1 in a) ./job;; esac; source ./x
-    "#;
-
-    const FOR_SH: &str = r#"
-        echo 'a\nb'
-        ./job >>log 2>&1
-        ./job 2>&1>log
-        ./job >&2 2>&- 3>&$fd
-        ./job & >log
-        ./job &&>log
-        ssh host 'source x; job &>log $RANDOM'
-        ssh host "source x; job &>log \$RANDOM {a,b} $'a'"
-        echo \&\> \$RANDOM $$RANDOM $RANDOMLY
-        echo "a \" &> b" "${a:-"b &> c"}"
-        ./job # &>log
-        cp source target >source; ./source; echo $(date) source
-        tr -d [[:space:]]
-        time ./job
-        source() { . "$1"; }; source ./x
-        for source in a b; do echo "$source" == -e; done
-        case $1 in a|source) ./job;; (let) ./job;; esac
-        echo "$(case $1 in a) b;; esac) &> c"
-        UID=5; echo $UID
-        read -r SECONDS; sleep $SECONDS
-        . ./env && ./job -u $UID
-        echo $OSTYPE ${RANDOM:-0} $BASH_VERSION
-        echo ${a:-b} ${a:+b} ${#a} ${a##*/} ${a%,*} ${!} ${@} ${#}
-        echo $((1 + (a--1) * $(grep -c 1# file)))
-        echo $(<file wc -l)
-        ((cd a; ./job); ./next)
-        find . -exec rm {} +
-        grep -E a{1,3} file
-        curl -d {\"a\":1,\"b\":2} -f {{.A}},{{.B}} {..}
-        grep "a$[b]" file
-        echo 10>file
-        echo "é
-    "#;
-
-    #[test]
-    fn only_syntax_that_a_shell_would_act_on_needs_bash() {
-        for (lines, expected) in [(FOR_BASH, true), (FOR_SH, false)] {
-            for line in lines.trim().lines() {
-                assert_eq!(needs_bash(line, &Sample), expected, "{line}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_dot_reads_a_file_only_in_the_place_of_a_command() {
-        for line in [". ./env; job", r"[ -s a ] && \. a", "(if a; then . b; fi)"] {
-            assert!(sources_file(line, &Sample), "{line}");
-        }
-        for line in ["./job .", "ssh host '. ./env; job'", "job # ; . ./env"] {
-            assert!(!sources_file(line, &Sample), "{line}");
-        }
-    }
-
-    #[test]
-    fn a_script_is_read_past_its_comments_and_here_documents() {
-        let script = "# it's\nssh host <<-'END' \\\n source\nsource x &>log; it's\n\tEND\n";
-        assert!(!needs_bash(script, &Sample));
-        assert!(needs_bash(&format!("{script}source x"), &Sample));
-    }
-
-    #[test]
-    fn a_line_that_is_cut_anywhere_or_deeply_nested_is_read_to_an_end() {
-        for line in FOR_SH.lines().chain(FOR_BASH.lines()) {
-            for (end, _) in line.char_indices() {
-                needs_bash(&line[..end], &Sample);
-            }
-        }
-        for opening in ["( ", "$( ", "\"${a:-", "$(("] {
-            assert!(!needs_bash(&opening.repeat(20_000), &Sample), "{opening}");
-        }
-    }
-}
+mod tests;
