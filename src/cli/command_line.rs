@@ -13,7 +13,7 @@ use super::exit::EXIT_USAGE;
 use super::locks::lock::{launch, supervisor};
 use super::locks::{acquire, history, inspect, jobs, list, lock, once, release, renew, watch};
 use super::tools::{bench, conformance, reference};
-use super::{doubtful_values, help, signals, slips};
+use super::{help, signals, slips};
 use crate::VERSION;
 
 /// A clustered lock service: named locks with leases and fencing tokens.
@@ -128,13 +128,10 @@ fn parse_and_dispatch() -> Result<(), CliError> {
     let parsed = (program.try_get_matches_from_mut(&words))
         .or_else(|_| help::arranged(definition()).try_get_matches());
     match parsed.and_then(|matches| Ok((CommandLine::from_arg_matches(&matches)?, matches))) {
-        Ok((line, matches)) => {
-            doubtful_values::warn(&program, &matches);
-            match slips::refusal(&program, &words, &matches) {
-                Some(refusal) => Err(CliError::usage(refusal)),
-                None => dispatch(line.command),
-            }
-        }
+        Ok((line, matches)) => match slips::refusal(&program, &words, &matches) {
+            Some(refusal) => Err(CliError::usage(refusal)),
+            None => dispatch(line.command),
+        },
         Err(error) => match slips::misplaced_help(&words) {
             Some(refusal) if error.kind() == ErrorKind::DisplayHelp => {
                 Err(CliError::usage(refusal))

@@ -22,7 +22,6 @@ pub mod data;
 mod destination;
 mod diagnosis;
 mod dial;
-mod doubtful_values;
 mod environment;
 pub mod error;
 pub mod exit;

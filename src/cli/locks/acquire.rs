@@ -15,7 +15,7 @@ use wire::HolderName;
 use super::claim_file::ClaimFile;
 use super::durations::{check_short_lease, parse_sticky_lease};
 use super::lock_request::{LockRequest, LockRequestArgs, Renewal, WaitStyle};
-use super::names::{check_visible, parse_keys};
+use super::names::{check_name, parse_keys};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
@@ -80,7 +80,7 @@ pub fn run(args: &AcquireArgs) -> Result<(), CliError> {
 async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
     let keys = parse_keys(&args.key, &[])?;
     match &args.holder {
-        Some(holder) => check_visible("--holder", holder.as_str())?,
+        Some(holder) => check_name("--holder", holder.as_str())?,
         None => check_short_lease(args.request.lease())?,
     }
     let client = args.connect.client()?;

@@ -16,6 +16,7 @@ const EXPECTED: &str = "expected whole seconds, as a number or a duration such a
 
 /// Parses a duration of any length.
 pub(super) fn parse_whole(text: &str) -> Result<Duration, String> {
+    duration::check_unambiguous(text)?;
     let duration = duration::parse(text, Unit::Seconds).ok();
     let whole = duration.filter(|duration| duration.subsec_nanos() == 0);
     whole.ok_or_else(|| EXPECTED.to_owned())
@@ -26,16 +27,18 @@ pub(super) fn parse_wait(text: &str) -> Result<Duration, String> {
     if clean(text).eq_ignore_ascii_case("forever") {
         return Ok(FOREVER);
     }
+    duration::check_unambiguous(text)?;
     parse_whole(text).map_err(|expected| format!("{expected}, or `forever`"))
 }
 
 /// Parses the lease of a lock that cannot have a name.
 pub(super) fn parse_lease(text: &str) -> Result<Duration, String> {
+    duration::check_unambiguous(text)?;
     match parse_wait(text).map_err(|_| EXPECTED)? {
         lease if !lease.is_zero() && lease <= SHORT_LEASE_MAX => Ok(lease),
         _ => Err(format!(
-            "it must be 1 to {LEASE_SECONDS_MAX} seconds, even with renewal: `lock --renew` and \
-             `once` renew that lease for as long as the command runs. A longer lease needs a name \
+            "it must be 1 to {LEASE_SECONDS_MAX} seconds. Without it, the lock is held for as long \
+             as the command runs, and --max-hold limits that. A longer lease needs a name \
              (`acquire --holder NAME`)"
         )),
     }
@@ -65,7 +68,7 @@ pub(super) fn check_short_lease(lease: Duration) -> Result<(), CliError> {
     }
     Err(CliError::usage(format!(
         "--lease must be 1 to {LEASE_SECONDS_MAX} seconds without --holder: a longer lock needs a \
-         name (`acquire --holder NAME`), or a process that renews it (`lock --renew`)"
+         name (`acquire --holder NAME`), or a process that renews it (`lock`)"
     )))
 }
 

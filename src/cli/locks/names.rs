@@ -3,12 +3,15 @@
 use client::{KEYS_MAX, Key};
 
 use crate::cli::error::CliError;
+use crate::input::key::{check_expanded, check_visible};
 
-/// Refuses a name that looks like another one, and would silently be a second lock. Only acquires
-/// check this, so that a lock under such a name can still be inspected and released.
-pub(super) fn check_visible(what: &str, name: &str) -> Result<(), CliError> {
-    crate::input::key::check_visible(name)
-        .map_err(|fault| CliError::usage(format!("{what} is {name:?}: {fault}")))
+/// Refuses a name that is not the one meant. An invisible character or quotes make a second lock.
+/// With an unexpanded variable, two releases share one id, and two hosts one holder.
+///
+/// Only acquires check this, so that a lock under such a name can still be inspected and released.
+pub(super) fn check_name(what: &str, name: &str) -> Result<(), CliError> {
+    let checked = check_visible(name).and_then(|()| check_expanded(name));
+    checked.map_err(|fault| CliError::usage(format!("{what} is {name:?}: {fault}")))
 }
 
 /// Returns `key` and `others` in the order given. One that is named twice is acquired once.
@@ -19,10 +22,10 @@ pub(super) fn parse_keys(key: &str, others: &[String]) -> Result<Vec<Key>, CliEr
             others.len()
         )));
     }
-    check_visible("the key", key)?;
+    check_name("the key", key)?;
     let mut keys = vec![Key::try_from(key).map_err(CliError::usage)?];
     for other in others {
-        check_visible("--also", other)?;
+        check_name("--also", other)?;
         keys.push(
             Key::try_from(other)
                 .map_err(|error| CliError::usage(format!("--also is {other:?}: {error}")))?,

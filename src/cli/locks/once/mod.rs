@@ -36,7 +36,7 @@ use super::durations::{parse_long, parse_wait, parse_whole};
 use super::lock::launch::CommandArgs;
 use super::lock::{CommandEnd, Ending, LockArgs, LockedJob, SharedInstant, StopArgs};
 use super::lock_request::{CommonLockArgs, LockRequestArgs, WaitStyle};
-use super::names::check_visible;
+use super::names::check_name;
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::{CliError, exit_with};
@@ -186,8 +186,8 @@ pub fn run(args: &OnceArgs) -> Result<(), CliError> {
     run.remember = args.remember.unwrap_or(run.remember);
     run.wait = args.wait.or(run.wait);
     if !(args.show || args.forget) {
-        check_visible("the key", &args.key)?;
-        check_visible("--id", &run.id)?;
+        check_name("the key", &args.key)?;
+        check_name("--id", &run.id)?;
     }
     let record = Once::id(&run.id).record_key(&args.key);
     let record = record.map_err(CliError::usage)?;

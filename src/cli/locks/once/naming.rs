@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use super::zone;
 use crate::cli::error::CliError;
 use crate::cli::locks::durations::parse_whole;
-use crate::input::duration::{has_calendar_unit, has_capital_m};
+use crate::input::duration::{check_unambiguous, has_calendar_unit};
 use crate::schedule::{self, NamedRun, Schedule};
 
 /// The three ways to name a run.
@@ -61,9 +61,7 @@ impl NamingArgs {
 
 /// Parses a period. A month or a year would be an average, and drift against the calendar.
 fn parse_period(text: &str) -> Result<Duration, String> {
-    if has_capital_m(text) {
-        return Err("M means months: write m for minutes, or use --schedule @monthly".into());
-    }
+    check_unambiguous(text)?;
     if has_calendar_unit(text) {
         return Err("months and years vary in length: use --schedule @monthly, or @yearly".into());
     }
