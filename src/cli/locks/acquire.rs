@@ -45,15 +45,15 @@ impl Format for GrantFormat {
 #[command(after_long_help = crate::cli::exit::help())]
 #[command(mut_arg("lease", |lease| lease.value_parser(parse_sticky_lease).help(
     "How long the lock is held unless it is renewed: seconds, a duration such as 2h, or `forever`. \
-     More than 250 s needs --holder"
+     More than 250 s needs --holder [default: 30, but --holder requires it]"
 )))]
 pub struct AcquireArgs {
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     request: LockRequestArgs,
-    /// Hold the lock under this name, such as a host or a pipeline run, for up to 366 days or
-    /// without an end. Repeating the command returns the same token. A name is not a secret
+    /// Hold the lock under this name, such as a host or a pipeline run, for a --lease of up to 366
+    /// days or `forever`. Repeating the command returns the same token. A name is not a secret
     #[arg(long, value_name = "NAME", conflicts_with_all = ["claim_file", "no_retry"])]
     holder: Option<HolderName>,
     #[command(flatten)]
@@ -80,6 +80,12 @@ pub fn run(args: &AcquireArgs) -> Result<(), CliError> {
 async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
     let keys = parse_keys(&args.key, &[])?;
     match &args.holder {
+        Some(_) if !args.request.has_lease() => {
+            return Err(CliError::usage(
+                "--holder needs --lease, because nothing renews this lock. Add how long it must \
+                 last, such as `--lease 2h` or `--lease forever`",
+            ));
+        }
         Some(holder) => check_name("--holder", holder.as_str())?,
         None => check_short_lease(args.request.lease())?,
     }
@@ -104,6 +110,7 @@ async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
             Some(_) => Renewal::UntilExpired,
             None => Renewal::Never,
         },
+        is_renewal_optional: false,
         max_hold: None,
         held_by_parent: None,
         style: WaitStyle::Interactive,

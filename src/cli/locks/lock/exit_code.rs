@@ -54,6 +54,7 @@ impl CommandEnd {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopCause {
     NoRenewal,
+    NotRenewable,
     NotRenewed,
     Refused,
     MaxHold,
@@ -62,7 +63,10 @@ pub(super) enum StopCause {
 impl StopCause {
     fn as_str(self) -> &'static str {
         match self {
-            Self::NoRenewal => "use --renew to hold the lock for as long as the command runs",
+            Self::NoRenewal => {
+                "leave out --lease, or add --renew, to hold the lock for as long as the command runs"
+            }
+            Self::NotRenewable => "this server cannot renew, because it offers only level 1",
             Self::NotRenewed => {
                 "it could not be renewed in time, or this identity's maximum hold was reached"
             }

@@ -67,13 +67,17 @@ const KEEP_TICK: Duration = Duration::from_millis(200);
 /// The arguments of `lock`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = crate::cli::exit::help())]
+#[command(mut_arg("lease", |lease| lease.help(
+    "Hold the lock for this long, 1 to 250 seconds, and stop the command in time. With --renew or \
+     --max-hold it is renewed [default: 30, renewed for as long as the command runs]"
+)))]
 #[command(override_usage = "ticketing lock [OPTIONS] <KEY> (-c <LINE> | -- <COMMAND>...)")]
 pub struct LockArgs {
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     request: LockRequestArgs,
-    /// Renew the lease for as long as the command runs, under the same token
+    /// Renew a --lease too, for as long as the command runs and under the same token
     #[arg(long)]
     renew: bool,
     #[command(flatten)]
@@ -99,9 +103,9 @@ pub struct LockArgs {
 /// The flags about stopping a command that is still running.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct StopArgs {
-    /// Renew, but stop the command in time to hold the lock for at most this long: seconds, or a
-    /// duration such as 10m or 2h. It counts from the grant of the first key. Work that the command
-    /// starts through docker or ssh is not stopped, and needs a limit of its own
+    /// Renew, but hold the lock for at most this long after the grant of the first key: seconds, or
+    /// a duration such as 10m or 2h. The command is stopped in time, unless --on-lease-end is warn.
+    /// Work that it starts through docker or ssh is not stopped, and needs a limit of its own
     #[arg(long, value_name = "DURATION", value_parser = parse_max_hold)]
     max_hold: Option<Duration>,
     /// Action to take if the command is still running when the lease is about to expire
@@ -146,7 +150,12 @@ impl LockArgs {
     }
 
     fn renews(&self) -> bool {
-        self.renew || self.stop.max_hold.is_some()
+        self.renew || self.stop.max_hold.is_some() || !self.request.has_lease()
+    }
+
+    /// Returns true if no flag asks for renewal, or needs more time than one lease has.
+    fn can_do_without_renewal(&self) -> bool {
+        !self.renew && self.stop.max_hold.is_none() && self.plain_budget().is_ok()
     }
 
     fn renewal(&self) -> Renewal {
@@ -169,9 +178,8 @@ impl LockArgs {
     /// Returns how much of the lease must be left when the grant arrives.
     fn budget(&self) -> Result<Duration, CliError> {
         let (lease, policy) = (self.request.lease(), self.policy());
-        if !self.renews() {
-            let work = policy.budget(lease, self.work_budget)?;
-            return Ok(work.max(hold_budget(lease, self.hold())?));
+        if !self.renews() || self.can_do_without_renewal() {
+            return self.plain_budget();
         }
         if let Some(max_hold) = self.stop.max_hold {
             let work = self.work_budget.unwrap_or_default();
@@ -179,6 +187,13 @@ impl LockArgs {
         }
         // Renewals provide the time for the work, so only its end must fit into a lease.
         policy.budget(lease, Some(Duration::ZERO))
+    }
+
+    /// Returns the budget of a grant that may not be renewed.
+    fn plain_budget(&self) -> Result<Duration, CliError> {
+        let lease = self.request.lease();
+        let work = self.policy().budget(lease, self.work_budget)?;
+        Ok(work.max(hold_budget(lease, self.hold())?))
     }
 
     /// Checks that the wait for `--also` keys has left enough of `--max-hold`. A single key has all
@@ -210,8 +225,10 @@ impl LockArgs {
             {
                 StopCause::MaxHold
             }
-            _ if self.renews() => StopCause::NotRenewed,
-            _ => StopCause::NoRenewal,
+            _ if !self.renews() => StopCause::NoRenewal,
+            // A grant has no claim at level 1.
+            _ if tickets.iter().any(|ticket| ticket.claim().is_none()) => StopCause::NotRenewable,
+            _ => StopCause::NotRenewed,
         }
     }
 }
@@ -287,6 +304,7 @@ impl<'a> LockedJob<'a> {
             label: args.request.label(std::process::id(), None),
             budget: self.budget,
             renewal: args.renewal(),
+            is_renewal_optional: args.renews() && args.can_do_without_renewal(),
             max_hold: args.stop.max_hold,
             held_by_parent: self.wanted.held_by_parent(),
             style,

@@ -8,6 +8,8 @@ use wire::{HOLDERS_MAX, HolderName, Limit};
 use crate::cli::locks::durations::{parse_lease, parse_wait};
 use crate::cli::locks::holder;
 
+const LEASE_DEFAULT: Duration = Duration::from_secs(30);
+
 /// The flags about the lock itself.
 #[derive(clap::Args, Clone, Debug)]
 pub(in crate::cli::locks) struct LockRequestArgs {
@@ -38,9 +40,9 @@ pub(in crate::cli::locks) struct LockRequestArgs {
 /// The flags that `once` has as well.
 #[derive(clap::Args, Clone, Debug)]
 pub(in crate::cli::locks) struct CommonLockArgs {
-    /// How long the lock is held unless it is renewed, 1 to 250 seconds
-    #[arg(long, value_name = "DURATION", default_value = "30", value_parser = parse_lease)]
-    lease: Duration,
+    /// How long the lock is held unless it is renewed, 1 to 250 seconds [default: 30]
+    #[arg(long, value_name = "DURATION", value_parser = parse_lease)]
+    lease: Option<Duration>,
     /// Describes the holder to others, in up to 128 bytes [default: USER@HOST pid N]
     #[arg(long, value_name = "TEXT")]
     pub(super) label: Option<Label>,
@@ -83,7 +85,12 @@ impl LockRequestArgs {
 
     /// Returns how long the lock is held without a renewal.
     pub(in crate::cli::locks) fn lease(&self) -> Duration {
-        self.common.lease
+        self.common.lease.unwrap_or(LEASE_DEFAULT)
+    }
+
+    /// Returns true if `--lease` is given.
+    pub(in crate::cli::locks) fn has_lease(&self) -> bool {
+        self.common.lease.is_some()
     }
 
     /// Returns the exit code that the user chose for a wait that times out.

@@ -75,6 +75,8 @@ pub(super) struct LockRequest<'a> {
     /// How much of the lease must be left when the grant arrives.
     pub(super) budget: Duration,
     pub(super) renewal: Renewal,
+    /// True if a server that cannot renew may grant a plain lease instead.
+    pub(super) is_renewal_optional: bool,
     pub(super) max_hold: Option<Duration>,
     /// A key that an enclosing `lock` holds. Waiting for it is useless, so there is one try.
     pub(super) held_by_parent: Option<&'a Key>,
@@ -102,6 +104,9 @@ impl LockRequest<'_> {
             };
             if let Some(max_hold) = self.max_hold {
                 request = request.max_hold(max_hold);
+            }
+            if self.is_renewal_optional {
+                request = request.renew_if_supported();
             }
             request.detailed().await
         })

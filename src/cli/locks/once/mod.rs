@@ -1,6 +1,6 @@
 //! `ticketing once`: runs a command on one of the hosts that call it for the same run.
 //!
-//! It is `lock --renew` with two more steps. After the grant it asks whether the run has a record,
+//! It is `lock` with two more steps. After the grant it asks whether the run has a record,
 //! and in place of the release it writes one. The other callers wait for the lock.
 //!
 //! Handles: a run that is skipped although it never got to its end. Only a command that ended by
@@ -32,7 +32,7 @@ use wire::{ATTEMPTS_MAX, GRACE_SECONDS_MAX};
 
 use self::naming::NamingArgs;
 use self::records::LEFTOVERS_OUTCOME;
-use super::durations::{parse_long, parse_wait, parse_whole};
+use super::durations::{parse_wait, parse_whole};
 use super::lock::launch::CommandArgs;
 use super::lock::{CommandEnd, Ending, LockArgs, LockedJob, SharedInstant, StopArgs};
 use super::lock_request::{CommonLockArgs, LockRequestArgs, WaitStyle};
@@ -74,10 +74,6 @@ pub struct OnceArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     naming: NamingArgs,
-    /// How long the run is remembered, up to 366 days [default: two ticks or periods and at least
-    /// 5m, or 1d with --id]
-    #[arg(long, value_name = "DURATION", value_parser = parse_long)]
-    remember: Option<Duration>,
     /// How late the next run may begin before `ticketing jobs` and the alerts report the job as
     /// overdue. It is due at the next tick, or at the end of the next period [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = parse_grace, conflicts_with = "id")]
@@ -175,29 +171,23 @@ fn outcome(end: CommandEnd) -> Option<String> {
 /// Runs the command unless the run has a record, or shows or deletes records.
 pub fn run(args: &OnceArgs) -> Result<(), CliError> {
     // The run is the one of this moment, however long the wait takes.
-    let Some(mut run) = args.naming.run_at(SystemTime::now())? else {
-        if !args.show {
-            return Err(CliError::usage(
-                "name the run with --schedule, --per or --id",
-            ));
-        }
+    let now = SystemTime::now();
+    let record_of = |id: &str| Once::id(id).record_key(&args.key).map_err(CliError::usage);
+    if args.show && !args.naming.is_given() {
         return block_on(records::show_all(&args.connect, &args.key, args.format));
-    };
-    run.remember = args.remember.unwrap_or(run.remember);
+    }
+    if args.show || args.forget {
+        let record = record_of(&args.naming.id_at(now)?)?;
+        return match args.show {
+            true => block_on(records::show(&args.connect, &record, args.format)),
+            false => block_on(records::forget(&args.connect, &record)),
+        };
+    }
+    let mut run = args.naming.run_at(now)?;
     run.wait = args.wait.or(run.wait);
-    if !(args.show || args.forget) {
-        check_name("the key", &args.key)?;
-        check_name("--id", &run.id)?;
-    }
-    let record = Once::id(&run.id).record_key(&args.key);
-    let record = record.map_err(CliError::usage)?;
-    if args.show {
-        block_on(records::show(&args.connect, &record, args.format))
-    } else if args.forget {
-        block_on(records::forget(&args.connect, &record))
-    } else {
-        block_on(run_once(args, &run, record.as_str()))
-    }
+    check_name("the key", &args.key)?;
+    check_name("--id", &run.id)?;
+    block_on(run_once(args, &run, record_of(&run.id)?.as_str()))
 }
 
 async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), CliError> {

@@ -1,4 +1,4 @@
-//! The flags that name a run.
+//! The flags that name a run, and that say how long it is remembered.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,7 +6,8 @@ use jiff::tz::TimeZone;
 
 use super::zone;
 use crate::cli::error::CliError;
-use crate::cli::locks::durations::parse_whole;
+use crate::cli::locks::durations::{parse_long, parse_whole};
+use crate::cli::output::shell_word;
 use crate::input::duration::{check_unambiguous, has_calendar_unit};
 use crate::schedule::{self, NamedRun, Schedule};
 
@@ -25,24 +26,46 @@ pub(super) struct NamingArgs {
     /// UTC of 1 January 1970, on this host's clock. Under cron, prefer --schedule
     #[arg(long, value_name = "DURATION", value_parser = parse_period)]
     per: Option<Duration>,
-    /// Run once for this id, such as a release. It is remembered for a day, or for --remember, and
-    /// can then run again. It has no space or `@`
+    /// Run once for this id, such as a release. It needs --remember, and has no space or `@`
     #[arg(long, value_name = "TEXT", conflicts_with = "per")]
     id: Option<String>,
+    /// How long the run is remembered, up to 366 days. It can then run again [default: two ticks or
+    /// periods, and at least 5m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_long)]
+    remember: Option<Duration>,
 }
 
 impl NamingArgs {
-    /// Returns the run that a call at `now` belongs to, or `None` if no flag names one.
-    pub(super) fn run_at(&self, now: SystemTime) -> Result<Option<NamedRun>, CliError> {
-        if let Some(schedule) = &self.schedule {
-            let zone = self.tz.clone().map_or_else(zone::default, Ok)?;
-            let run = NamedRun::of_schedule(schedule, &zone, now, None);
-            return run.map(Some).map_err(CliError::usage);
-        }
-        if let Some(period) = self.per {
-            return Ok(Some(NamedRun::of_period(period, now)));
-        }
-        Ok(self.id.clone().map(NamedRun::of_id))
+    /// Returns the run that a call at `now` belongs to.
+    pub(super) fn run_at(&self, now: SystemTime) -> Result<NamedRun, CliError> {
+        let mut run = match (&self.schedule, self.per, &self.id) {
+            (Some(schedule), ..) => {
+                let zone = self.tz.clone().map_or_else(zone::default, Ok)?;
+                NamedRun::of_schedule(schedule, &zone, now, None).map_err(CliError::usage)?
+            }
+            (_, Some(period), _) => NamedRun::of_period(period, now),
+            (.., Some(id)) => {
+                let remember = self.remember.ok_or_else(|| no_remember(id))?;
+                NamedRun::with_id(id.clone(), remember)
+            }
+            _ => {
+                return Err(CliError::usage(
+                    "name the run with --schedule, --per or --id",
+                ));
+            }
+        };
+        run.remember = self.remember.unwrap_or(run.remember);
+        Ok(run)
+    }
+
+    /// Returns only the id of that run, which needs no `--remember`.
+    pub(super) fn id_at(&self, now: SystemTime) -> Result<String, CliError> {
+        (self.id.clone()).map_or_else(|| Ok(self.run_at(now)?.id), Ok)
+    }
+
+    /// Returns true if a flag names a run.
+    pub(super) fn is_given(&self) -> bool {
+        self.schedule.is_some() || self.per.is_some() || self.id.is_some()
     }
 
     /// Returns a sentence to add to the leader's warning about a late call, if `--tz` is not this
@@ -57,6 +80,14 @@ impl NamingArgs {
             ". This host's time zone is {host}, but --tz is {given}"
         ))
     }
+}
+
+fn no_remember(id: &str) -> CliError {
+    CliError::usage(format!(
+        "--id needs --remember, because the job runs again once its record has expired. Add how \
+         long a call with this id may still come, up to 366d, as in: --id {} --remember 30d",
+        shell_word(id)
+    ))
 }
 
 /// Parses a period. A month or a year would be an average, and drift against the calendar.
