@@ -64,6 +64,11 @@ impl Received {
         })
     }
 
+    /// Returns false for the signals whose meaning is the command's own.
+    pub(super) fn asks_to_stop(self) -> bool {
+        ![Signal::USR1, Signal::USR2].contains(&self.signal)
+    }
+
     /// Returns the exit code of a call that this signal cancels.
     pub(super) fn exit_code(self) -> u8 {
         signal_code(self.signal.as_raw())

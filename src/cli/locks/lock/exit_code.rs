@@ -15,6 +15,7 @@ use client::{Error, ReleaseOutcome};
 
 use super::channel::Ending;
 use crate::cli::exit::{EXIT_LEASE_OVER, EXIT_LOCK_LOST};
+use crate::cli::signals::Received;
 
 /// How the command under the lock ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +23,8 @@ pub(in crate::cli::locks) struct CommandEnd {
     /// Its exit code.
     pub(in crate::cli::locks) code: u8,
     pub(in crate::cli::locks) ending: Ending,
-    /// True if a signal has asked this process to stop while the command ran.
-    pub(in crate::cli::locks) is_interrupted: bool,
+    /// The first signal that has asked this process to stop while the command ran.
+    pub(in crate::cli::locks) interruption: Option<Received>,
     /// True if processes outlasted the command, and were killed.
     pub(in crate::cli::locks) has_killed_leftovers: bool,
     /// The time from the grant to the command's end.
@@ -42,7 +43,7 @@ impl CommandEnd {
     /// Returns why a command that did not end by itself has failed, unless it was interrupted.
     pub(in crate::cli::locks) fn failure_reason(&self) -> Option<&'static str> {
         match (self.ending, self.cause) {
-            _ if self.is_interrupted => None,
+            _ if self.interruption.is_some() => None,
             (Ending::NotStarted, _) => Some("not started"),
             (Ending::Stopped, StopCause::MaxHold) => Some("stopped at --max-hold"),
             _ => None,
@@ -149,7 +150,7 @@ mod tests {
                 EXIT_LEASE_OVER => Ending::Stopped,
                 _ => Ending::Exited,
             },
-            is_interrupted: false,
+            interruption: None,
             has_killed_leftovers: false,
             held: Duration::from_millis(3_120),
             lease_over: lease_over_ms.map(Duration::from_millis),

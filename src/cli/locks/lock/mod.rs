@@ -251,7 +251,15 @@ async fn run_locked(args: &LockArgs, job: &mut LockedJob<'_>) -> Result<(), CliE
     let may_be_lost =
         end.is_out_of_time() || end.lease_over.is_some() || end.cause == StopCause::Refused;
     let is_kept = end.ending != Ending::NotStarted && !may_be_lost;
-    if is_kept && !keep(until, &tickets, end.is_interrupted, &mut job.signals).await {
+    if is_kept
+        && !keep(
+            until,
+            &tickets,
+            end.interruption.is_some(),
+            &mut job.signals,
+        )
+        .await
+    {
         let _ = tickets.detach();
         return exit_with(end.code);
     }
@@ -336,7 +344,7 @@ impl<'a> LockedJob<'a> {
         let end = CommandEnd {
             code: ran.code,
             ending: ran.ending,
-            is_interrupted: ran.is_stopping,
+            interruption: ran.interruption,
             has_killed_leftovers: ran.has_killed_leftovers,
             held: granted.elapsed(),
             lease_over: lease_end.remaining().is_zero().then(|| lease_end.elapsed()),

@@ -40,8 +40,8 @@ pub(super) struct SupervisedCommand<'a> {
 pub(super) struct SupervisedEnd {
     pub(super) code: u8,
     pub(super) ending: Ending,
-    /// True if a signal has asked this process to stop meanwhile.
-    pub(super) is_stopping: bool,
+    /// The first signal that has asked this process to stop meanwhile.
+    pub(super) interruption: Option<Received>,
     /// True if processes outlasted the command, and were killed.
     pub(super) has_killed_leftovers: bool,
     /// The last end of the lease that was known.
@@ -80,7 +80,7 @@ impl<'a> SupervisedCommand<'a> {
             return Ok(SupervisedEnd {
                 code: signal.exit_code(),
                 ending: Ending::NotStarted,
-                is_stopping: true,
+                interruption: Some(signal),
                 has_killed_leftovers: false,
                 lease_end,
             });
@@ -88,7 +88,7 @@ impl<'a> SupervisedCommand<'a> {
         let mut supervisor = tokio::process::Command::from(self.process).spawn()?;
         let (mut renewed, mut lost) = (Box::pin(tickets.renewed()), Box::pin(tickets.lost()));
         let mut last_resort = Box::pin(sleep(Duration::MAX));
-        let (mut is_lost, mut is_stopping) = (false, false);
+        let (mut is_lost, mut interruption) = (false, None);
         // True if the end of the lease calls for a warning that has not been printed yet.
         let mut may_warn = policy.on_lease_end == OnLeaseEnd::Warn;
         loop {
@@ -98,7 +98,7 @@ impl<'a> SupervisedCommand<'a> {
                     let code = ended(status?, is_lost);
                     // Ctrl-C reaches the command directly, which may end before the signal is read.
                     while let Some(signal) = signals.pending() {
-                        is_stopping |= asks_to_stop(&signal);
+                        interruption = interruption.or(signal.asks_to_stop().then_some(signal));
                     }
                     // A supervisor that was killed has reported nothing.
                     let report = self.channel.newest().unwrap_or_else(|| Report {
@@ -106,17 +106,17 @@ impl<'a> SupervisedCommand<'a> {
                         killed: Leftovers::default(),
                         survivors: process_tree::surviving_descendants(),
                     });
-                    report_leftovers(&report, is_stopping);
+                    report_leftovers(&report, interruption.is_some());
                     return Ok(SupervisedEnd {
                         code,
                         ending: report.ending,
-                        is_stopping,
+                        interruption,
                         has_killed_leftovers: report.killed.count > 0,
                         lease_end,
                     });
                 }
                 signal = signals.next() => {
-                    is_stopping |= asks_to_stop(&signal);
+                    interruption = interruption.or(signal.asks_to_stop().then_some(signal));
                     self.channel.send(match self.in_job && reached_job(&signal) {
                         true => Update::Typed(signal.signal),
                         false => Update::Forwarded(signal.signal),
@@ -190,10 +190,6 @@ fn lease_end(tickets: &TicketSet) -> SharedInstant {
     // In this order, so that the time in between makes the lease look shorter.
     let now = SharedInstant::now();
     now + tickets.remaining()
-}
-
-fn asks_to_stop(signal: &Received) -> bool {
-    ![Signal::USR1, Signal::USR2].contains(&signal.signal)
 }
 
 /// True if all of the job got the signal as well: a terminal sends the signals of its keys to the

@@ -14,8 +14,10 @@
 //! `--max-attempts` the record is written before the command starts, and counts the attempts.
 //!
 //! Handles: a command that exits 0 while its work still runs, and is then killed. The run is
-//! reported as failed. But some commands leave a helper behind on purpose, so the record is final,
-//! and its label ends in `exit 0`, which callers of every release take for a success.
+//! reported as failed. But some commands leave a helper behind on purpose, so the record is final.
+//!
+//! Handles: a retried pod or CI job that turns green, and `once A && once B` after A has failed.
+//! The exit code is 0 only if the run is recorded as `ok`, for the runner and for those that skip.
 
 mod naming;
 mod notices;
@@ -31,7 +33,6 @@ use rustix::process::Signal;
 use wire::{ATTEMPTS_MAX, GRACE_SECONDS_MAX};
 
 use self::naming::NamingArgs;
-use self::records::LEFTOVERS_OUTCOME;
 use super::durations::{parse_wait, parse_whole};
 use super::lock::launch::CommandArgs;
 use super::lock::{CommandEnd, Ending, LockArgs, LockedJob, SharedInstant, StopArgs};
@@ -41,18 +42,19 @@ use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::{
-    EXIT_LEASE_OVER, EXIT_LOCK_LOST, EXIT_NOT_ACQUIRED, EXIT_SIGNAL, signal_code,
+    EXIT_FAILURE, EXIT_LEASE_OVER, EXIT_LOCK_LOST, EXIT_NOT_ACQUIRED, EXIT_SIGNAL, signal_code,
 };
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
+use crate::cli::signals::Received;
 use crate::schedule::NamedRun;
 
 /// A command that dies of one of these was asked to stop. A service manager signals all processes
 /// of a unit, so the command may be gone before this process gets its own signal.
 const STOP_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
 
-/// The job's reason if the command exited 0, and processes that it left running were killed.
-const LEFTOVERS_REASON: &str = "leftover processes killed";
+/// The end of the label, and the job's reason, if processes outlasted a command that exited 0.
+const LEFTOVERS_OUTCOME: &str = "leftover processes killed";
 
 /// The arguments of `once`.
 #[derive(clap::Args, Clone, Debug)]
@@ -61,11 +63,11 @@ const LEFTOVERS_REASON: &str = "leftover processes killed";
 #[command(group(ArgGroup::new("operator").args(["show", "forget"])))]
 #[command(mut_arg("command", |command| {
     command.required_unless_present("operator").conflicts_with("operator")
-        .help("Command to run; it gets the run's id in TICKETING_RUN, TICKETING_ATTEMPT, \
+        .help("Command to run, after `--`; it gets the run's id in TICKETING_RUN, TICKETING_ATTEMPT, \
                TICKETING_LAST_SUCCESS, and the variables of `lock`")
 }))]
 #[command(mut_arg("line", |line| line.conflicts_with("operator")))]
-// A skip exits 0 whatever this flag is, so its alias would mislead. It still works.
+// This flag does not apply to a skip, so the help leaves out its misleading alias.
 #[command(mut_arg("conflict_exit_code", |code| code.visible_alias(None).alias("skip-code")))]
 #[command(mut_arg("output", |output| output.requires("show").help("Output format of --show")))]
 #[command(mut_arg("json", |json| json.requires("show")))]
@@ -85,7 +87,7 @@ pub struct OnceArgs {
     #[arg(long)]
     at_most_once: bool,
     /// Start the run at most N times on all hosts together, 1 to 1000: after a crash, and with
-    /// --retry-failed after a failure. Exit with 1 if it has not succeeded and gets no more
+    /// --retry-failed after a failure
     #[arg(long, value_name = "N", conflicts_with = "at_most_once",
           value_parser = clap::value_parser!(u16).range(1..=i64::from(ATTEMPTS_MAX)))]
     max_attempts: Option<u16>,
@@ -156,7 +158,7 @@ fn parse_grace(text: &str) -> Result<Duration, String> {
 fn outcome(end: CommandEnd) -> Option<String> {
     let is_cause = |signal: &Signal| signal_code(signal.as_raw()) == end.code;
     match end.ending {
-        _ if end.is_interrupted => None,
+        _ if end.interruption.is_some() => None,
         Ending::NotStarted | Ending::Stopped => None,
         Ending::Exited if end.code == 0 && end.has_killed_leftovers => {
             Some(LEFTOVERS_OUTCOME.to_owned())
@@ -236,25 +238,23 @@ async fn run_or_skip(
         }
         begun.decision
     });
-    let has_succeeded = |record: &Label| RunOutcome::of_label(record.as_str()) == RunOutcome::Ok;
     let mut result = match decision {
         Ok(RunDecision::Work) => {
             request.warn_if_volatile(&job.client, "the record of this run");
             return work(args, job, ticket, record).await;
         }
-        Ok(RunDecision::Skip { label, is_peek }) => match args.max_attempts {
-            // A peek has not asked for an attempt, so there may be one left.
-            Some(_) if !has_succeeded(&label) && is_peek => {
-                Err(waited_too_long(record, run.remember))
-            }
-            Some(_) if !has_succeeded(&label) => {
-                Err(notices::no_attempt_left(&args.key, &run.id, label.as_str()))
-            }
-            _ => {
-                notices::skipped(&args.key, &run.id, label.as_str(), request.is_quiet());
+        Ok(RunDecision::Skip { label, is_peek }) => {
+            let label = label.as_str();
+            if records::outcome_of(label) == RunOutcome::Ok {
+                notices::skipped_success(&args.key, &run.id, label, request.is_quiet());
                 Ok(())
+            } else if is_peek && args.max_attempts.is_some() {
+                // A peek has not asked for an attempt, so there may be one left.
+                Err(waited_too_long(record, run.remember))
+            } else {
+                Err(notices::skipped_failure(&args.key, &run.id, label))
             }
-        },
+        }
         Ok(RunDecision::TooLate { wrote_record }) => {
             if wrote_record {
                 args.report_unfinished(ticket.run().expect("it has begun"), RunOutcome::Started);
@@ -300,7 +300,9 @@ async fn work(
     };
     let result = job.exit(end, &released);
     args.report_unfinished(&run, state);
-    result
+    // A command that traps its signal may exit 0 with its work undone.
+    let code = end.interruption.map_or(EXIT_FAILURE, Received::exit_code);
+    result.and(exit_with(code))
 }
 
 /// Records the outcome of a command that ended with `code`, and releases the key.
@@ -313,12 +315,16 @@ async fn finish(
     code: u8,
 ) -> Result<(), CliError> {
     let finished = match outcome {
-        LEFTOVERS_OUTCOME => ticket.finish_run_as_failed(outcome, LEFTOVERS_REASON).await,
+        LEFTOVERS_OUTCOME => {
+            ticket
+                .finish_run_as_failed(outcome, LEFTOVERS_OUTCOME)
+                .await
+        }
         _ => ticket.finish_run(outcome).await,
     };
     let Err(error) = finished else {
         if outcome == LEFTOVERS_OUTCOME {
-            notices::counts_as_failed(record);
+            return Err(notices::counts_as_failed(record));
         }
         return exit_with(code);
     };

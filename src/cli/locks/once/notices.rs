@@ -15,12 +15,21 @@ pub(super) fn early(record: &str, early: Duration, is_quiet: bool) {
     }
 }
 
-/// Reports a skip. That of a successful run is routine, and cron would mail every line.
-pub(super) fn skipped(key: &str, id: &str, label: &str, is_quiet: bool) {
-    if !label.ends_with(" ok") || is_watched() && !is_quiet {
-        let (record, advice) = (format!("{key}@{id}"), how_to_repeat(key, id));
-        complain!("skipped {record:?}, which is recorded as {label:?}. {advice}");
+/// Reports the skip of a successful run, if a person is watching. cron would mail every line.
+pub(super) fn skipped_success(key: &str, id: &str, label: &str, is_quiet: bool) {
+    if is_watched() && !is_quiet {
+        complain!("{}", skipped(key, id, label));
     }
+}
+
+/// Returns the error of a caller that skips a failed or unfinished run.
+pub(super) fn skipped_failure(key: &str, id: &str, label: &str) -> CliError {
+    CliError::failure(skipped(key, id, label))
+}
+
+fn skipped(key: &str, id: &str, label: &str) -> String {
+    let (record, advice) = (format!("{key}@{id}"), how_to_repeat(key, id));
+    format!("skipped {record:?}, which is recorded as {label:?}. {advice}")
 }
 
 /// Reports a run whose command did not end by itself. With `--at-most-once` it has a record.
@@ -34,9 +43,11 @@ pub(super) fn unfinished(key: &str, id: &str, recorded: Option<RunOutcome>) {
     }
 }
 
-/// Reports a run that has failed although its command exited 0.
-pub(super) fn counts_as_failed(record: &str) {
-    complain!("{record:?} counts as failed, and no other host repeats it");
+/// Returns the error of a run that has failed although its command exited 0.
+pub(super) fn counts_as_failed(record: &str) -> CliError {
+    CliError::failure(format!(
+        "{record:?} counts as failed, and no other host repeats it"
+    ))
 }
 
 /// Reports an attempt under `--max-attempts` that did not succeed.
@@ -48,15 +59,6 @@ pub(super) fn attempt_used(key: &str, id: &str, attempt: u32, max: u16) {
         how_to_repeat(key, id)
     };
     complain!("attempt {attempt} of {max} at {record:?} did not succeed. {sequel}");
-}
-
-/// Returns the error of a caller with `--max-attempts` that may not repeat an unsuccessful run.
-pub(super) fn no_attempt_left(key: &str, id: &str, label: &str) -> CliError {
-    let (record, advice) = (format!("{key}@{id}"), how_to_repeat(key, id));
-    CliError::failure(format!(
-        "{record:?} has not succeeded, and gets no further attempt: it is recorded as {label:?}. \
-         {advice}"
-    ))
 }
 
 fn how_to_repeat(key: &str, id: &str) -> String {

@@ -15,8 +15,8 @@ use crate::cli::format::FormatArgs;
 use crate::cli::locks::list::list;
 use crate::cli::text_table::{Align, TextTable, elapsed, grouped};
 
-/// The end of the label of a run that has failed although its command exited 0.
-pub(super) const LEFTOVERS_OUTCOME: &str = "leftover processes killed, exit 0";
+/// How a stored record of 0.5 ends if its run has failed although the command exited 0.
+const FAILED_WITH_EXIT_0: &str = "leftover processes killed, exit 0";
 
 /// Prints one record: its key, who ran the job, and how that ended.
 pub(super) async fn show(
@@ -130,8 +130,9 @@ async fn release(client: &Client, record: &Key) -> Result<ReleaseOutcome, Error>
     }
 }
 
-fn outcome_of(label: &str) -> RunOutcome {
-    match label.ends_with(LEFTOVERS_OUTCOME) {
+/// Returns how the run with this record has ended.
+pub(super) fn outcome_of(label: &str) -> RunOutcome {
+    match label.ends_with(FAILED_WITH_EXIT_0) {
         true => RunOutcome::Failed,
         false => RunOutcome::of_label(label),
     }
