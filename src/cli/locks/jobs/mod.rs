@@ -2,7 +2,7 @@
 //!
 //! Handles: *a check that passes because it sees nothing.* It fails if the node cannot know the
 //! state, if a scheduled or failed job is missing from a full table, or if no job matches, as after
-//! a typo or the restart of a single server.
+//! a typo or the restart of a single server. Nor may `backup-test` stand in for `backup`.
 
 mod table;
 
@@ -27,7 +27,8 @@ const PLANNED_ROWS_MAX: usize = 10;
 pub struct JobsArgs {
     /// Only show the jobs whose keys have this prefix
     prefix: Option<String>,
-    /// Only show the jobs that need attention. Exit with 1 if there are any, or no jobs at all
+    /// Only show the jobs that need attention. Exit with 1 if there are any, or no jobs at all.
+    /// PREFIX must then be a job's whole key, unless it ends in punctuation such as /
     #[arg(long)]
     check: bool,
     /// Remove a job that is no longer used, which ends its alerts. 'PREFIX*' removes all with that
@@ -63,10 +64,16 @@ async fn list(client: &AdminClient, admin: &str, prefix: &str) -> Result<Jobs, C
 
 fn show(mut listed: Jobs, prefix: &str, args: &JobsArgs) -> Result<(), CliError> {
     let count = listed.jobs.len() as u64;
-    let none = (count == 0).then(|| match prefix {
-        "" => "no job is known".to_owned(),
-        _ => format!("no job with the prefix {prefix:?} is known"),
-    });
+    let is_key = args.check && prefix.ends_with(|it: char| !it.is_ascii_punctuation());
+    let none = match prefix {
+        "" if count == 0 => Some("no job is known".to_owned()),
+        _ if count == 0 => Some(format!("no job with the prefix {prefix:?} is known")),
+        _ if is_key && listed.jobs.iter().all(|job| job.key != prefix) => Some(format!(
+            "no job {prefix:?} is known, only others with that prefix. To check a group of jobs, \
+             end its prefix in punctuation such as /"
+        )),
+        _ => None,
+    };
     let full = listed.full.then(|| {
         let latest = listed.without_room.as_ref();
         let latest = latest.map_or(String::new(), |key| format!(" (the latest is {key:?})"));
