@@ -10,6 +10,9 @@
 //! Handles: a caller that waits for so long that the run's record is written and expires meanwhile.
 //! A missing record then proves nothing, so that caller fails.
 //!
+//! Handles: a command that ends during an outage. Its finish is sent until a leader answers, or a
+//! signal ends that. The cluster refuses a finish whose grant has ended, so a late one is safe.
+//!
 //! Handles: a job that takes its host down, and then each host that takes over. With
 //! `--max-attempts` the record is written before the command starts, and counts the attempts.
 //!
@@ -30,6 +33,8 @@ use clap::ArgGroup;
 use client::{Begun, RunDecision};
 use client::{Error, FOREVER, Label, Once, RunOutcome, Ticket};
 use rustix::process::Signal;
+use tokio::sync::watch;
+use tokio::time::sleep;
 use wire::{ATTEMPTS_MAX, GRACE_SECONDS_MAX};
 
 use self::naming::NamingArgs;
@@ -38,6 +43,7 @@ use super::lock::launch::CommandArgs;
 use super::lock::{CommandEnd, Ending, LockArgs, LockedJob, SharedInstant, StopArgs};
 use super::lock_request::{CommonLockArgs, LockRequestArgs, WaitStyle};
 use super::names::check_name;
+use super::outage;
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::{CliError, exit_with};
@@ -46,7 +52,7 @@ use crate::cli::exit::{
 };
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
-use crate::cli::signals::Received;
+use crate::cli::signals::{Received, Signals};
 use crate::schedule::NamedRun;
 
 /// A command that dies of one of these was asked to stop. A service manager signals all processes
@@ -55,6 +61,10 @@ const STOP_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
 
 /// The end of the label, and the job's reason, if processes outlasted a command that exited 0.
 const LEFTOVERS_OUTCOME: &str = "leftover processes killed";
+
+/// How long a finish is still tried after a signal. The work is done, and a deploy that stops this
+/// host at that moment must not get it repeated, even during a failover.
+const FINISH_GRACE: Duration = Duration::from_secs(5);
 
 /// The arguments of `once`.
 #[derive(clap::Args, Clone, Debug)]
@@ -119,6 +129,7 @@ impl OnceArgs {
     fn describe(&self, run: &NamedRun, label: &Label) -> Once {
         let mut once = Once::id(&run.id)
             .remember(run.remember)
+            .wait(run.wait.unwrap_or(FOREVER))
             .label(label.as_str());
         if let Some(due) = run.due {
             once = once.due(UNIX_EPOCH + Duration::from_secs(due));
@@ -224,7 +235,7 @@ async fn run_or_skip(
 ) -> Result<(), CliError> {
     if !run.early.is_zero() {
         notices::early(record, run.early, request.is_quiet());
-        unless_signalled(job, tokio::time::sleep(run.early)).await?;
+        unless_signalled(job, sleep(run.early)).await?;
     }
     let tickets = job.acquire(WaitStyle::Scheduled { record }).await?;
     let mut ticket = tickets.into_iter().next().expect("there is one key");
@@ -308,33 +319,38 @@ async fn work(
 /// Records the outcome of a command that ended with `code`, and releases the key.
 async fn finish(
     args: &OnceArgs,
-    job: &LockedJob<'_>,
+    job: &mut LockedJob<'_>,
     ticket: Ticket,
     record: &str,
     outcome: &str,
     code: u8,
 ) -> Result<(), CliError> {
-    let finished = match outcome {
-        LEFTOVERS_OUTCOME => {
-            ticket
-                .finish_run_as_failed(outcome, LEFTOVERS_OUTCOME)
-                .await
+    let key = ticket.key().clone();
+    let finished = async {
+        match outcome {
+            LEFTOVERS_OUTCOME => {
+                ticket
+                    .finish_run_as_failed(outcome, LEFTOVERS_OUTCOME)
+                    .await
+            }
+            _ => ticket.finish_run(outcome).await,
         }
-        _ => ticket.finish_run(outcome).await,
     };
-    let Err(error) = finished else {
-        if outcome == LEFTOVERS_OUTCOME {
+    let finished = tokio::select! {
+        biased;
+        finished = finished => Ok(finished),
+        signal = give_up(&mut job.signals) => Err(signal),
+        never = outage::report(&args.connect, &job.client, &key, watch::channel(None).1) => {
+            match never {}
+        }
+    };
+    let failure = match finished {
+        Ok(Ok(())) if outcome == LEFTOVERS_OUTCOME => {
             return Err(notices::counts_as_failed(record));
         }
-        return exit_with(code);
-    };
-    let cause = match &error {
-        Error::NotRecorded(cause) => cause,
-        other => other,
-    };
-    let failure = match cause.is_lock_lost() {
-        true => CliError::new(EXIT_LOCK_LOST, cause.without_remedy()),
-        false => CliError::unavailable(diagnose(&args.connect, &job.client, cause).await),
+        Ok(Ok(())) => return exit_with(code),
+        Ok(Err(error)) => not_recorded(args, job, &error).await,
+        Err(signal) => CliError::new(signal.exit_code(), "a signal ended the wait for a leader"),
     };
     let consequence = match args.at_most_once {
         true => "may stay recorded as started",
@@ -342,8 +358,33 @@ async fn finish(
     };
     complain!("the command ended with {code}, but {record:?} {consequence}: {failure}");
     // Sends the release that the failed finish has left in the background.
-    job.client.close().await;
+    tokio::select! {
+        () = job.client.close() => {}
+        _ = job.signals.next() => {}
+    }
     exit_with(failure.code())
+}
+
+/// Returns [`FINISH_GRACE`] after a signal has asked this process to stop.
+async fn give_up(signals: &mut Signals) -> Received {
+    loop {
+        let signal = signals.next().await;
+        if signal.asks_to_stop() {
+            sleep(FINISH_GRACE).await;
+            return signal;
+        }
+    }
+}
+
+async fn not_recorded(args: &OnceArgs, job: &LockedJob<'_>, error: &Error) -> CliError {
+    let cause = match error {
+        Error::NotRecorded(cause) => cause,
+        other => other,
+    };
+    match cause.is_lock_lost() {
+        true => CliError::new(EXIT_LOCK_LOST, cause.without_remedy()),
+        false => CliError::unavailable(diagnose(&args.connect, &job.client, cause).await),
+    }
 }
 
 /// Waits for `future`. A signal ends the wait, and the call.
