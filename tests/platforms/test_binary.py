@@ -20,7 +20,7 @@ class Binary(unittest.TestCase):
         return subprocess.check_output([BINARY, *arguments], text=True, timeout=PATIENCE, **self.options)
 
     def once(self, run):
-        return self.ticketing("once", "--id", run, "--wait=60s", "job", "-c", "echo $TICKETING_TOKEN")
+        return self.ticketing("once", "--id", run, "--remember=1d", "--wait=60s", "job", "-c", "echo $TICKETING_TOKEN")
 
     def test_the_nodes_use_the_old_library(self):
         for process in self.cluster.processes.values():

@@ -14,7 +14,7 @@ const GROUPS: [(&str, &str); 5] = [
 const TEMPLATE: &str = "{about}\n\n{usage-heading} {usage}{after-help}";
 
 const EXAMPLE: &str = "Example, after `ticketing dev` in another shell:\n  \
-                       ticketing once --id 1 demo -c 'echo it runs only once'";
+                       ticketing once --per 1d demo -c 'echo it runs only once a day'";
 
 /// Replaces the one block of subcommands with the groups.
 pub(super) fn listed(program: Command) -> Command {

@@ -118,7 +118,11 @@ fn a_call_without_addresses_names_the_variable() {
     on_own_machine(TEST, || {
         let (clients, admins) = ("TICKETING_ADDRS", "TICKETING_ADMIN_ADDRS");
         for (line, variable, expected) in [
-            ("once --id a --wait 1 job true", clients, code::NO_SERVER),
+            (
+                "once --id a --remember 1d --wait 1 job -- true",
+                clients,
+                code::NO_SERVER,
+            ),
             ("release job 1", clients, code::NO_SERVER),
             ("jobs --check", admins, code::NO_SERVER),
             ("top", admins, code::NO_SERVER),
@@ -133,4 +137,24 @@ fn a_call_without_addresses_names_the_variable() {
             }
         }
     });
+}
+
+#[test]
+fn a_single_server_is_refused_in_a_list_of_several_addresses() {
+    let servers = [Server::single(&[]), Server::single(&[])];
+    let both = format!("{},{}", servers[0].address, servers[1].address);
+    for (subcommand, words) in [
+        ("lock", "--lease 250 job -- echo ran"),
+        ("once", "--id 1 --remember 1d job -- echo ran"),
+        ("acquire", "--lease 250 job"),
+        ("acquire", "--holder me --lease 1h job"),
+    ] {
+        let (exit, out, error) = ran(subcommand, &both, words);
+        assert_eq!((exit, &*out), (code::USAGE, ""), "{words}: {error}");
+        assert!(error.contains("is a single server"), "{error}");
+    }
+    // Each grant was given back.
+    for server in &servers {
+        assert_eq!(ran("lock", &server.address, "job -- echo ran").1, "ran\n");
+    }
 }

@@ -35,14 +35,14 @@ fn it_stops_the_script_after_the_release_and_the_messages() {
         (format!("lock --lease 250 job -- {SLEEP}"), ""),
         (format!("lock job -- \"$0\" lock inner -- {SLEEP}"), ""),
         (
-            format!("once --id 1 --lease 250 job -- {SLEEP}"),
+            format!("once --id 1 --remember 1d --lease 250 job -- {SLEEP}"),
             "\"job@1\" was not recorded",
         ),
     ] {
         let script = script(&server, &format!("\"$0\" {call}"));
         script.said("ready");
         assert!(assert_stops(script).contains(message), "{call}");
-        assert_eq!(ran("lock", &server.address, "--wait 0 job true").0, 0);
+        assert_eq!(ran("lock", &server.address, "--wait 0 job -- true").0, 0);
     }
 }
 
@@ -59,9 +59,9 @@ fn it_stops_the_script_during_a_wait() {
     };
     for call in [
         "lock job -c true",
-        "once --id 1 job -c true",
+        "once --id 1 --remember 1d job -c true",
         "acquire job",
-        "acquire --holder me job",
+        "acquire --holder me --lease 1h job",
     ] {
         let script = script(&server, &format!("\"$0\" {call} --wait forever"));
         await_waiters(1);
@@ -73,7 +73,11 @@ fn it_stops_the_script_during_a_wait() {
 #[test]
 fn a_command_that_handles_it_keeps_its_exit_code() {
     let server = Server::single(&[]);
-    for (call, code) in [("lock", "0"), ("lock", "130"), ("once --id 1", "130")] {
+    for (call, code) in [
+        ("lock", "0"),
+        ("lock", "130"),
+        ("once --id 1 --remember 1d", "130"),
+    ] {
         let command = format!("trap \"exit {code}\" INT; echo ready; while :; do sleep 0.05; done");
         let mut script = script(&server, &format!("\"$0\" {call} job -- sh -c '{command}'"));
         script.said("ready");

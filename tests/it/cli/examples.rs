@@ -80,7 +80,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "README.md",
-        "cargo ticketing lock --lease 60 demo",
+        "cargo ticketing lock demo",
         Trial::Run {
             replaced: &[
                 (
@@ -100,7 +100,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "README.md",
-        "ticketing lock --lease 60 nightly-report",
+        "ticketing lock nightly-report",
         Trial::Run {
             replaced: &[("./report.sh", Word::Text("true")), ("42", Word::LastToken)],
             says: "token ",
@@ -127,7 +127,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
             replaced: &[
                 (
                     "--schedule '30 1 * * *' --tz Europe/Berlin",
-                    Word::Text("--id today"),
+                    Word::Text("--id today --remember 1d"),
                 ),
                 ("./report.sh", Word::Text("true")),
             ],
@@ -201,7 +201,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
-        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin --max-hold 30m",
+        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin --max-hold 30m --wait 1h cron/report",
         Trial::Elsewhere("tests/documents"),
     ),
     (
@@ -241,7 +241,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
-        "terraform plan",
+        "ticketing lock --renew --wait 30m",
         Trial::Elsewhere("tests/documents"),
     ),
     (
@@ -251,7 +251,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
-        "ticketing lock --renew --max-hold",
+        "ticketing lock --max-hold",
         Trial::Elsewhere("tests/documents"),
     ),
     (
@@ -261,7 +261,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
-        "ticketing once --max-attempts",
+        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin --max-hold 30m --wait 1h cron/import",
         Trial::Elsewhere("tests/documents"),
     ),
     (

@@ -69,7 +69,10 @@ fn work_that_fails_is_reported_and_leaves_the_last_result() {
             continue;
         }
         // With an id of its own, no example skips or waits for a tick.
-        let (id, daily) = (format!("--id {index}"), "--schedule @daily --tz UTC");
+        let (id, daily) = (
+            format!("--id {index} --remember 1d"),
+            "--schedule @daily --tz UTC",
+        );
         let example = example
             .replace("--schedule '30 1 * * *' --tz Europe/Berlin", &id)
             .replace(daily, &id)

@@ -28,7 +28,11 @@ fn a_leader_that_was_not_given_is_named() {
     );
     let all = others.join(",");
     for (subcommand, given, rest) in [
-        ("lock", others[0], ["--wait", "3", "job", "true"].as_slice()),
+        (
+            "lock",
+            others[0],
+            ["--wait", "3", "job", "--", "true"].as_slice(),
+        ),
         ("acquire", &all, &["--wait", "3", "job"]),
         ("release", others[0], &["job", "1"]),
     ] {

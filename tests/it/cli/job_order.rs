@@ -54,16 +54,24 @@ fn hours_ago() -> String {
 fn a_failure_keeps_its_reason_with_the_job_and_in_the_history() {
     let server = Server::single(&[]);
     for (words, code, reason) in [
-        ("--id a job -- false", 1, "exit 1"),
+        ("--id a --remember 1d job -- false", 1, "exit 1"),
         (
-            "--id b --retry-failed job -- timeout 0.01 sleep 9",
+            "--id b --remember 1d --retry-failed job -- timeout 0.01 sleep 9",
             124,
             "exit 124",
         ),
-        ("--id c job -- no-such-command", 127, "not started"),
-        ("--id d --at-most-once job -- /dev/null", 126, "not started"),
         (
-            "--id e --max-hold 7 --kill-after 4 job -- sleep 600",
+            "--id c --remember 1d job -- no-such-command",
+            127,
+            "not started",
+        ),
+        (
+            "--id d --remember 1d --at-most-once job -- /dev/null",
+            126,
+            "not started",
+        ),
+        (
+            "--id e --remember 1d --max-hold 7 --kill-after 4 job -- sleep 600",
             code::LEASE_OVER,
             "stopped at --max-hold",
         ),
@@ -73,7 +81,10 @@ fn a_failure_keeps_its_reason_with_the_job_and_in_the_history() {
         let history = get(&server.admin, "/v1/history?key=job").json();
         assert_eq!(history["grants"][0]["reason"], reason, "{history}");
     }
-    assert_eq!(ran("once", &server.address, "--id f job -- true").0, 0);
+    assert_eq!(
+        ran("once", &server.address, "--id f --remember 1d job -- true").0,
+        0
+    );
     assert_eq!(state(&server), json!(["ok", null]));
 }
 
@@ -83,6 +94,7 @@ fn a_caller_that_has_waited_too_long_leaves_a_good_job_ok() {
     let words = [
         "--id",
         "a",
+        "--remember=1d",
         "job",
         "--",
         "sh",
@@ -170,6 +182,31 @@ fn a_tick_in_the_future_hides_no_exit_code_and_the_warning_says_that_work_is_rep
         state(&server),
         json!(["failed", "exit 3; tick in the future"])
     );
+}
+
+#[test]
+#[ignore = "needs libfaketime"]
+fn a_host_whose_clock_is_slow_does_not_run_a_tick_whose_record_may_have_expired() {
+    let server = Server::single(&[]);
+    let call = |key, behind| {
+        let words = ["-q", "--per", "1m", key, "--", "echo", "ran"];
+        let mut command = client("once", &server.address, &words);
+        let time = (Timestamp::now() - behind).strftime("%F %H:%M:10");
+        with_clock(&mut command, &time.to_string());
+        result_of(command)
+    };
+    assert_eq!(call("job", Duration::ZERO).1, "ran\n");
+    let (code, out, error) = call("job", HOUR / 3);
+    assert!(
+        code != 0 && out.is_empty() && error.contains("clock"),
+        "{error}"
+    );
+    assert_eq!(state(&server), json!(["ok", null]));
+    assert_eq!(ran("acquire", &server.address, "--wait 0 job").0, 0);
+    // A job whose callers are all slow still runs.
+    for behind in [HOUR / 2, HOUR / 3] {
+        assert_eq!(call("other", behind).1, "ran\n");
+    }
 }
 
 #[tokio::test]

@@ -158,7 +158,7 @@ fn a_wrong_duration_is_answered_with_what_is_wanted() {
 #[test]
 fn the_advice_for_a_long_lease_also_holds_with_renewal() {
     for flags in [&["--lease", "5m"][..], &["--renew", "--lease", "5m"]] {
-        let advice = ["even with renewal", "`lock --renew` and `once` renew that"];
+        let advice = ["for as long as the command runs", "--max-hold"];
         fails("127.0.0.1:1", flags, code::USAGE, &advice);
     }
 }
@@ -214,7 +214,7 @@ fn a_lock_is_kept_after_a_short_command() {
     assert_eq!(code_of(lock(&server.address, &rest)), 127);
     let mut next = Raw::connect(&server.address);
     next.ask(acquire("free", 0, 1, 1)).token();
-    let too_long = ["--hold-at-least", "30", "job", "--", "true"];
+    let too_long = ["--lease=30", "--hold-at-least", "30", "job", "--", "true"];
     assert_eq!(code_of(lock(&server.address, &too_long)), code::USAGE);
 }
 

@@ -12,6 +12,7 @@ mod failovers;
 mod grants;
 mod job_mails;
 mod job_order;
+mod late_finish;
 mod lease_end;
 mod lock;
 mod messages;

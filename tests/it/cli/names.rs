@@ -45,11 +45,11 @@ fn an_acquire_that_is_stricter_than_the_names_grant_is_refused_at_once() {
             0
         );
     }
-    assert_eq!(acquire("--holder run-1 --permits 3 pool").0, 0);
+    assert_eq!(acquire("--holder run-1 --lease 1m --permits 3 pool").0, 0);
     for words in [
-        "--holder run-1 staging",
-        "--holder run-2 --label mine --conflict-exit-code 0 staging",
-        "--holder run-1 --permits 2 pool",
+        "--holder run-1 --lease 1m staging",
+        "--holder run-2 --lease 1m --label mine --conflict-exit-code 0 staging",
+        "--holder run-1 --lease 1m --permits 2 pool",
     ] {
         let (exit, out, error) = acquire(words);
         assert_eq!((exit, &*out), (code::NOT_ALLOWED, ""), "{words}");
@@ -61,7 +61,7 @@ fn an_acquire_that_is_stricter_than_the_names_grant_is_refused_at_once() {
             .contains("mine")
     );
     assert!(
-        acquire("--holder run-1 --permits 4 pool")
+        acquire("--holder run-1 --lease 1m --permits 4 pool")
             .1
             .contains("token 3\n")
     );

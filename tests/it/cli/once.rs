@@ -11,15 +11,18 @@ use crate::harness::http::get;
 use crate::harness::process::{older_format, on_terminal};
 use crate::harness::{SETTLE, Server, avoid_ticks, eventually};
 
-/// `once` for the job `job`. A single server's warning is turned off.
+/// `once` for the job `job`. An id is remembered for a day, and a single server gives no warning.
 fn once(server: &Server, flags: &str, script: &str) -> Command {
     let mut command = client("once", &server.address, &["--quiet"]);
     command.args(flags.split_whitespace());
+    if flags.contains("--id") && !flags.contains("--remember") {
+        command.arg("--remember=1d");
+    }
     command.args(["job", "--", "sh", "-c", script]);
     command
 }
 
-/// Returns true if a later caller runs its command. Only the skip of a failed run prints a line.
+/// Returns true if a later caller runs its command. The skip of a failed run is an error.
 fn runs_again(server: &Server, run: &str) -> bool {
     let (code, out, error) = result_of(once(server, run, "echo ran"));
     let record = record(server, run);
@@ -28,7 +31,7 @@ fn runs_again(server: &Server, run: &str) -> bool {
         .filter(|_| !record.ends_with(" ok\n"));
     assert_eq!(
         (code, error.lines().count()),
-        (0, failure.iter().count()),
+        (i32::from(failure.is_some()), failure.iter().count()),
         "{run}: {error}"
     );
     assert!(
@@ -53,7 +56,15 @@ fn runner(server: &Server, flags: &str) -> Running {
 
 /// Starts a second caller without `--quiet`, and returns once it waits.
 fn waiter(server: &Server, id: &str) -> Running {
-    let words = ["--id", id, "job", "--", "echo", "took over"];
+    let words = [
+        "--id",
+        id,
+        "--remember=1d",
+        "job",
+        "--",
+        "echo",
+        "took over",
+    ];
     let running = Running::start(client("once", &server.address, &words));
     eventually("it waits", SETTLE, || {
         (get(&server.admin, "/v1/locks").json()["locks"][0]["waiters"] == 1).then_some(())
@@ -91,7 +102,7 @@ fn a_run_that_failed_with_retry_failed_or_never_started_is_left_to_the_next_call
     assert!(runs_again(&server, "--id a --retry-failed"));
     assert!(!runs_again(&server, "--id a --retry-failed"));
     for (id, program, code) in [("b", "no-such-command", 127), ("c", "/dev/null", 126)] {
-        let words = format!("--id {id} job -- {program}");
+        let words = format!("--id {id} --remember 1d job -- {program}");
         assert_eq!(ran("once", &server.address, &words).0, code);
         assert!(runs_again(&server, &format!("--id {id}")));
     }
@@ -116,7 +127,7 @@ fn a_command_that_is_stopped_from_outside_or_hangs_is_not_recorded() {
 }
 
 #[test]
-fn a_run_whose_leftovers_were_killed_has_failed_but_keeps_its_exit_code_and_is_not_repeated() {
+fn a_run_whose_leftovers_were_killed_has_failed_and_is_not_repeated() {
     let server = Server::single(&[]);
     for run in [
         "--id a",
@@ -126,7 +137,7 @@ fn a_run_whose_leftovers_were_killed_has_failed_but_keeps_its_exit_code_and_is_n
     ] {
         let flags = format!("{run} --kill-after 0.1");
         let (exit, _, error) = result_of(once(&server, &flags, "sleep 600 &"));
-        assert!(exit == 0 && error.contains("counts as failed"), "{error}");
+        assert!(exit == 1 && error.contains("counts as failed"), "{error}");
         assert!(!runs_again(&server, run), "{run}");
         let job = job(&server);
         assert_eq!(
@@ -141,6 +152,45 @@ fn a_run_whose_leftovers_were_killed_has_failed_but_keeps_its_exit_code_and_is_n
     let ended = result_of(once(&server, "--id e --lease 250 --kill-after 60", daemon));
     assert_eq!((ended.0, &*ended.2), (0, ""));
     assert_eq!(job(&server)["state"], "ok");
+}
+
+#[test]
+fn the_retry_of_a_failed_or_unfinished_run_fails_too_and_starts_no_next_step() {
+    let server = Server::single(&[]);
+    for (run, script, code) in [
+        ("--id a", "exit 3", 1),
+        ("--id b --at-most-once", "kill $$", 1),
+        ("--id c", "true", 0),
+    ] {
+        result_of(once(&server, run, script));
+        let (exit, out, error) = result_of(once(&server, run, "echo ran"));
+        assert_eq!((exit, &*out), (code, ""), "{run}: {error}");
+        assert_eq!(error.contains("--forget"), code != 0, "{run}: {error}");
+    }
+}
+
+#[test]
+fn a_command_that_traps_its_signal_has_succeeded_only_under_lock() {
+    let server = Server::single(&[]);
+    let run = ["--id=a", "--remember=1d"];
+    for (subcommand, flags, signal, own, code) in [
+        ("once", &run[..], Signal::TERM, 0, 143),
+        ("once", &run, Signal::HUP, 0, 129),
+        ("once", &run, Signal::TERM, 3, 3),
+        ("lock", &[], Signal::TERM, 0, 0),
+        ("once", &run, Signal::USR1, 0, 0),
+    ] {
+        let line =
+            format!("trap 'exit {own}' TERM HUP USR1; echo ready; while :; do sleep 0.05; done");
+        let mut command = client(subcommand, &server.address, flags);
+        command.args(["job", "-c", &line]);
+        let mut running = Running::start(command);
+        running.said("ready");
+        running.process.signal(signal);
+        assert_eq!(running.code(), code, "{subcommand} {signal:?}");
+        let is_ok = record(&server, "--id a").ends_with(" ok\n");
+        assert_eq!(is_ok, subcommand == "once" && code == 0);
+    }
 }
 
 #[test]
@@ -194,7 +244,7 @@ fn attempts_are_counted_reported_and_limited() {
         (b, "true", 1, "", "--forget --id b job", "interrupted"),
         (c, "exit 3", 3, "1 a 0 0", "attempt 1 of 2", "failed"),
         (c, "exit 3", 3, "2 a 0 0", "--forget", "failed"),
-        (c, "true", 1, "", "no further attempt", "failed"),
+        (c, "true", 1, "", "recorded as", "failed"),
     ] {
         let (exit, out, error) = nested(&server, flags, end);
         assert_eq!((exit, &*out), (code, output), "{flags}: {error}");
@@ -285,7 +335,7 @@ fn a_skip_on_a_terminal_names_the_runner_and_a_command_that_forgets_the_run() {
         Running::start(command)
     };
     assert!(runs_again(&server, "--id=-it's$x --label me"));
-    let mut skip = typed(r"once --id=-it\'s\$x job false");
+    let mut skip = typed(r"once --id=-it\'s\$x --remember 1d job -- false");
     let line = skip.said(r#"ticketing: skipped "job@-it's$x", which is recorded as "me ok""#);
     let (_, advice) = line.split_once(": ticketing ").expect("it has a command");
     assert_eq!((skip.code(), typed(advice).code()), (0, 0));
@@ -393,28 +443,32 @@ fn a_run_is_repeated_once_it_is_forgotten() {
 
 #[test]
 fn wrong_flags_are_refused_by_name_before_a_server_is_asked() {
-    let too_long = format!("--id {} job true", "x".repeat(125));
+    let too_long = format!("--id {} --remember 1d job -- true", "x".repeat(125));
     for (words, named) in [
-        ("job true", "--per"),
+        ("job -- true", "--per"),
         ("--per 1d job", "COMMAND"),
-        ("--per 1d --id a job true", "--id"),
-        ("--per 0 job true", "--per"),
-        ("--per 1month job true", "--schedule @monthly"),
-        ("--per 1d --tz UTC job true", "--tz"),
-        ("--id a --grace 1m job true", "--grace"),
-        ("--per 1d --grace 367d job true", "366 days"),
-        ("--id a --max-attempts 0 job true", "--max-attempts"),
-        ("--id a --max-attempts 2 --at-most-once job true", "--max-"),
-        ("--id a@b job true", "@"),
+        ("--id v42 job -- true", "--id v42 --remember 30d"),
+        ("--per 1d --id a job -- true", "--id"),
+        ("--per 0 job -- true", "--per"),
+        ("--per 1month job -- true", "--schedule @monthly"),
+        ("--per 1d --tz UTC job -- true", "--tz"),
+        ("--id a --grace 1m job -- true", "--grace"),
+        ("--per 1d --grace 367d job -- true", "366 days"),
+        ("--id a --max-attempts 0 job -- true", "--max-attempts"),
+        (
+            "--id a --max-attempts 2 --at-most-once job -- true",
+            "--max-",
+        ),
+        ("--id a@b --remember 1d job -- true", "@"),
         (&too_long, "128"),
         (
-            "--id a --retry-failed --at-most-once job true",
+            "--id a --retry-failed --at-most-once job -- true",
             "--at-most-once",
         ),
-        ("--id a --lease 2h job true", "1 to 250 seconds"),
+        ("--id a --lease 2h job -- true", "1 to 250 seconds"),
         ("--forget job", "--per"),
         ("--show --forget --id a job", "--forget"),
-        ("--show --id a job true", "--show"),
+        ("--show --id a job -- true", "--show"),
     ] {
         let (exit, _, error) = ran("once", "127.0.0.1:1", words);
         assert_eq!(exit, code::USAGE, "{words}: {error}");

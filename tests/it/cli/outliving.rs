@@ -103,15 +103,15 @@ fn what_a_command_leaves_is_killed_after_its_time() {
 #[test]
 fn killed_leftovers_are_reported() {
     let server = Server::single(&[]);
-    for (subcommand, flag) in [("lock", "--renew"), ("once", "--id=a")] {
+    for (subcommand, flag, code) in [("lock", "--renew", 0), ("once", "--per=1s", 1)] {
         let mut command = client(
             subcommand,
             &server.address,
             &[flag, "-q", "--kill-after=0.2"],
         );
-        command.args(["job", "sh", "-c", "sleep 600 & sleep 600 &"]);
+        command.args(["job", "--", "sh", "-c", "sleep 600 & sleep 600 &"]);
         let (exit, _, error) = result_of(command);
-        assert_eq!(exit, 0);
+        assert_eq!(exit, code);
         assert!(
             error.starts_with("ticketing: killed 2 processes "),
             "{error}"

@@ -1,7 +1,7 @@
-//! `lock --renew`, `renew` and `watch`: a lock that outlasts its lease, and every way in which it
+//! `lock`, `renew` and `watch`: a lock that outlasts its lease, and every way in which it
 //! ends.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
@@ -12,6 +12,7 @@ use std::thread;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use super::signals::{Silent, answer_release};
 use super::{Running, client, code, code_of, gone, lock, send, stubborn};
 use crate::harness::http::get;
 use crate::harness::process::{detached, output};
@@ -94,7 +95,7 @@ fn a_command_outlasts_its_lease_and_keeps_its_input() {
         output(lock(&server.address, &rest), PATIENCE).stdout
     };
     assert!(descriptors(&[]).starts_with(b"0\n1\n"));
-    assert_eq!(descriptors(&["--renew"]), descriptors(&[]));
+    assert_eq!(descriptors(&["--lease", "30"]), descriptors(&[]));
 }
 
 #[test]
@@ -198,6 +199,37 @@ fn what_acquire_took_is_renewed_only_with_its_claim_file() {
         0
     );
     assert_eq!(code(&own), Some(code::NOT_CURRENT));
+}
+
+/// Without a renewal, these stop a command 7.5 s into the default lease.
+const EARLY_STOP: [&str; 4] = ["--kill-after", "22", "--work-budget", "0"];
+
+#[test]
+fn a_lock_is_renewed_unless_its_lease_is_given() {
+    let server = Server::single(&[]);
+    let start = |words: &[&str]| {
+        let rest = [&EARLY_STOP[..], words, &["--", "sleep", "9"]].concat();
+        Running::start(lock(&server.address, &rest))
+    };
+    let (mut renewed, mut limited) = (start(&["a"]), start(&["--lease", "30", "b"]));
+    assert_eq!((renewed.code(), &*renewed.process.log()), (0, ""));
+    assert_eq!(limited.code(), code::LEASE_OVER);
+    assert!(limited.process.log().contains("leave out --lease"));
+}
+
+#[test]
+fn a_server_at_level_1_grants_a_plain_lease_instead() {
+    let server = Silent::new();
+    let line = "trap 'echo stopped; exit' TERM; while :; do sleep 0.05; done";
+    let rest = [&EARLY_STOP[..], &["job", "-c", line]].concat();
+    let mut holder = Running::start(lock(&server.address(), &rest));
+    let (mut stream, owner) = server.acquire();
+    let grant = [b"A", &7_u64.to_be_bytes()[..], &owner, b"job\n"].concat();
+    stream.write_all(&grant).expect("it reads");
+    holder.said("stopped");
+    answer_release(&mut stream);
+    assert_eq!(holder.code(), code::LEASE_OVER);
+    assert!(holder.process.log().contains("this server cannot renew"));
 }
 
 #[test]

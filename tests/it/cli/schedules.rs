@@ -87,7 +87,7 @@ fn a_wrong_schedule_or_zone_is_refused_before_a_server_is_asked() {
         ("@daily", "--per 1d", "--per"),
         ("@daily", "--wait 1", "needs --tz"),
     ] {
-        let mut command = scheduled("127.0.0.1:1", schedule, &format!("{flags} job true"));
+        let mut command = scheduled("127.0.0.1:1", schedule, &format!("{flags} job -- true"));
         command.env("TZ", "Europe/London");
         let (exit, _, error) = result_of(command);
         assert_eq!(exit, code::USAGE, "{schedule} {flags}: {error}");
@@ -96,30 +96,37 @@ fn a_wrong_schedule_or_zone_is_refused_before_a_server_is_asked() {
 }
 
 #[test]
-fn months_for_minutes_and_a_zone_without_summer_time_get_a_warning() {
+fn an_ambiguous_duration_or_zone_is_refused_with_a_spelling_for_each_meaning() {
     avoid_ticks();
     let server = Server::single(&[]);
-    for (job, (flags, warned)) in [
-        (
-            "--per 1d --grace 5M",
-            Some("--grace 5M, M means months. For minutes, write 5m"),
-        ),
-        ("--id 1 --max-hold 1h30M", Some("write 1h30m")),
-        ("--schedule @yearly --tz est", Some("mean America/New_York")),
-        ("--per 1d --grace 5months --remember 5m --label 5M", None),
-        ("--schedule @yearly --tz Etc/GMT+5", None),
-        ("--schedule @yearly --tz EST --grace 5M --quiet", None),
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        let words = format!("{flags} job-{job} echo 5M");
-        let (exit, out, error) = ran("once", &server.address, &words);
-        assert_eq!((exit, &*out), (0, "5M\n"), "{flags}: {error}");
-        let lines = Vec::from_iter(error.lines().filter(|line| !line.contains("single mode")));
-        assert_eq!(lines.len(), warned.iter().len(), "{flags}: {error}");
-        assert!(error.contains(warned.unwrap_or_default()), "{error}");
+    let once = |flags: &str| ran("once", &server.address, &format!("-q {flags} -- echo 5M"));
+    for (flags, named) in [
+        ("--id 1 --remember 5M", ["5m", "5months"]),
+        ("--per 1d --grace 5M", ["5m", "5months"]),
+        ("--per 1d --wait 5M", ["5m", "5months"]),
+        ("--per 1d --lease 1M", ["1m", "1months"]),
+        ("--per 5M", ["5m", "5months"]),
+        ("--per 1d --max-hold 1h30M", ["1h30m", "1h30months"]),
+        ("--schedule @yearly --tz est", ["New_York", "Etc/GMT+5"]),
+        ("--schedule @yearly --tz MST", ["Denver", "Phoenix"]),
+    ] {
+        let (exit, out, error) = once(&format!("{flags} job"));
+        assert_eq!((exit, &*out), (code::USAGE, ""), "{flags}: {error}");
+        assert!(named.iter().all(|it| error.contains(it)), "{error}");
     }
+    for flags in [
+        "--per 1d --grace 5months --remember 5m --label 5M a",
+        "--schedule @yearly --tz Etc/GMT+5 b",
+    ] {
+        assert_eq!(once(flags), (0, "5M\n".into(), String::new()), "{flags}");
+    }
+}
+
+#[test]
+fn a_duration_that_overflows_is_refused() {
+    let words = ["--wait", "18446744073709551615s 1000ms", "job"];
+    let (exit, _, error) = result_of(client("acquire", "127.0.0.1:1", &words));
+    assert!(exit == code::USAGE && error.contains("--wait"), "{error}");
 }
 
 #[test]

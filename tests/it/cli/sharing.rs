@@ -51,7 +51,7 @@ fn scripts_and_commands_get_their_slots() {
     assert!(call("acquire", "--permits 3 --lease 250 b").ends_with("\nslot 0\n"));
     assert!(call("acquire", "--permits 3 --lease 1h --holder me b").ends_with("\nslot 1\n"));
     assert!(call("renew", "--holder me --json b").contains(r#""slot":1"#));
-    let both = "--permits 3 b --also a printenv TICKETING_SLOT TICKETING_SLOTS";
+    let both = "--permits 3 b --also a -- printenv TICKETING_SLOT TICKETING_SLOTS";
     assert_eq!(call("lock", both), "2\n2 0\n");
 }
 
@@ -68,8 +68,16 @@ fn an_urgent_freeze_passes_a_queued_deploy() {
         });
         running
     };
-    let mut deploy = queue("lock", "--wait forever k printenv TICKETING_TOKEN", false);
-    let mut freeze = queue("acquire", "--wait 1h --urgent --holder ops k", true);
+    let mut deploy = queue(
+        "lock",
+        "--wait forever k -- printenv TICKETING_TOKEN",
+        false,
+    );
+    let mut freeze = queue(
+        "acquire",
+        "--wait 1h --urgent --holder ops --lease 1m k",
+        true,
+    );
     assert_eq!(ran("release", &server.address, "k 1").0, 0);
     assert_eq!((freeze.code(), freeze.count("token 2")), (0, 1));
     assert_eq!(ran("release", &server.address, "--holder ops k").0, 0);
@@ -83,9 +91,9 @@ fn a_refusal_names_the_holder_and_a_disagreement_about_permits() {
     assert_eq!(ran("acquire", &server.address, held).0, 0);
     for (subcommand, words, disagrees) in [
         ("acquire", "--wait 0 job", false),
-        ("acquire", "--wait 0 --holder me job", false),
-        ("lock", "--wait 0 free --also job true", false),
-        ("once", "--wait 0 --id 1 job true", false),
+        ("acquire", "--wait 0 --holder me --lease 1m job", false),
+        ("lock", "--wait 0 free --also job -- true", false),
+        ("once", "--wait 0 --id 1 --remember 1d job -- true", false),
         ("acquire", "--wait 0 --permits 1 job", false),
         ("acquire", "--wait 0 --permits 3 job", true),
     ] {

@@ -10,7 +10,8 @@ use crate::harness::Server;
 use crate::harness::process::{clean, is_alive, on_terminal, status_field};
 
 /// Two processes that print their ids and the signal that ends them, and a step that must not run.
-const PIPELINE: &str = r#"sh -c "$STAGE" left | sh -c "$STAGE" right; echo next step"#;
+const PIPELINE: &str =
+    r#"set -o pipefail; sh -c "$STAGE" left | sh -c "$STAGE" right; echo next step"#;
 
 /// A stage dies of its signal. After one that only exits, bash takes Ctrl-C as handled.
 const STAGE: &str = r#"
@@ -22,12 +23,12 @@ const STAGE: &str = r#"
 #[test]
 fn a_host_that_skips_runs_no_part_of_the_line() {
     let (server, dir) = (Server::single(&[]), TempDir::new().unwrap());
-    let line = "echo $TICKETING_RUN | cat >result && echo second step";
+    let line = "set -o pipefail; echo $TICKETING_RUN | cat >result && echo second step";
     for (words, printed) in [
         (["job", "-c", line], "second step\n"),
         (["-c", line, "job"], ""),
     ] {
-        let mut once = client("once", &server.address, &["--id", "7"]);
+        let mut once = client("once", &server.address, &["--id", "7", "--remember=1d"]);
         once.args(words).current_dir(&dir);
         let (exit, out, _) = result_of(once);
         let result = std::fs::read_to_string(dir.path().join("result")).unwrap();
@@ -40,7 +41,7 @@ const FOR_BASH: [&str; 9] = [
     "source ./activate && ./job &>>log",
     "./job &>/dev/null",
     "./job >& log",
-    "./job |& cat",
+    "set +o pipefail; ./job |& cat",
     "[[ -e job ]] && echo there",
     "[ a == a ] && echo equal",
     "set -o pipefail; ./job | cat",
@@ -56,7 +57,7 @@ const FOR_SH: [&str; 3] = [
 ];
 
 #[test]
-fn a_line_does_what_it_does_in_its_own_shell_whatever_the_users_is() {
+fn a_line_does_what_it_does_in_its_own_shell() {
     let server = Server::single(&[]);
     let observe = |mut command: Command| {
         let dir = TempDir::new().unwrap();
@@ -72,7 +73,8 @@ fn a_line_does_what_it_does_in_its_own_shell_whatever_the_users_is() {
     };
     for (lines, shell, users) in [
         (&FOR_BASH[..], "bash", "/usr/sbin/nologin"),
-        (&FOR_SH, "/bin/sh", "/bin/bash"),
+        (&FOR_SH, "/bin/sh", "/usr/bin/fish"),
+        (&FOR_SH, "bash", "/bin/bash"),
     ] {
         for line in lines {
             let mut direct = clean(Command::new(shell));
@@ -85,41 +87,70 @@ fn a_line_does_what_it_does_in_its_own_shell_whatever_the_users_is() {
 }
 
 #[test]
-fn a_line_that_may_rely_on_bash_gets_a_warning_where_dash_runs_it() {
-    let server = Server::single(&[]);
-    let is_dash = std::fs::canonicalize("/bin/sh").unwrap().ends_with("dash");
-    let path = format!("{}:~/bin", std::env::var("PATH").unwrap());
-    let (bash, dot) = (("SHELL", "/bin/bash"), ". /dev/null");
-    for (id, variable, words, warns) in [
-        ("dot", bash, &["-c", dot][..], true),
-        // This host skips the run.
-        ("dot", bash, &["-c", dot], false),
-        ("env", ("BASH_ENV", "/dev/null"), &["-c", "true"], true),
-        ("path", ("PATH", &path), &["-c", "true"], true),
-        ("plain", bash, &["-c", "true ."], false),
-        ("cron", ("SHELL", "/bin/sh"), &["-c", dot], false),
-        ("syntax", bash, &["-c", ". /dev/null &>/dev/null"], false),
-        ("bash", bash, &["--", "bash", "-c", dot], false),
-        ("sh", bash, &["--", "sh", "-c", dot], false),
-    ] {
-        let mut once = client("once", &server.address, &["--id", id, "job"]);
-        once.args(words).envs([bash, variable]);
-        let (exit, _, error) = result_of(once);
-        let edits = ["`-- bash -c`", "`-- sh -c`"].map(|edit| error.matches(edit).count());
-        let expected = [usize::from(warns && is_dash); 2];
-        assert_eq!((exit, edits), (0, expected), "{id}: {error}");
+fn with_bash_as_the_users_shell_a_file_of_settings_is_read_by_bash() {
+    let (server, dir) = (Server::single(&[]), TempDir::new().unwrap());
+    let settings = "MODE=dry; [[ -e settings ]] && MODE=real\n";
+    std::fs::write(dir.path().join("settings"), settings).unwrap();
+    for shell in ["/bin/bash", "/only/outside/the/container/bash"] {
+        let mut command = lock(&server.address, &["job", "-c", ". ./settings; echo $MODE"]);
+        command.env("SHELL", shell).current_dir(&dir);
+        assert_eq!(result_of(command), (0, "real\n".into(), String::new()));
     }
+}
+
+#[test]
+fn a_line_that_would_hide_a_failure_is_refused_and_its_neighbours_run_in_silence() {
+    let (server, dir) = (Server::single(&[]), TempDir::new().unwrap());
+    let backup = dir.path().join("dump");
+    std::fs::write(&backup, "good").unwrap();
+    let run = |words: &[&str]| {
+        let mut command = lock(&server.address, &[&["job"], words].concat());
+        command.current_dir(&dir);
+        result_of(command)
+    };
+    let pipe = ["-c 'set -o pipefail; ", "`-- sh -c`"];
+    for (line, advice) in [
+        ("false | cat >new && mv new dump", pipe),
+        (
+            "source /dev/null; false |& cat >dump # set -o pipefail",
+            pipe,
+        ),
+        ("echo \"$(false | cat)\" >dump", pipe),
+        ("sleep 0.1 >dump &", ["`wait`", "`setsid -f`"]),
+    ] {
+        let (exit, _, error) = run(&["-c", line]);
+        assert_eq!(exit, code::USAGE, "{line}: {error}");
+        assert!(advice.iter().all(|it| error.contains(it)), "{error}");
+    }
+    for (line, exit) in [
+        ("set -euo pipefail; false | cat >new && mv new dump", 1),
+        ("set +o pipefail; false | cat", 0),
+        ("false || true", 0),
+        ("false; true", 0),
+        ("true 'a | b' \"a | b &\"", 0),
+        ("case b in a|b) exit 3;; esac", 3),
+        ("ssh() { :; }; ssh host 'a | b'", 0),
+        ("true & true & wait", 0),
+    ] {
+        assert_eq!(
+            run(&["-c", line]),
+            (exit, String::new(), String::new()),
+            "{line}"
+        );
+    }
+    assert_eq!(run(&["--", "sh", "-c", "false | cat"]).0, 0);
+    assert_eq!(std::fs::read_to_string(backup).unwrap(), "good");
 }
 
 #[test]
 fn the_flag_is_read_only_before_a_command() {
     let server = Server::single(&[]);
     for (words, exit, said) in [
-        (&["job", "-c", "exit 3 | exit 4"][..], 4, ""),
+        (&["job", "-c", "exit 4"][..], 4, ""),
         (&["-c", "exit 3", "job", "--wait", "5"], 3, ""),
-        (&["job", "sh", "-c", "exit $0", "5"], 5, ""),
+        (&["job", "--", "sh", "-c", "exit $0", "5"], 5, ""),
         (&["job", "--", "sh", "-c", "exit 6"], 6, ""),
-        (&["job", "test", "--command", "=", "-c"], 1, ""),
+        (&["job", "--", "test", "--command", "=", "-c"], 1, ""),
         (&["job", "--", "true | true"], 127, "pass it with -c"),
         (&["job", "-c", "echo", "unquoted"], code::USAGE, "cannot be"),
         (&["job", "-c", " "], code::USAGE, "empty"),
@@ -166,10 +197,19 @@ fn signals_and_a_stop_reach_the_whole_pipeline_with_and_without_a_terminal() {
         "echo release with {address} $TICKETING_KEY $TICKETING_TOKEN; echo supervisor $PPID; \
          {PIPELINE}"
     );
-    let words = ["--id", "1", "--lease", "250", "job", "-c", &line];
+    let words = [
+        "--id",
+        "1",
+        "--remember=1d",
+        "--lease",
+        "250",
+        "job",
+        "-c",
+        &line,
+    ];
     let detached = || client("once", address, &words);
     let typed = || {
-        let once = format!("\"$0\" once --addrs {address} {}", words[..6].join(" "));
+        let once = format!("\"$0\" once --addrs {address} {}", words[..7].join(" "));
         let mut typed = on_terminal(&format!("{once} \"$JOB\""));
         typed.env("JOB", &line);
         typed

@@ -74,7 +74,18 @@ fn they_reach_all_of_the_command_once_and_the_lock_is_given_back() {
 fn a_chosen_signal_replaces_term_also_at_the_end_of_the_lease() {
     let server = Server::single(&[]);
     let script = listener("command");
-    let rest = ["--signal", "usr2", "--id", "1", "job", "sh", "-c", &script];
+    let rest = [
+        "--signal",
+        "usr2",
+        "--id",
+        "1",
+        "--remember=1d",
+        "job",
+        "--",
+        "sh",
+        "-c",
+        &script,
+    ];
     let mut running = Running::start(client("once", &server.address, &rest));
     running.said("command ready");
     running.process.signal(Signal::TERM);
@@ -86,7 +97,7 @@ fn a_chosen_signal_replaces_term_also_at_the_end_of_the_lease() {
         "--lease=2m",
         "--kill-after=55s",
     ];
-    let rest = [&flags[..], &["job", "sh", "-c", &script]].concat();
+    let rest = [&flags[..], &["job", "--", "sh", "-c", &script]].concat();
     let mut running = Running::start(lock(&server.address, &rest));
     assert_eq!(running.code(), code::LEASE_OVER);
     assert_eq!(
@@ -143,14 +154,14 @@ fn a_command_that_a_signal_ends_is_reported_as_shells_do() {
 }
 
 /// A server at level 1 that lets one client in, reads its acquire of `job`, and never answers.
-struct Silent(TcpListener);
+pub(super) struct Silent(TcpListener);
 
 impl Silent {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self(TcpListener::bind("127.0.0.1:0").expect("a port is free"))
     }
 
-    fn address(&self) -> String {
+    pub(super) fn address(&self) -> String {
         self.0.local_addr().expect("it is bound").to_string()
     }
 
@@ -170,13 +181,28 @@ impl Silent {
     }
 
     /// Waits until an acquire was read; its owner.
-    fn acquire(&self) -> (TcpStream, [u8; 8]) {
+    pub(super) fn acquire(&self) -> (TcpStream, [u8; 8]) {
         let mut stream = self.accept();
         let mut frame = [0; ACQUIRE.len()];
         stream.read_exact(&mut frame).expect("it asks");
         assert_eq!((frame[0], &frame[11..]), (b'A', &b"job\n"[..]));
         (stream, frame[3..11].try_into().expect("eight bytes"))
     }
+}
+
+/// Waits for the release of the token 7, and confirms it.
+pub(super) fn answer_release(stream: &mut TcpStream) {
+    // Releases of token 0 may come before it.
+    let mut said: Vec<u8> = Vec::new();
+    let release = release("job", 7);
+    while !said.windows(release.len()).any(|bytes| bytes == release) {
+        let mut byte = [0];
+        let read = stream.read_exact(&mut byte);
+        read.expect("it does not go away with the lock");
+        said.extend(byte);
+    }
+    // The answer to a release looks like the release.
+    stream.write_all(&release).expect("it reads");
 }
 
 #[test]
@@ -213,17 +239,7 @@ fn a_grant_that_crosses_a_signal_is_given_back() {
     stream.shutdown(Shutdown::Write).expect("it is open");
     stream.read_to_end(&mut Vec::new()).expect("it ends");
     let mut stream = server.accept();
-    // Releases of token 0 may come before it.
-    let mut said: Vec<u8> = Vec::new();
-    let release = release("job", 7);
-    while !said.windows(release.len()).any(|bytes| bytes == release) {
-        let mut byte = [0];
-        let read = stream.read_exact(&mut byte);
-        read.expect("it does not go away with the lock");
-        said.extend(byte);
-    }
-    // The answer to a release looks like the release.
-    stream.write_all(&release).expect("it reads");
+    answer_release(&mut stream);
     assert_eq!(running.code(), 128 + Signal::TERM.as_raw());
 }
 

@@ -184,9 +184,9 @@ fn every_period_is_completed_and_none_runs_again_after_its_record() {
                     assert_eq!(starts.last(), Some(&call.host), "{seen}");
                 } else if has_succeeded {
                     let log = call.process.log();
-                    let expected = usize::from(!record.ends_with(" ok\n"));
+                    assert!(record.ends_with(" ok\n"), "{seen}");
                     let others = log.lines().filter(|line| !line.contains(WRONG_CLOCK));
-                    assert_eq!(others.count(), expected, "{record}: {log}");
+                    assert_eq!(others.count(), 0, "{record}: {log}");
                 }
             }
         }

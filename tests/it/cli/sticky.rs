@@ -31,11 +31,11 @@ fn a_name_keeps_its_lock_and_token_through_a_restart_of_all_nodes() {
     cluster.nodes.iter_mut().for_each(Server::kill);
     cluster.start_all();
 
-    let again = grant("acquire", &all, "-q --holder run-1 job");
+    let again = grant("acquire", &all, "-q --holder run-1 --lease 30 job");
     assert_eq!(again["token"], first["token"]);
     assert!(left(&again) > 7000.0, "it is never shortened: {again}");
     assert!(ran("watch", &all, "--once job").1.contains("by \"freeze\""));
-    for other in ["--holder run-2", ""] {
+    for other in ["--holder run-2 --lease 30", ""] {
         let refused = ran("acquire", &all, &format!("--wait 0 {other} job"));
         assert_eq!(refused.0, code::NOT_ACQUIRED, "{refused:?}");
     }
@@ -86,7 +86,7 @@ fn each_name_takes_one_permit_without_an_end() {
     let endless = grant(
         "acquire",
         &server.address,
-        "-q --holder b --permits 2 reboot",
+        "-q --holder b --lease 30 --permits 2 reboot",
     );
     for field in [
         "lease_seconds",
@@ -107,14 +107,18 @@ fn a_blocked_caller_learns_the_names_and_from_an_admin_endpoint_the_time_left() 
             &format!("-q --shared --holder {holder} job"),
         );
     }
-    let refusal = ran("lock", &server.address, "--wait 0 job true").2;
+    let refusal = ran("lock", &server.address, "--wait 0 job -- true").2;
     assert!(
         refusal.contains(" as sale\"") && refusal.contains(" as audit\""),
         "{refusal}"
     );
     // A slow admin endpoint is passed over.
     let refusal = eventually("the admin endpoint replies in time", SETTLE, || {
-        let mut command = client("lock", &server.address, &["--wait", "0", "job", "true"]);
+        let mut command = client(
+            "lock",
+            &server.address,
+            &["--wait", "0", "job", "--", "true"],
+        );
         command.env("TICKETING_ADMIN_ADDRS", &server.admin);
         Some(result_of(command).2).filter(|line| line.contains("has 2 holders"))
     });
@@ -161,6 +165,7 @@ fn wrong_flags_are_refused_by_name_before_a_server_is_asked() {
         ("acquire", "--lease 251 job", "--holder NAME"),
         ("acquire", "--lease forever job", "--holder NAME"),
         ("renew", "--claim-file f --lease 2h job 1", "--holder NAME"),
+        ("acquire", "--holder freeze job", "--holder needs --lease"),
         ("acquire", "--holder a --lease 367d job", "366 days"),
         ("acquire", "--holder a --claim-file f job", "--claim-file"),
         ("acquire", &too_long, "--holder"),

@@ -38,7 +38,7 @@ fn a_run_is_recorded_although_children_were_ignored_and_the_kernel_does_not_show
     let server = Server::single(&[]);
     let strace = "strace -D -P /proc/$$/status -e trace=read -e inject=read:retval=0";
     let once = format!(
-        "{IGNORING_CHILDREN} \"$0\" once --addrs {} --id 1 job -c 'echo ran; exit 4'",
+        "{IGNORING_CHILDREN} \"$0\" once --addrs {} --id 1 --remember 1d job -c 'echo ran; exit 4'",
         server.address
     );
     let line = once.replacen("exec ", &format!("exec {strace} "), 1);
@@ -134,7 +134,10 @@ fn a_program_that_was_replaced_during_the_wait_still_runs_its_command() {
 #[ignore = "needs strace"]
 fn without_subreapers_the_cause_is_named_and_no_run_is_used_up() {
     let server = Server::single(&[]);
-    let once = format!("once --addrs {} --id 1 --at-most-once job", server.address);
+    let once = format!(
+        "once --addrs {} --id 1 --remember 1d --at-most-once job",
+        server.address
+    );
     let strace = "strace -o /dev/null -e trace=prctl -e inject=prctl:error=EINVAL";
     let line = format!("exec {strace} \"$0\" {once} -- echo ran");
     let (exit, out, error) = result_of(detached_shell(&line));

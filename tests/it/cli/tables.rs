@@ -12,7 +12,11 @@ fn a_terminal_gets_what_fits_and_a_pipe_gets_everything() {
     for (subcommand, words, code) in [
         ("acquire", "--lease 250 import/customers", 0),
         ("acquire", "--wait 1 import/customers", 75),
-        ("once", "--id 2027-03-28T03:00Z backup false", 1),
+        (
+            "once",
+            "--id 2027-03-28T03:00Z --remember 1d backup -- false",
+            1,
+        ),
     ] {
         let words = format!("--label {LABEL} {words}");
         assert_eq!(ran(subcommand, &server.address, &words).0, code);

@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::ctrl_c::{CTRL_C, SLEEP, assert_stops, script};
 use super::{Running, client, ran, send};
 use crate::harness::process::{await_stopped, detached_shell, status_field};
-use crate::harness::{PATIENCE, Server, eventually};
+use crate::harness::{Cluster, PATIENCE, Server, eventually};
 
 /// A command that exits 0 when it is interrupted. It prints its id and its supervisor's.
 const GRACEFUL: &str = "trap \"exit 0\" INT TERM; echo supervisor $PPID; echo command $$; \
@@ -45,32 +45,45 @@ fn holder(script: &Running) -> u32 {
 }
 
 fn assert_is_repeated(server: &Server) {
-    let next = ran("once", &server.address, "--id 1 --wait 0 job echo repeated");
+    let next = ran(
+        "once",
+        &server.address,
+        "--id 1 --remember 1d --wait 0 job -- echo repeated",
+    );
     assert_eq!((next.0, next.1.as_str()), (0, "repeated\n"));
 }
 
 #[test]
 fn a_run_has_no_record_after_term_to_all_of_its_processes() {
     let server = Server::single(&[]);
-    let rest = ["--id", "1", "--lease", "250", "job", "-c", GRACEFUL];
+    let rest = [
+        "--id",
+        "1",
+        "--remember=1d",
+        "--lease",
+        "250",
+        "job",
+        "-c",
+        GRACEFUL,
+    ];
     let mut once = Running::start(client("once", &server.address, &rest));
     let command = Pid::from_raw(once.said("command ").parse().expect("a number"));
     let _stalled = stall_other_threads(once.process.pid());
     once.process.signal(Signal::TERM);
     // The forwarded TERM may have ended it already.
     let _ = kill_process(command.expect("a process id"), Signal::TERM);
-    assert_eq!(once.code(), 0);
+    assert_eq!(once.code(), 143);
     assert_is_repeated(&server);
 }
 
 #[test]
 fn a_run_has_no_record_after_ctrl_c() {
     let server = Server::single(&[]);
-    let line = format!("\"$0\" once --id 1 --lease 250 job -c '{GRACEFUL}'");
+    let line = format!("\"$0\" once --id 1 --remember 1d --lease 250 job -c '{GRACEFUL}'");
     let mut script = script(&server, &line);
     let _stalled = stall_other_threads(holder(&script));
     script.process.type_in(CTRL_C);
-    assert_eq!(script.said("next "), "0");
+    assert_eq!(script.said("next "), "130");
     assert_is_repeated(&server);
 }
 
@@ -88,7 +101,7 @@ fn ctrl_c_stops_the_script_around_a_lock() {
 fn it_sleeps_again_after_a_signal_that_is_no_stop() {
     let server = Server::single(&[]);
     let line = format!("trap 'echo reloaded' USR1; {GRACEFUL}");
-    let rest = ["--id", "1", "job", "-c", &line];
+    let rest = ["--id", "1", "--remember=1d", "job", "-c", &line];
     let once = Running::start(client("once", &server.address, &rest));
     once.said("command ");
     once.process.signal(Signal::USR1);
@@ -101,10 +114,17 @@ fn it_sleeps_again_after_a_signal_that_is_no_stop() {
 /// A thread that takes a signal could be preempted before it has stored it.
 #[test]
 fn the_threads_that_look_up_names_block_the_signals_and_the_command_does_not() {
-    let server = Server::single(&[]);
+    let cluster = Cluster::start(1);
     // A node that is down is looked up again and again, which keeps such a thread alive.
-    let addresses = format!("{},localhost:1", server.address);
-    let rest = ["--id", "1", "job", "-c", "echo command $$; exec sleep 600"];
+    let addresses = format!("{},localhost:1", cluster.nodes[0].address);
+    let rest = [
+        "--id",
+        "1",
+        "--remember=1d",
+        "job",
+        "-c",
+        "echo command $$; exec sleep 600",
+    ];
     let once = Running::start(client("once", &addresses, &rest));
     let (holder, command) = (once.process.pid(), once.pid("command "));
     // HUP, INT, QUIT, USR1, USR2, TERM and CHLD.
@@ -134,7 +154,16 @@ fn await_forwarded_term(holder: &Running) {
 #[test]
 fn a_term_to_the_supervisor_does_not_hide_the_forwarded_one() {
     let server = Server::single(&[]);
-    let rest = ["--id", "1", "--lease", "250", "job", "-c", GRACEFUL];
+    let rest = [
+        "--id",
+        "1",
+        "--remember=1d",
+        "--lease",
+        "250",
+        "job",
+        "-c",
+        GRACEFUL,
+    ];
     let mut once = Running::start(client("once", &server.address, &rest));
     once.said("command ");
     let supervisor = once.supervisor();
@@ -143,7 +172,7 @@ fn a_term_to_the_supervisor_does_not_hide_the_forwarded_one() {
     send(supervisor, Signal::TERM);
     await_forwarded_term(&once);
     send(supervisor, Signal::CONT);
-    assert_eq!(once.code(), 0);
+    assert_eq!(once.code(), 143);
     assert_is_repeated(&server);
 }
 
@@ -153,7 +182,7 @@ fn a_command_does_not_start_after_a_term_while_its_supervisor_starts() {
     let server = Server::single(&[]);
     let strace = "strace -D -f -P /proc/self/exe -e trace=execve -e inject=execve:signal=STOP";
     let mut once = Running::start(detached_shell(&format!(
-        "exec {strace} \"$0\" once --addrs {} --id 1 --lease 250 job -c 'echo started'",
+        "exec {strace} \"$0\" once --addrs {} --id 1 --remember 1d --lease 250 job -c 'echo started'",
         server.address
     )));
     eventually("the supervisor is stopped", PATIENCE, || {
@@ -172,7 +201,7 @@ fn interrupt_first_message(server: &Server) -> String {
     let messages = dir.path().join("messages");
     let path = messages.display();
     let strace = format!("strace -o /dev/null -P {path} -e inject=write:signal=INT:when=1");
-    let line = format!("{strace} \"$0\" once --id 1 job -- echo started 2>{path}");
+    let line = format!("{strace} \"$0\" once --id 1 --remember 1d job -- echo started 2>{path}");
     let script = script(server, &line);
     // Only the traced process gets that INT, so the script continues.
     assert_eq!(script.said("next "), "130");
@@ -193,7 +222,10 @@ fn a_command_does_not_start_after_ctrl_c() {
 #[ignore = "needs strace"]
 fn a_skip_does_not_hide_ctrl_c() {
     let server = Server::single(&[]);
-    assert_eq!(ran("once", &server.address, "--id 1 job false").0, 1);
+    assert_eq!(
+        ran("once", &server.address, "--id 1 --remember 1d job -- false").0,
+        1
+    );
     assert!(interrupt_first_message(&server).contains("skipped \"job@1\""));
-    assert_eq!(ran("lock", &server.address, "--wait 0 job true").0, 0);
+    assert_eq!(ran("lock", &server.address, "--wait 0 job -- true").0, 0);
 }

@@ -9,8 +9,8 @@ use crate::harness::{Cluster, SETTLE, Server, eventually};
 const REPORT: &str = "ticketing: still waiting for a server: ";
 
 const ENDLESS: [(&str, &str); 3] = [
-    ("once", "-q --id a job true"),
-    ("lock", "-q --wait forever job true"),
+    ("once", "-q --id a --remember 1d job -- true"),
+    ("lock", "-q --wait forever job -- true"),
     ("acquire", "-q --wait forever --lease 5 job"),
 ];
 
@@ -24,7 +24,7 @@ fn start(addresses: &str, (subcommand, words): (&str, &str)) -> Running {
 
 fn typed(addresses: &str) -> Running {
     Running::start(on_terminal(&format!(
-        "\"$0\" once --addrs {addresses} --id a job true"
+        "\"$0\" once --addrs {addresses} --id a --remember 1d job -- true"
     )))
 }
 

@@ -53,7 +53,16 @@ fn without_a_quorum_no_lock_is_said_to_be_held_by_others() {
 fn a_wait_that_ends_during_a_stall_says_so() {
     let mut cluster = Cluster::start(1);
     cluster.hold("job");
-    let words = ["--id", "1", "--wait", "4", "job", "--", "true"];
+    let words = [
+        "--id",
+        "1",
+        "--remember=1d",
+        "--wait",
+        "4",
+        "job",
+        "--",
+        "true",
+    ];
     let mut waiting = Running::start(client("once", &addresses_of(&cluster), &words));
     let leader = queued(&mut cluster, 1);
     cluster.nodes[leader].pause();

@@ -178,7 +178,7 @@ impl LockArgs {
     /// Returns how much of the lease must be left when the grant arrives.
     fn budget(&self) -> Result<Duration, CliError> {
         let (lease, policy) = (self.request.lease(), self.policy());
-        if !self.renews() || self.can_do_without_renewal() {
+        if !self.renews() {
             return self.plain_budget();
         }
         if let Some(max_hold) = self.stop.max_hold {
@@ -194,6 +194,23 @@ impl LockArgs {
         let lease = self.request.lease();
         let work = self.policy().budget(lease, self.work_budget)?;
         Ok(work.max(hold_budget(lease, self.hold())?))
+    }
+
+    /// Checks that a plain lease in place of a renewed one has enough time left.
+    fn check_lease_left(&self, tickets: &TicketSet) -> Result<(), CliError> {
+        let left = tickets.remaining();
+        match self.plain_budget() {
+            Ok(needed) if self.renews() && is_level_1(tickets) && left < needed => {
+                Err(CliError::new(
+                    EXIT_NOT_ACQUIRED,
+                    format!(
+                        "the command was not started: it needs {needed:.1?}, and {left:.1?} are \
+                         left of a lease that this server cannot renew"
+                    ),
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that the wait for `--also` keys has left enough of `--max-hold`. A single key has all
@@ -226,11 +243,15 @@ impl LockArgs {
                 StopCause::MaxHold
             }
             _ if !self.renews() => StopCause::NoRenewal,
-            // A grant has no claim at level 1.
-            _ if tickets.iter().any(|ticket| ticket.claim().is_none()) => StopCause::NotRenewable,
+            _ if is_level_1(tickets) => StopCause::NotRenewable,
             _ => StopCause::NotRenewed,
         }
     }
+}
+
+/// Returns true if a grant has no claim, and so cannot be renewed.
+fn is_level_1(tickets: &TicketSet) -> bool {
+    tickets.iter().any(|ticket| ticket.claim().is_none())
 }
 
 /// Takes the lock, runs the command, releases.
@@ -318,7 +339,10 @@ impl<'a> LockedJob<'a> {
             style,
         };
         let tickets = request.acquire(&mut self.signals).await?;
-        if let Err(error) = args.check_hold_left(&tickets) {
+        if let Err(error) = args
+            .check_lease_left(&tickets)
+            .and(args.check_hold_left(&tickets))
+        {
             // The reason for not starting is reported, not a failure to release.
             let _ = tickets.release().await;
             return Err(error);

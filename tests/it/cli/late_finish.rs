@@ -1,0 +1,54 @@
+//! A run whose command ends during an outage is recorded when the cluster returns.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use super::outages::holding;
+use super::{Running, client, ran};
+use crate::harness::process::{children, status_field};
+use crate::harness::{Cluster, SETTLE, Server, eventually};
+
+const RUN: [&str; 3] = ["--id=1", "--remember=1d", "--lease=8"];
+
+/// Longer than the lease, and the 5 s for which a release is tried.
+const OUTAGE: Duration = Duration::from_secs(14);
+
+/// Kills the node under a run, and returns once the command has ended.
+fn ended_in_outage(node: &mut Server) -> Running {
+    let mut runner = holding(client("once", &node.address, &RUN));
+    node.kill();
+    runner.process.type_in("done\n");
+    let pid = runner.process.pid();
+    eventually("it waits for a leader", SETTLE, || {
+        (children(pid).is_empty() && status_field(pid, "State:") == "S").then_some(())
+    });
+    runner
+}
+
+#[test]
+fn it_is_not_repeated_after_an_outage_that_outlasts_the_lease() {
+    let mut cluster = Cluster::start(1);
+    let node = &mut cluster.nodes[0];
+    let mut runner = ended_in_outage(node);
+    // This one is the command's, and ends no wait.
+    runner.process.signal(Signal::USR1);
+    std::thread::sleep(OUTAGE);
+    node.start();
+    assert_eq!(runner.code(), 0);
+    let standby = ran(
+        "once",
+        &node.address,
+        &format!("{} job -- echo ran", RUN.join(" ")),
+    );
+    assert_eq!(standby, (0, String::new(), String::new()));
+}
+
+#[test]
+fn a_signal_ends_the_wait() {
+    let mut cluster = Cluster::start(1);
+    let mut runner = ended_in_outage(&mut cluster.nodes[0]);
+    runner.process.signal(Signal::TERM);
+    assert_eq!(runner.code(), 143);
+    runner.said("ticketing: the command ended with 0, but \"job@1\" is not known to be recorded");
+}
