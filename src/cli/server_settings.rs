@@ -5,8 +5,8 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use super::environment::protect_secrets;
 use crate::config::{
-    Config, ConfigError, SETTINGS, Setting, SettingValue, ShownSetting, Source, check_variables,
-    from_environment, overridden_variables,
+    Config, ConfigError, SETTINGS, Setting, SettingValue, ShownSetting, Source, check_near_misses,
+    check_variables, from_environment, overridden_variables,
 };
 use crate::logging::LogFilter;
 
@@ -68,6 +68,7 @@ impl ServerSettings {
     pub(super) fn resolve(&self) -> Result<Config, ConfigError> {
         protect_secrets();
         check_variables(std::env::vars_os())?;
+        check_near_misses(std::env::vars_os(), &|setting| self.lookup(setting))?;
         let mut config = Config::resolve(&|setting| self.lookup(setting))?;
         config
             .warnings

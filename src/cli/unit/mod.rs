@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::config::{
-    Config, ConfigError, PEER_TLS, SETTINGS, Setting, Source, check_variables, from_variables,
-    is_own_variable, overridden_variables,
+    Config, ConfigError, PEER_TLS, SETTINGS, Setting, Source, check_near_misses, check_variables,
+    from_variables, is_own_variable, overridden_variables,
 };
 use crate::input::text;
 use crate::logging::LogFilter;
@@ -209,6 +209,7 @@ impl Variables {
                 .iter()
                 .map(|(name, value)| (name.into(), value.into())),
         )?;
+        check_near_misses(&self.values, &|setting| self.lookup(setting))?;
         let mut config = Config::resolve(&|setting| self.lookup(setting))?;
         let filter = LogFilter::parse(&self.get("RUST_LOG").unwrap_or_default());
         let overridden = overridden_variables(|name| self.get(name));
