@@ -3,14 +3,14 @@
 use client::{KEYS_MAX, Key};
 
 use crate::cli::error::CliError;
-use crate::input::key::{check_expanded, check_visible};
+use crate::input;
 
 /// Refuses a name that is not the one meant. An invisible character or quotes make a second lock.
 /// With an unexpanded variable, two releases share one id, and two hosts one holder.
 ///
 /// Only acquires check this, so that a lock under such a name can still be inspected and released.
 pub(super) fn check_name(what: &str, name: &str) -> Result<(), CliError> {
-    let checked = check_visible(name).and_then(|()| check_expanded(name));
+    let checked = input::key::check_name(name);
     checked.map_err(|fault| CliError::usage(format!("{what} is {name:?}: {fault}")))
 }
 

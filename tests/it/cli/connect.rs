@@ -1,6 +1,6 @@
 //! The environment variables that stand in for the flags about reaching the servers.
 
-use super::{code, result_of};
+use super::{code, ran, result_of};
 use crate::harness::own_machine::on_own_machine;
 use crate::harness::process::{detached, output};
 use crate::harness::{PATIENCE, Server};
