@@ -1,10 +1,10 @@
 //! A run whose command ends during an outage is recorded when the cluster returns.
 
+use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::outages::holding;
 use super::{Running, client, ran};
 use crate::harness::process::{children, status_field};
 use crate::harness::{Cluster, SETTLE, Server, eventually};
@@ -14,9 +14,15 @@ const RUN: [&str; 3] = ["--id=1", "--remember=1d", "--lease=8"];
 /// Longer than the lease, and the 5 s for which a release is tried.
 const OUTAGE: Duration = Duration::from_secs(14);
 
-/// Kills the node under a run, and returns once the command has ended.
-fn ended_in_outage(node: &mut Server) -> Running {
-    let mut runner = holding(client("once", &node.address, &RUN));
+/// Kills the node under a run, and returns once the command has ended with `code`.
+fn ended_in_outage(node: &mut Server, code: u8) -> Running {
+    let line = format!("echo ready; read -r line; exit {code}");
+    let mut command = client("once", &node.address, &RUN);
+    command
+        .args(["--retry-failed", "job", "-c", &line])
+        .stdin(Stdio::piped());
+    let mut runner = Running::start(command);
+    runner.said("ready");
     node.kill();
     runner.process.type_in("done\n");
     let pid = runner.process.pid();
@@ -30,7 +36,7 @@ fn ended_in_outage(node: &mut Server) -> Running {
 fn it_is_not_repeated_after_an_outage_that_outlasts_the_lease() {
     let mut cluster = Cluster::start(1);
     let node = &mut cluster.nodes[0];
-    let mut runner = ended_in_outage(node);
+    let mut runner = ended_in_outage(node, 0);
     // This one is the command's, and ends no wait.
     runner.process.signal(Signal::USR1);
     std::thread::sleep(OUTAGE);
@@ -46,9 +52,11 @@ fn it_is_not_repeated_after_an_outage_that_outlasts_the_lease() {
 
 #[test]
 fn a_signal_ends_the_wait() {
-    let mut cluster = Cluster::start(1);
-    let mut runner = ended_in_outage(&mut cluster.nodes[0]);
-    runner.process.signal(Signal::TERM);
-    assert_eq!(runner.code(), 143);
-    runner.said("ticketing: the command ended with 0, but \"job@1\" is not known to be recorded");
+    for (own, code, message) in [(0, 143, "not known to be recorded"), (3, 3, "not recorded")] {
+        let mut cluster = Cluster::start(1);
+        let mut runner = ended_in_outage(&mut cluster.nodes[0], own);
+        runner.process.signal(Signal::TERM);
+        assert_eq!(runner.code(), code);
+        assert!(runner.process.log().contains(message));
+    }
 }

@@ -200,7 +200,7 @@ impl LockArgs {
     fn check_lease_left(&self, tickets: &TicketSet) -> Result<(), CliError> {
         let left = tickets.remaining();
         match self.plain_budget() {
-            Ok(needed) if self.renews() && is_level_1(tickets) && left < needed => {
+            Ok(needed) if self.renews() && !tickets.is_renewed() && left < needed => {
                 Err(CliError::new(
                     EXIT_NOT_ACQUIRED,
                     format!(
@@ -243,15 +243,10 @@ impl LockArgs {
                 StopCause::MaxHold
             }
             _ if !self.renews() => StopCause::NoRenewal,
-            _ if is_level_1(tickets) => StopCause::NotRenewable,
+            _ if !tickets.is_renewed() => StopCause::NotRenewable,
             _ => StopCause::NotRenewed,
         }
     }
-}
-
-/// Returns true if a grant has no claim, and so cannot be renewed.
-fn is_level_1(tickets: &TicketSet) -> bool {
-    tickets.iter().any(|ticket| ticket.claim().is_none())
 }
 
 /// Takes the lock, runs the command, releases.

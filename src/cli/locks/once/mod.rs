@@ -10,14 +10,8 @@
 //! Handles: a caller that waits for so long that the run's record is written and expires meanwhile.
 //! A missing record then proves nothing, so that caller fails.
 //!
-//! Handles: a command that ends during an outage. Its finish is sent until a leader answers, or a
-//! signal ends that. The cluster refuses a finish whose grant has ended, so a late one is safe.
-//!
 //! Handles: a job that takes its host down, and then each host that takes over. With
 //! `--max-attempts` the record is written before the command starts, and counts the attempts.
-//!
-//! Handles: a command that exits 0 while its work still runs, and is then killed. The run is
-//! reported as failed. But some commands leave a helper behind on purpose, so the record is final.
 //!
 //! Handles: a retried pod or CI job that turns green, and `once A && once B` after A has failed.
 //! The exit code is 0 only if the run is recorded as `ok`, for the runner and for those that skip.
@@ -25,46 +19,30 @@
 mod naming;
 mod notices;
 mod records;
+mod work;
 mod zone;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::ArgGroup;
 use client::{Begun, RunDecision};
-use client::{Error, FOREVER, Label, Once, RunOutcome, Ticket};
-use rustix::process::Signal;
-use tokio::sync::watch;
+use client::{Error, FOREVER, Label, Once, RunOutcome};
 use tokio::time::sleep;
 use wire::{ATTEMPTS_MAX, GRACE_SECONDS_MAX};
 
 use self::naming::NamingArgs;
 use super::durations::{parse_wait, parse_whole};
 use super::lock::launch::CommandArgs;
-use super::lock::{CommandEnd, Ending, LockArgs, LockedJob, SharedInstant, StopArgs};
+use super::lock::{LockArgs, LockedJob, SharedInstant, StopArgs};
 use super::lock_request::{CommonLockArgs, LockRequestArgs, WaitStyle};
 use super::names::check_name;
-use super::outage;
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
-use crate::cli::error::{CliError, exit_with};
-use crate::cli::exit::{
-    EXIT_FAILURE, EXIT_LEASE_OVER, EXIT_LOCK_LOST, EXIT_NOT_ACQUIRED, EXIT_SIGNAL, signal_code,
-};
+use crate::cli::error::CliError;
+use crate::cli::exit::{EXIT_LEASE_OVER, EXIT_NOT_ACQUIRED};
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
-use crate::cli::signals::{Received, Signals};
 use crate::schedule::NamedRun;
-
-/// A command that dies of one of these was asked to stop. A service manager signals all processes
-/// of a unit, so the command may be gone before this process gets its own signal.
-const STOP_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
-
-/// The end of the label, and the job's reason, if processes outlasted a command that exited 0.
-const LEFTOVERS_OUTCOME: &str = "leftover processes killed";
-
-/// How long a finish is still tried after a signal. The work is done, and a deploy that stops this
-/// host at that moment must not get it repeated, even during a failover.
-const FINISH_GRACE: Duration = Duration::from_secs(5);
 
 /// The arguments of `once`.
 #[derive(clap::Args, Clone, Debug)]
@@ -165,22 +143,6 @@ fn parse_grace(text: &str) -> Result<Duration, String> {
     Ok(grace)
 }
 
-/// Returns the end of the record's label, or `None` if the command did not end by itself.
-fn outcome(end: CommandEnd) -> Option<String> {
-    let is_cause = |signal: &Signal| signal_code(signal.as_raw()) == end.code;
-    match end.ending {
-        _ if end.interruption.is_some() => None,
-        Ending::NotStarted | Ending::Stopped => None,
-        Ending::Exited if end.code == 0 && end.has_killed_leftovers => {
-            Some(LEFTOVERS_OUTCOME.to_owned())
-        }
-        Ending::Exited if end.code == 0 => Some("ok".to_owned()),
-        Ending::Exited => Some(format!("exit {}", end.code)),
-        Ending::Signalled if STOP_SIGNALS.iter().any(is_cause) => None,
-        Ending::Signalled => Some(format!("signal {}", end.code - EXIT_SIGNAL)),
-    }
-}
-
 /// Runs the command unless the run has a record, or shows or deletes records.
 pub fn run(args: &OnceArgs) -> Result<(), CliError> {
     // The run is the one of this moment, however long the wait takes.
@@ -252,7 +214,7 @@ async fn run_or_skip(
     let mut result = match decision {
         Ok(RunDecision::Work) => {
             request.warn_if_volatile(&job.client, "the record of this run");
-            return work(args, job, ticket, record).await;
+            return work::work(args, job, ticket, record).await;
         }
         Ok(RunDecision::Skip { label, is_peek }) => {
             let label = label.as_str();
@@ -282,109 +244,6 @@ async fn run_or_skip(
     // If the release fails, the lease ends the grant.
     let _ = ticket.release().await;
     result
-}
-
-/// Runs the command of a run that has begun, and reports its end.
-async fn work(
-    args: &OnceArgs,
-    job: &mut LockedJob<'_>,
-    ticket: Ticket,
-    record: &str,
-) -> Result<(), CliError> {
-    let run = ticket.run().expect("it has begun").clone();
-    let variables = [
-        ("TICKETING_RUN", Some(run.id.clone())),
-        ("TICKETING_ATTEMPT", run.attempt.map(|it| it.to_string())),
-        ("TICKETING_LAST_SUCCESS", run.last_success.clone()),
-    ];
-    let tickets = ticket.into();
-    let end = job.run_command(&tickets, &variables).await;
-    let end = end.inspect_err(|_| args.report_unfinished(&run, RunOutcome::Started))?;
-    let ticket = tickets.into_iter().next().expect("there is one key");
-    let (released, state) = match (outcome(end), end.failure_reason()) {
-        (Some(outcome), _) if args.retry_failed && end.code != 0 => {
-            (ticket.fail_run(&outcome).await, RunOutcome::Failed)
-        }
-        (Some(outcome), _) => return finish(args, job, ticket, record, &outcome, end.code).await,
-        (None, Some(reason)) => (ticket.fail_run_because(reason).await, RunOutcome::Failed),
-        (None, None) => (ticket.release().await, RunOutcome::Started),
-    };
-    let result = job.exit(end, &released);
-    args.report_unfinished(&run, state);
-    // A command that traps its signal may exit 0 with its work undone.
-    let code = end.interruption.map_or(EXIT_FAILURE, Received::exit_code);
-    result.and(exit_with(code))
-}
-
-/// Records the outcome of a command that ended with `code`, and releases the key.
-async fn finish(
-    args: &OnceArgs,
-    job: &mut LockedJob<'_>,
-    ticket: Ticket,
-    record: &str,
-    outcome: &str,
-    code: u8,
-) -> Result<(), CliError> {
-    let key = ticket.key().clone();
-    let finished = async {
-        match outcome {
-            LEFTOVERS_OUTCOME => {
-                ticket
-                    .finish_run_as_failed(outcome, LEFTOVERS_OUTCOME)
-                    .await
-            }
-            _ => ticket.finish_run(outcome).await,
-        }
-    };
-    let finished = tokio::select! {
-        biased;
-        finished = finished => Ok(finished),
-        signal = give_up(&mut job.signals) => Err(signal),
-        never = outage::report(&args.connect, &job.client, &key, watch::channel(None).1) => {
-            match never {}
-        }
-    };
-    let failure = match finished {
-        Ok(Ok(())) if outcome == LEFTOVERS_OUTCOME => {
-            return Err(notices::counts_as_failed(record));
-        }
-        Ok(Ok(())) => return exit_with(code),
-        Ok(Err(error)) => not_recorded(args, job, &error).await,
-        Err(signal) => CliError::new(signal.exit_code(), "a signal ended the wait for a leader"),
-    };
-    let consequence = match args.at_most_once {
-        true => "may stay recorded as started",
-        false => "is not known to be recorded, and may run again",
-    };
-    complain!("the command ended with {code}, but {record:?} {consequence}: {failure}");
-    // Sends the release that the failed finish has left in the background.
-    tokio::select! {
-        () = job.client.close() => {}
-        _ = job.signals.next() => {}
-    }
-    exit_with(failure.code())
-}
-
-/// Returns [`FINISH_GRACE`] after a signal has asked this process to stop.
-async fn give_up(signals: &mut Signals) -> Received {
-    loop {
-        let signal = signals.next().await;
-        if signal.asks_to_stop() {
-            sleep(FINISH_GRACE).await;
-            return signal;
-        }
-    }
-}
-
-async fn not_recorded(args: &OnceArgs, job: &LockedJob<'_>, error: &Error) -> CliError {
-    let cause = match error {
-        Error::NotRecorded(cause) => cause,
-        other => other,
-    };
-    match cause.is_lock_lost() {
-        true => CliError::new(EXIT_LOCK_LOST, cause.without_remedy()),
-        false => CliError::unavailable(diagnose(&args.connect, &job.client, cause).await),
-    }
 }
 
 /// Waits for `future`. A signal ends the wait, and the call.
