@@ -13,16 +13,18 @@ use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
+use support::secret::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout_at;
 
-use super::admin_tls::{AdminTls, HTTPS};
+use super::admin_tls::{AdminTls, CA_VARIABLE, HTTPS, with_scheme};
 use super::dial;
 use super::environment::{file, secret, variable};
 use super::error::CliError;
 use super::exit::{EXIT_AUTH, EXIT_FAILURE, EXIT_UNAVAILABLE};
 use super::format::FormatArgs;
 pub(super) use super::format::OutputFormat;
+use crate::admin::BEARER_FIELD;
 use crate::input::duration::{Unit, counter};
 use crate::input::value;
 
@@ -37,9 +39,9 @@ const TOKEN_FILE_VARIABLE: &str = "TICKETING_ADMIN_TOKEN_FILE";
 /// of the machine sees command lines.
 pub(super) const ADMIN_TOKEN_VARIABLE: &str = "TICKETING_ADMIN_TOKEN";
 
-/// The reason for a refusal of a request without a token.
-const NO_TOKEN: &str = "this request requires the server's admin token: set \
-    TICKETING_ADMIN_TOKEN_FILE or TICKETING_ADMIN_TOKEN, or pass --admin-token-file";
+/// The advice in a refusal of a request without a token.
+const TOKEN_SOURCES: &str =
+    "set TICKETING_ADMIN_TOKEN_FILE or TICKETING_ADMIN_TOKEN, or pass --admin-token-file";
 
 /// How long a node may take to answer unless a flag says otherwise, in milliseconds.
 const TIMEOUT_MS_DEFAULT: u64 = 2000;
@@ -56,15 +58,15 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The arguments that the subcommands for operators share.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct AdminArgs {
-    /// The nodes' admin addresses, with https:// for TLS [env TICKETING_ADMIN_ADDRS, default
-    /// 127.0.0.1:7225,127.0.0.1:7226,127.0.0.1:7227]
+    /// The nodes' admin addresses. With a CA, those beyond loopback use TLS unless they begin with
+    /// http:// [env TICKETING_ADMIN_ADDRS, default 127.0.0.1:7225,127.0.0.1:7226,127.0.0.1:7227]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     admin: Vec<String>,
-    /// File with the admin token [env TICKETING_ADMIN_TOKEN_FILE, or the token
-    /// itself in env TICKETING_ADMIN_TOKEN]
+    /// File with the admin token or an identity's token; the right `read` is enough to look [env
+    /// TICKETING_ADMIN_TOKEN_FILE, or the token itself in env TICKETING_ADMIN_TOKEN]
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
-    /// CA certificates (PEM) for admin addresses with https:// [env TICKETING_CA]
+    /// CA certificates (PEM) for admin addresses that use TLS [env TICKETING_CA]
     #[arg(long, value_name = "FILE")]
     admin_ca: Option<PathBuf>,
     /// Timeout for each node, after its DNS lookup: milliseconds, or a duration up to 60s
@@ -92,12 +94,31 @@ impl AdminArgs {
 
     /// Returns the client, or one line about the argument that is wrong.
     pub(super) fn client(&self) -> Result<AdminClient, CliError> {
-        let addresses = self.addresses()?;
+        self.client_of(&self.addresses()?, self.token()?)
+    }
+
+    /// Returns a client of this one address. Without a token of its own it takes `default_token`.
+    pub(super) fn client_at(
+        &self,
+        address: String,
+        default_token: impl FnOnce() -> Result<Option<Secret>, CliError>,
+    ) -> Result<AdminClient, CliError> {
+        let token = self
+            .token()?
+            .map_or_else(default_token, |own| Ok(Some(own)))?;
+        self.client_of(&[address], token)
+    }
+
+    fn client_of(&self, given: &[String], token: Option<Secret>) -> Result<AdminClient, CliError> {
+        let has_ca = self.admin_ca.is_some() || variable(CA_VARIABLE).is_some();
+        let addresses = Vec::from_iter(given.iter().map(|one| with_scheme(one, has_ca)));
+        let token = token.map(|token| String::from_utf8(token.0)).transpose();
         Ok(AdminClient {
             tls: AdminTls::new(&addresses, self.admin_ca.as_ref())?,
             addresses,
             has_default_addresses: self.has_default_addresses(),
-            token: self.token()?,
+            // The error would show the token.
+            token: token.map_err(|_| CliError::usage("the admin token is not UTF-8"))?,
             timeout: Duration::from_millis(self.timeout_ms),
         })
     }
@@ -118,15 +139,8 @@ impl AdminArgs {
             }
             None => ("", DEV_ADDRESSES.to_owned()),
         };
-        // `ticketing dev` shows them with the scheme, for browsers.
-        let bare = |address: &str| {
-            let address = address.trim_end_matches('/');
-            address
-                .strip_prefix("http://")
-                .unwrap_or(address)
-                .to_owned()
-        };
-        let addresses: Vec<String> = value::list(&list).map(bare).collect();
+        let addresses = value::list(&list).map(|address| address.trim_end_matches('/').to_owned());
+        let addresses = Vec::from_iter(addresses);
         if addresses.is_empty() || addresses.iter().any(String::is_empty) {
             return Err(CliError::usage(format!(
                 "{source} is {list:?}: an address is empty"
@@ -141,13 +155,10 @@ impl AdminArgs {
         Ok(addresses)
     }
 
-    fn token(&self) -> Result<Option<String>, CliError> {
+    fn token(&self) -> Result<Option<Secret>, CliError> {
         let path = self.admin_token_file.as_ref();
         let token_file = file("--admin-token-file", path, TOKEN_FILE_VARIABLE)?;
-        let token = secret(ADMIN_TOKEN_VARIABLE, token_file)?;
-        let text = token.map(|token| String::from_utf8(token.0)).transpose();
-        // The error would show the token.
-        text.map_err(|_| CliError::usage("the admin token is not UTF-8"))
+        secret(ADMIN_TOKEN_VARIABLE, token_file)
     }
 }
 
@@ -163,6 +174,11 @@ impl AdminClient {
             format: FormatArgs::default(),
         };
         (is_dev || variable(ADDRESSES_VARIABLE).is_some()).then(|| args.client())
+    }
+
+    /// Returns the nodes' admin addresses.
+    pub(super) fn addresses(&self) -> &[String] {
+        &self.addresses
     }
 
     /// Returns the likely reason why no node responds, if no addresses were given.
@@ -278,13 +294,10 @@ impl HttpAnswer {
     }
 
     /// Returns the first line, which says why something was refused.
-    pub(super) fn line(&self) -> &str {
+    pub(super) fn line(&self) -> String {
         let line = self.text.lines().next().unwrap_or_default();
         // The node names the header, which is of no use on the command line.
-        match self.status == StatusCode::UNAUTHORIZED && line.contains("Authorization: Bearer") {
-            true => NO_TOKEN,
-            false => line,
-        }
+        line.replace(BEARER_FIELD, TOKEN_SOURCES)
     }
 }
 

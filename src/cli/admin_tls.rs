@@ -1,6 +1,10 @@
-//! TLS for admin addresses that begin with `https://`.
+//! TLS for admin addresses.
+//!
+//! Handles: *a forgotten `https://`,* with which the admin token would cross a network in plain
+//! text. A user who has a CA expects TLS, so plain text beyond loopback then needs `http://`.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -17,7 +21,30 @@ use super::error::CliError;
 use crate::config::RENEW_CERTIFICATE;
 use crate::input::pem::PemFile;
 
+pub(super) const HTTP: &str = "http://";
 pub(super) const HTTPS: &str = "https://";
+
+pub(super) const CA_VARIABLE: &str = "TICKETING_CA";
+
+/// Returns `address` with `https://` if it is to use TLS, and without a scheme otherwise.
+pub(super) fn with_scheme(address: &str, has_ca: bool) -> String {
+    match address.strip_prefix(HTTP) {
+        Some(plain) => plain.to_owned(),
+        None if has_ca && !address.starts_with(HTTPS) && !is_loopback(host(address)) => {
+            format!("{HTTPS}{address}")
+        }
+        None => address.to_owned(),
+    }
+}
+
+fn host(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_matches(['[', ']'])
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
 
 /// The CAs that admin endpoints are verified with.
 #[derive(Clone)]
@@ -28,7 +55,7 @@ impl AdminTls {
     pub(super) fn new(addresses: &[String], flag: Option<&PathBuf>) -> Result<Self, CliError> {
         let mut roots = RootCertStore::empty();
         if let Some(address) = addresses.iter().find(|address| address.starts_with(HTTPS)) {
-            let file = file("--admin-ca", flag, "TICKETING_CA")?.ok_or_else(|| {
+            let file = file("--admin-ca", flag, CA_VARIABLE)?.ok_or_else(|| {
                 CliError::usage(format!(
                     "{address} needs the CA certificate: set TICKETING_CA"
                 ))
@@ -51,8 +78,7 @@ impl AdminTls {
         address: &str,
         stream: TcpStream,
     ) -> Result<TlsStream<TcpStream>, String> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+        let name = ServerName::try_from(host(address).to_owned());
         let name = name.map_err(|error| error.to_string())?;
         self.0.connect(name, stream).await.map_err(explain)
     }
@@ -64,8 +90,31 @@ fn explain(error: io::Error) -> String {
             format!("its certificate has expired: {RENEW_CERTIFICATE}")
         }
         Some(rustls::Error::InvalidMessage(_)) => {
-            "it does not use TLS: set ADMIN_TLS=true there, and restart it".to_owned()
+            "it does not use TLS: set ADMIN_TLS=true there and restart it, or begin the address \
+             with http:// to send the token in plain text"
+                .to_owned()
         }
         _ => format!("TLS: {}", support::tls::explain_io(&error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_a_ca_only_a_bare_address_beyond_loopback_changes() {
+        for (given, expected) in [
+            ("lock1:7225", "https://lock1:7225"),
+            ("[2001:db8::1]:7225", "https://[2001:db8::1]:7225"),
+            ("https://127.0.0.1:7225", "https://127.0.0.1:7225"),
+            ("http://lock1:7225", "lock1:7225"),
+            ("localhost:7225", "localhost:7225"),
+            ("[::1]:7225", "[::1]:7225"),
+            ("127.0.0.2:7225/leader", "127.0.0.2:7225/leader"),
+        ] {
+            assert_eq!(with_scheme(given, true), expected);
+        }
+        assert_eq!(with_scheme("lock1:7225", false), "lock1:7225");
     }
 }

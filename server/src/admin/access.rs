@@ -25,6 +25,7 @@ use subtle::{Choice, ConstantTimeEq};
 use support::log_limiter::LogLimiter;
 use support::reloadable::Reloadable;
 
+use super::api::BEARER_FIELD;
 use crate::config::Secret;
 use crate::identities::{ADMIN_NAME, Identities};
 
@@ -135,9 +136,12 @@ impl AccessPolicy {
         let shown =
             authorization.and_then(|field| field.as_bytes().strip_prefix(SCHEME.as_bytes()));
         let Some(shown) = shown else {
-            let sentence =
-                "this request requires the server's admin token: Authorization: Bearer TOKEN";
-            return Err((StatusCode::UNAUTHORIZED, sentence.to_owned()));
+            let token = match only_reads {
+                true => "the token of an identity with the right `read`, or the admin token",
+                false => "the server's admin token",
+            };
+            let sentence = format!("this request requires {token}: {BEARER_FIELD}");
+            return Err((StatusCode::UNAUTHORIZED, sentence));
         };
         // All are compared, so the time does not tell which one is meant.
         let equal = tokens.iter().map(|token| shown.ct_eq(&token.0));
@@ -145,7 +149,7 @@ impl AccessPolicy {
             return Ok(Some(Identity::unrestricted(ADMIN_NAME).into()));
         }
         let Some(identity) = identities.of_bearer(shown) else {
-            let sentence = "the bearer token is not the server's admin token";
+            let sentence = "the bearer token is neither an identity's nor the admin token";
             return Err((StatusCode::UNAUTHORIZED, sentence.to_owned()));
         };
         match needed.check(identity) {

@@ -25,6 +25,9 @@ use wire::Limit;
 /// The beginning of a path that is meant for the leader.
 pub const LEADER_PREFIX: &str = "/leader";
 
+/// The end of the refusal of a request without a token.
+pub const BEARER_FIELD: &str = "Authorization: Bearer TOKEN";
+
 /// Number of locks that are listed unless the request says otherwise.
 pub const LOCKS_DEFAULT: usize = 100;
 
@@ -40,22 +43,20 @@ pub const SILENT_MS: u64 = 5_000;
 pub struct NodeStatus {
     /// Version of the program.
     pub version: String,
-    /// The commit that the program was built from. Null if the build does not know it, and older
-    /// servers lack the field.
+    /// The commit that the program was built from. Null if the build does not know it.
     pub commit: Option<String>,
     /// The mode: part of a cluster, or single.
     pub mode: Mode,
     /// The node's client address.
     pub address: String,
-    /// The node's id: 16 hexadecimal digits. A single server has a new one at each start, and none
-    /// before 0.5.1.
-    pub node_id: Option<String>,
+    /// The node's id: 16 hexadecimal digits. A single server has a new one at each start.
+    pub node_id: String,
     /// The cluster's id: 32 hexadecimal digits. Null before the node belongs to one.
     pub cluster_id: Option<String>,
     /// The format version in which the node writes; each member has the greatest one that it reads.
     pub format_version_written: Option<u8>,
     /// The level of the client protocol that the node offers; null if the coordinator does not
-    /// answer. Older servers lack the field.
+    /// answer.
     pub protocol_level: Option<u8>,
     /// The node's role in the cluster.
     pub role: Option<NodeRole>,
@@ -82,12 +83,12 @@ pub struct NodeStatus {
     pub purged_index: Option<u64>,
     /// Cluster time, in milliseconds.
     pub cluster_time_ms: u64,
-    /// The node's wall clock, in milliseconds since 1970. Older servers lack the field.
-    pub now_unix_ms: Option<u64>,
+    /// The node's wall clock, in milliseconds since 1970.
+    pub now_unix_ms: u64,
     /// Number of grants: a shared key counts once for each holder.
     pub active_keys: u64,
-    /// How many of those are records of runs. Servers before 0.4.2 lack the field.
-    pub records: Option<u64>,
+    /// How many of those are records of runs.
+    pub records: u64,
     /// Number of acquires that queue on this node.
     pub waiters: u64,
     /// Number of grants that were ever made: the newest token.
@@ -136,8 +137,8 @@ pub struct MemberStatus {
     pub node_id: String,
     /// The member's client address.
     pub address: String,
-    /// The address at which other nodes dial it. Servers before 0.4.2 lack the field.
-    pub peer_address: Option<String>,
+    /// The address at which other nodes dial it.
+    pub peer_address: String,
     /// Voter or learner.
     pub kind: MemberKind,
     /// Time since it last answered, in milliseconds; only the leader knows.
@@ -204,15 +205,14 @@ pub struct ListedSticky {
     /// The holder name.
     pub name: String,
     /// True if the grant lasts until it is released. Its `lease_seconds` and `remaining_ms` are
-    /// then 2^32 - 1 seconds, because older readers need numbers there.
+    /// then 2^32 - 1 seconds.
     pub endless: bool,
     /// True if it is the record of a run. Its label names the runner and the outcome.
     pub record: bool,
 }
 
-/// The label and limit of an acquire. The defaults stand for level 1, and for older servers.
+/// The label and limit of an acquire. The defaults stand for level 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ListedTerms {
     /// Its description of itself, which may be empty.
     pub label: String,
@@ -243,10 +243,8 @@ pub struct ListedWaiter {
     /// Time until its wait is over, in milliseconds.
     pub remaining_ms: u64,
     /// True if it is queued ahead of ordinary waiters.
-    #[serde(default)]
     pub urgent: bool,
     /// True if the client will repeat its request whenever `remaining_ms` has passed.
-    #[serde(default)]
     pub endless: bool,
 }
 
@@ -311,11 +309,9 @@ impl ListedTerms {
 /// One node's picture of the service, for people. Programs read `/v1/status` and `/metrics`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Top {
-    /// Two sentences about the jobs and the cluster, a problem first. Older servers have none.
-    #[serde(default)]
+    /// Two sentences about the jobs and the cluster, a problem first.
     pub summary: String,
     /// True if this node serves, hears from all members, and has no notice.
-    #[serde(default)]
     pub healthy: bool,
     /// One sentence that names the leader.
     pub heading: String,
@@ -326,11 +322,10 @@ pub struct Top {
     /// Grants in each second of the last two minutes, oldest first.
     pub grants_per_second: Vec<u64>,
     /// Sentences about what needs attention: jobs, silent members, and the node's notices.
-    #[serde(default)]
     pub warnings: Vec<String>,
     /// The jobs, those that need attention first; null if the node does not know them.
     pub jobs: Option<Panel>,
-    /// The other tables, with the held locks last. Released programs lay them out by position.
+    /// The other tables, with the held locks last.
     pub panels: Vec<Panel>,
 }
 
@@ -344,10 +339,8 @@ pub struct Panel {
     /// The rows, with one cell for each column.
     pub rows: Vec<Vec<String>>,
     /// The number of jobs or locks that did not fit.
-    #[serde(default)]
     pub left_out: usize,
     /// True if there are more than were counted.
-    #[serde(default)]
     pub more: bool,
 }
 

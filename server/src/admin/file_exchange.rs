@@ -1,7 +1,7 @@
 //! Spreads the [`NodeFiles`] of all members, so that any node can warn about any other.
 //!
 //! Each follower posts its own to the leader through the [`relay`], and the reply has those of all
-//! members. An older leader replies 404, and an older follower posts nothing.
+//! members.
 //!
 //! Only peers can reach the route: the admin port does not serve it, and a client's request is
 //! relayed only if its path begins with `/v1/`. The data feeds notices, and no decision.

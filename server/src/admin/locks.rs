@@ -118,23 +118,13 @@ fn waiter(waiter: &InspectedWaiter) -> ListedWaiter {
 mod tests {
     use super::*;
 
-    /// A row as release 5f3f836 sends it.
-    const RELEASED_ROW: &str = r#"{"key":"k","token":7,"lease_seconds":30,"held_ms":1,
-        "remaining_ms":2,"waiters":1,"holder":null,
-        "queue":[{"identity":"web","address":"10.0.0.7:1","waited_ms":3,"remaining_ms":4}]}"#;
-
-    #[test]
-    fn a_row_of_an_older_server_is_an_exclusive_lock_without_a_label() {
-        let lock: ListedLock = serde_json::from_str(RELEASED_ROW).unwrap();
-        assert_eq!((&lock.identity, &lock.sticky), (&None, &None));
-        for terms in [&lock.terms, &lock.queue[0].terms] {
-            assert_eq!((&*terms.label, &*terms.mode()), ("", "exclusive"));
-        }
-    }
+    const ROW: &str = r#"{"key":"k","token":7,"lease_seconds":30,"held_ms":1,"remaining_ms":2,
+        "waiters":1,"label":"","limit":1,"queue":[{"identity":"web","address":"10.0.0.7:1",
+        "label":"","limit":1,"waited_ms":3,"remaining_ms":4,"urgent":false,"endless":false}]}"#;
 
     #[test]
     fn a_cut_listing_fits_and_says_if_rows_are_missing() {
-        let mut row: ListedLock = serde_json::from_str(RELEASED_ROW).unwrap();
+        let mut row: ListedLock = serde_json::from_str(ROW).unwrap();
         row.terms.label = "\u{7f}".repeat(128);
         row.queue[0].terms = row.terms.clone();
         let waiter = row.queue.remove(0);

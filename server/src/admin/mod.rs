@@ -59,12 +59,12 @@ use support::reloadable::Reloadable;
 use support::task::boxed;
 use tokio::sync::oneshot;
 
-pub use crate::conditions::files::{CERTIFICATE_EXPIRED, RELOAD_FAILED, failed_reload};
+pub use crate::conditions::files::CERTIFICATE_EXPIRED;
 pub use crate::history::{ContendedKey, Contention, KeyHistory, Moment, PastGrant};
 pub use api::{
-    LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedSticky, ListedTerms,
-    ListedWaiter, Locks, MemberKind, MemberStatus, Mode, NodeRole, NodeStatus, Panel, SILENT_MS,
-    Top, Transferred,
+    BEARER_FIELD, LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedSticky,
+    ListedTerms, ListedWaiter, Locks, MemberKind, MemberStatus, Mode, NodeRole, NodeStatus, Panel,
+    SILENT_MS, Top, Transferred,
 };
 pub use job_rows::{JobFailure, JobSuccess, Jobs, ListedJob, ListedRun};
 

@@ -5,9 +5,8 @@
 //!
 //! Fault answered: *a relayed request that inherits the leader's loopback exemption.* The node that
 //! is asked checks that the client could read the same from it ([`permission`]), and the leader
-//! exempts only clients that were on loopback themselves. Either check protects a cluster whose
-//! other node runs an older version, which lacks it. A client that may read only some keys is never
-//! passed on as one on loopback, so the leader checks its token, and filters the response.
+//! exempts only clients that were on loopback themselves. A client that may read only some keys is
+//! never passed on as one on loopback, so the leader checks its token, and filters the response.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

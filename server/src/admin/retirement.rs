@@ -13,7 +13,7 @@ use super::job_rows::Jobs;
 use super::report::{CHANGE_TIMEOUT, NodeReport, NodeView, POLL_INTERVAL};
 
 /// The first format version in which retiring the job that found no room ends the notice.
-const WITHOUT_ROOM_VERSION: u8 = 5;
+const WITHOUT_ROOM_VERSION: u8 = support::format_version::ORDERED_RUNS;
 
 /// The jobs that a request names.
 #[derive(Clone, Copy)]

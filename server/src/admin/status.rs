@@ -29,9 +29,7 @@ pub(super) fn status(report: &NodeReport, may_list: bool) -> NodeStatus {
         commit: Some(env!("TICKETING_COMMIT").to_owned()).filter(|commit| !commit.is_empty()),
         mode: overview.map_or(Mode::Single, |_| Mode::Cluster),
         address: report.address.clone(),
-        node_id: Some(hex(
-            overview.map_or_else(single_id, |overview| overview.node_id)
-        )),
+        node_id: hex(overview.map_or_else(single_id, |overview| overview.node_id)),
         cluster_id: overview
             .and_then(|overview| overview.cluster_id)
             .map(|id| format!("{id:032x}")),
@@ -49,9 +47,9 @@ pub(super) fn status(report: &NodeReport, may_list: bool) -> NodeStatus {
         snapshot_index: overview.and_then(|overview| overview.snapshot),
         purged_index: overview.and_then(|overview| overview.purged),
         cluster_time_ms: table.now.0 / 1_000_000,
-        now_unix_ms: UNIX_EPOCH.elapsed().ok().map(|now| now.as_millis() as u64),
+        now_unix_ms: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
         active_keys: table.active_keys as u64,
-        records: Some(table.records as u64),
+        records: table.records as u64,
         waiters: driver.map_or(0, |driver| driver.gauges.waiters as u64),
         tokens_granted: table.tokens_granted,
         connections: report.connections as u64,
@@ -98,7 +96,7 @@ fn member(member: &raft::node::Member) -> MemberStatus {
     MemberStatus {
         node_id: hex(member.id),
         address: member.peer.client.clone(),
-        peer_address: Some(member.peer.raft.clone()),
+        peer_address: member.peer.raft.clone(),
         kind: if member.voter {
             MemberKind::Voter
         } else {

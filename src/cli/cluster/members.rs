@@ -131,7 +131,7 @@ fn lines(leader: &NodeStatus, members: &[MemberStatus]) -> Vec<String> {
         ("LAG", Align::Right),
     ]);
     for member in members {
-        let leads = leader.node_id.as_ref() == Some(&member.node_id);
+        let leads = leader.node_id == member.node_id;
         let (mark, contact, lag) = if leads {
             ('*', "-".to_owned(), "-".to_owned())
         } else {
@@ -164,7 +164,7 @@ async fn carry_out(
 ) -> Result<(), CliError> {
     let (leader, members) = members_of_leader(client).await?;
     let member = find(&members, &args.node, change)?;
-    if change == MemberChange::Remove && leader.status.node_id.as_ref() == Some(&member.node_id) {
+    if change == MemberChange::Remove && leader.status.node_id == member.node_id {
         return Err(CliError::failure(format!(
             "{} is the leader: transfer leadership first (`ticketing leader transfer`)",
             member.address
@@ -341,7 +341,7 @@ async fn ask_until_done(
                 Ok(answer) if !answer.will_pass && asked_in_term.is_none() => {
                     return Err(answer.error(&leader.admin));
                 }
-                Ok(answer) => Some(answer.line().to_owned()),
+                Ok(answer) => Some(answer.line()),
                 Err(error) => Some(error.to_string()),
             },
             Err(error) => Some(error.to_string()),
@@ -399,7 +399,7 @@ mod tests {
         MemberStatus {
             node_id: id.to_owned(),
             address: address.to_owned(),
-            peer_address: None,
+            peer_address: String::new(),
             kind,
             last_contact_ms: contact,
             lag_entries: Some(0),

@@ -11,8 +11,8 @@ const SILENCE_MIN: Duration = Duration::from_millis(450);
 /// The share of the election timeout that a leader may be silent, in percent.
 const ELECTION_TIMEOUT_PERCENT: u32 = 45;
 
-/// The share of the interval after which a heartbeat is overdue, in percent. Leaders of version
-/// 0.3.0 and older send it up to a fifth of the interval late.
+/// The share of the interval after which a heartbeat is overdue, in percent. The rest allows for
+/// a leader whose timer is late.
 const OVERDUE_PERCENT: u32 = 130;
 
 /// A probe gets this many times as long as the slowest recent one took.

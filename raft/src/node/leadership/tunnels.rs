@@ -7,7 +7,7 @@ use crate::transport::Tunnel;
 
 /// The first format version with tunnels. A node writes it only after the switch, when every member
 /// reads it, so an older build is never dialled for one.
-const FIRST_VERSION: u8 = 2;
+const FIRST_VERSION: u8 = support::format_version::CLAIMS;
 
 /// Most accepted tunnels that wait for the node's owner.
 const QUEUE_MAX: usize = 16;

@@ -134,7 +134,7 @@ fn warnings(status: &NodeStatus) -> Vec<String> {
         let address = &member.address;
         match member.last_contact_ms {
             // Only a leader hears from the others.
-            _ if !status.active || Some(&member.node_id) == status.node_id.as_ref() => None,
+            _ if !status.active || member.node_id == status.node_id => None,
             None => Some(format!("{address} has not answered this leader")),
             Some(ms) => {
                 let seconds = ms / 1000;

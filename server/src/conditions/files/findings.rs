@@ -51,19 +51,15 @@ pub(crate) struct NodeFiles {
     pub(super) identities_hash: Option<String>,
     /// The first expiry in its own chains.
     pub(super) certificate_end: Option<u64>,
-    /// The first expiry among its CAs.
-    pub(super) first_ca_end: Option<u64>,
-    /// The last one. During a rotation, the old CA may expire without harm.
+    /// The last expiry among its CAs. During a rotation, the old CA may expire without harm.
     pub(super) last_ca_end: Option<u64>,
     /// True if it has refused the present content of a file.
-    #[serde(default)]
     pub(super) reload_failed: bool,
     /// The first warning about its own chains.
     pub(super) certificate_warning: Option<Warning>,
     /// The first warning about its CAs.
     pub(super) ca_warning: Option<Warning>,
     /// True if it has a certificate for clients that fits its address.
-    #[serde(default)]
     pub(super) certificate_matches: bool,
     /// Half a sentence about that certificate, if clients probably refuse it.
     pub(crate) mismatch: Option<String>,
@@ -87,7 +83,6 @@ impl NodeFiles {
             address: address.to_owned(),
             identities_hash: identities_hash.map(str::to_owned),
             certificate_end: chains().map(|one| unix(one.end)).min(),
-            first_ca_end: authorities().map(|one| unix(one.end)).min(),
             last_ca_end: authorities().map(|one| unix(one.end)).max(),
             certificate_warning: Warning::first(chains(), now),
             ca_warning: Warning::first(authorities(), now),
@@ -105,15 +100,11 @@ impl NodeFiles {
 
 pub(super) fn expiring(nodes: &[&NodeFiles], now: u64) -> Option<String> {
     let valid = Vec::from_iter(nodes.iter().copied().filter(|node| !node.has_expired(now)));
-    let due = |warning: Option<Warning>, end: Option<u64>| match warning {
-        Some(Warning { start, end }) => (start <= now).then_some(end),
-        // The node, or the leader that relayed its files, is older than 0.5.0.
-        None => end.filter(|end| *end < now + WARNING_SECONDS_MAX),
-    };
+    let due = |warning: Option<Warning>| Some(warning.filter(|it| it.start <= now)?.end);
     let (facts, cure) = describe_ends(
         &valid,
-        &|node| due(node.certificate_warning, node.certificate_end),
-        &|node| due(node.ca_warning, node.first_ca_end),
+        &|node| due(node.certificate_warning),
+        &|node| due(node.ca_warning),
         now,
     )?;
     Some(format!(
@@ -198,19 +189,17 @@ pub(super) fn identities(nodes: &[&NodeFiles]) -> Option<String> {
     ))
 }
 
+/// Leaves the error to the nodes' logs, because not every reader of the status may see what is in
+/// the files.
 pub(super) fn failed_reloads(nodes: &[&NodeFiles]) -> Option<String> {
     let failed = nodes.iter().filter(|node| node.reload_failed);
     let addresses = Vec::from_iter(failed.map(|node| node.address.as_str())).join(", ");
-    (!addresses.is_empty()).then(|| failed_reload(&addresses))
-}
-
-/// Describes a failed reload on these nodes. It leaves the error to their logs, because not every
-/// reader of the status may see what is in the files.
-pub fn failed_reload(addresses: &str) -> String {
-    format!(
-        "a changed identities file, secret or certificate was refused on {addresses}. The old one \
-         stays in use, but a restart may fail. The node's log names the file and the error"
-    )
+    (!addresses.is_empty()).then(|| {
+        format!(
+            "a changed identities file, secret or certificate was refused on {addresses}. The old \
+             one stays in use, but a restart may fail. The node's log names the file and the error"
+        )
+    })
 }
 
 #[cfg(test)]
@@ -269,15 +258,6 @@ mod tests {
         assert!(text.contains("within 10 days"), "{text}");
         let nodes = [&with(now - 1)];
         assert_eq!((expiring(&nodes, now), expired(&nodes, now)), (None, None));
-    }
-
-    #[test]
-    fn an_older_node_keeps_its_30_days() {
-        let node = serde_json::from_str(r#"{"address":"a:1","certificate_end":2592000}"#).unwrap();
-        assert_eq!(
-            [0, 1].map(|now| expiring(&[&node], now).is_some()),
-            [false, true]
-        );
     }
 
     #[test]

@@ -17,14 +17,13 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(crate) use findings::NodeFiles;
-pub use findings::failed_reload;
 pub(crate) use mismatch::{Evidence, MismatchWatch};
 
 /// The topic of the notice that makes `ticketing status` fail.
 pub const CERTIFICATE_EXPIRED: &str = "certificate_expired";
 
 /// The topic of the notice about a changed file that a node has refused.
-pub const RELOAD_FAILED: &str = "reload_failed";
+const RELOAD_FAILED: &str = "reload_failed";
 
 const TOPICS: [&str; 5] = [
     "certificate_expiring",

@@ -24,7 +24,8 @@ use crate::cli::error::CliError;
 use crate::cli::runtime::block_on;
 use crate::cli::signals::{Signals, stop_ignoring_children};
 use crate::config::{
-    ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, admin_address, is_own_variable,
+    ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, admin_address, is_near_miss,
+    is_own_variable,
 };
 
 /// How long a node may take to stop by itself before it is killed: its own bound and a little.
@@ -200,7 +201,7 @@ fn check_ports(args: &DevArgs) -> io::Result<()> {
 }
 
 /// Returns the address for a node's HTTP API if it is free. A node starts without the API
-/// otherwise, because scripts for earlier releases have not kept that port free.
+/// otherwise, because most trials do not need it.
 fn free_http_address(client_port: u16) -> Option<SocketAddr> {
     let port = client_port.checked_add(HTTP_PORT_OFFSET)?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -256,7 +257,7 @@ fn start_node(
         .open(log_file(dir, number))?;
     let mut command = Command::new(std::env::current_exe()?);
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    for name in names.filter(|name| is_own_variable(name)) {
+    for name in names.filter(|name| is_own_variable(name) || is_near_miss(name)) {
         command.env_remove(name);
     }
     command

@@ -22,8 +22,7 @@ pub(super) struct ClockSkew<'a> {
 }
 
 impl<'a> ClockSkew<'a> {
-    /// Returns the largest skew. Each status comes with the time that its request took. Older nodes
-    /// report no clock, and are left out.
+    /// Returns the largest skew. Each status comes with the time that its request took.
     pub(super) fn find(answers: &[(&'a NodeStatus, &Range<Instant>)]) -> Option<Self> {
         let pairs = answers
             .iter()
@@ -33,7 +32,7 @@ impl<'a> ClockSkew<'a> {
             let (last, first) = (of_ahead.end, of_behind.start);
             let ms = |later: Instant, earlier| later.duration_since(earlier).as_millis() as i128;
             let passed_ms = ms(last, first) - ms(first, last);
-            let shown_ms = i128::from(ahead.now_unix_ms?) - i128::from(behind.now_unix_ms?);
+            let shown_ms = i128::from(ahead.now_unix_ms) - i128::from(behind.now_unix_ms);
             Some(Self {
                 ahead: &ahead.address,
                 behind: &behind.address,

@@ -8,7 +8,7 @@ use crate::admin::{Mode, NodeStatus};
 pub(super) fn find(known: &[&NodeStatus]) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(single) = known.iter().find(|status| status.mode == Mode::Single)
-        && (known.iter()).any(|s| s.node_id != single.node_id || s.address != single.address)
+        && (known.iter()).any(|s| s.node_id != single.node_id)
     {
         lines.push(format!(
             "{} is in single mode, and shares no locks with the other servers:",
@@ -37,7 +37,7 @@ pub(super) fn find(known: &[&NodeStatus]) -> Vec<String> {
     let hashes = known
         .iter()
         .map(|s| s.identities_hash.as_deref().unwrap_or("none"));
-    // Older servers have no notice for it.
+    // The nodes report this too, but only after a delay, and only within one cluster.
     let has_notice = known.iter().any(|s| s.notices.contains_key("identities"));
     if distinct(hashes.clone()).len() > 1 && !has_notice {
         lines.push("the identities files differ, so rights change with the leader:".to_owned());

@@ -117,8 +117,7 @@ async fn check(
     let (nodes, all, mut found) = loop {
         let nodes = ask(client, is_default).await;
         let all = with_leader(client, &nodes).await;
-        let mut found = problems::find(&all);
-        found.extend(problems::of_older_servers(client, &nodes).await);
+        let found = problems::find(&all);
         // Counted from the end of the first round, so that a slow one is repeated too.
         let lasted = first_seen.get_or_insert_with(Instant::now).elapsed();
         if found.is_empty() || lasted >= CHECK_PATIENCE {

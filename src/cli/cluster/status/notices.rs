@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raft::node::Topic;
 
-use crate::admin::{NodeStatus, RELOAD_FAILED};
+use crate::admin::NodeStatus;
 
 /// Returns a line for each build if there are several.
 pub(super) fn builds(known: &[&NodeStatus]) -> Vec<String> {
@@ -30,9 +30,8 @@ pub(super) fn lines(known: &[&NodeStatus]) -> Vec<String> {
     let mut topics: BTreeMap<_, (&str, Vec<&str>)> = BTreeMap::new();
     for status in known {
         for (topic, text) in &status.notices {
-            // Each node has its own view of which peers it can reach. Under an older leader, it
-            // also knows only of its own failed reload.
-            let view = (topic == Topic::Peers.name() || topic == RELOAD_FAILED).then_some(text);
+            // Each node has its own view of which peers it can reach.
+            let view = (topic == Topic::Peers.name()).then_some(text);
             let (shown, nodes) = topics.entry((topic, view)).or_insert((text, Vec::new()));
             nodes.push(&status.address);
             // Each node counts times by itself, and those of the leader decide.

@@ -7,17 +7,21 @@
 //! Handles: *an alert for routine work.* Different builds and a pending switch of the format are
 //! normal during an upgrade. The nodes raise a notice if one is left unfinished.
 
+use raft::node::Topic;
+
 use super::clocks::ClockSkew;
 use super::report::{self, NodeAnswer};
 use super::{inconsistencies, notices, silence};
-use crate::admin::{MemberKind, Mode, NodeStatus, RELOAD_FAILED, failed_reload};
-use crate::cli::admin_client::AdminClient;
+use crate::admin::{MemberKind, Mode, NodeStatus};
 
 /// Returns the lines about all problems, with the most urgent first.
 pub(super) fn find(nodes: &[NodeAnswer]) -> Vec<String> {
     let known = Vec::from_iter(nodes.iter().filter_map(|node| node.status.as_ref()));
+    // Its notice is the cause of the missing leader, and of every node that is not ready.
+    let awaits_bootstrap = |node: &NodeStatus| node.notices.contains_key(Topic::Bootstrap.name());
     let mut lines = match report::leader(&known) {
         Some(leader) => [silence::lines(leader, &known), learners(leader)].concat(),
+        None if known.iter().any(|node| awaits_bootstrap(node)) => Vec::new(),
         None => Vec::from_iter(no_leader(&known)),
     };
     for node in nodes {
@@ -25,7 +29,9 @@ pub(super) fn find(nodes: &[NodeAnswer]) -> Vec<String> {
             lines.push(format!("no status from {}: {error}", node.admin));
         }
     }
-    let unready = known.iter().filter(|status| !status.ready);
+    let unready = known
+        .iter()
+        .filter(|node| !node.ready && !awaits_bootstrap(node));
     lines.extend(unready.map(|NodeStatus { address, .. }| {
         format!("{address} is not ready: `ticketing health` on that node shows why")
     }));
@@ -50,30 +56,4 @@ fn learners(leader: &NodeStatus) -> Vec<String> {
     let learners = members.filter(|member| member.kind == MemberKind::Learner);
     let advice = "has no vote: promote it with `ticketing members add`, or remove it";
     Vec::from_iter(learners.map(|member| format!("{} {advice}", member.address)))
-}
-
-/// Returns the failed reloads of servers before 0.4.2, which show them only in their metrics.
-pub(super) async fn of_older_servers(client: &AdminClient, listed: &[NodeAnswer]) -> Vec<String> {
-    let mut lines = Vec::new();
-    for NodeAnswer { admin, status, .. } in listed {
-        let Some(status) = status.as_ref().filter(|status| status.records.is_none()) else {
-            continue;
-        };
-        let is_failure = |line: &str| {
-            let count = line.strip_prefix("ticketing_reloads_refused ");
-            count.is_some_and(|count| count != "0")
-        };
-        match client.fetch(admin, "/metrics").await {
-            Ok(page) if page.text.lines().any(is_failure) => {
-                lines.push(format!(
-                    "{RELOAD_FAILED}: {}",
-                    failed_reload(&status.address)
-                ));
-            }
-            Ok(page) if page.status.is_success() => {}
-            Ok(page) => lines.push(format!("no metrics from {admin}: {}", page.line())),
-            Err(error) => lines.push(format!("no metrics from {admin}: {error}")),
-        }
-    }
-    lines
 }

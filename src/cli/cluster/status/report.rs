@@ -169,7 +169,7 @@ fn answered(status: &NodeStatus, leader: Option<&NodeStatus>) -> (Vec<String>, T
     let leads = leader.is_some_and(|leader| leader.address == status.address);
     let members = leader.and_then(|leader| leader.members.as_deref());
     let member = members.and_then(|members| {
-        let own = |member: &&MemberStatus| Some(&member.node_id) == status.node_id.as_ref();
+        let own = |member: &&MemberStatus| member.node_id == status.node_id;
         members.iter().find(own)
     });
     let (lag, contact) = match member {
@@ -249,13 +249,9 @@ fn totals(known: &[&NodeStatus], leader: Option<&NodeStatus>) -> Vec<Line> {
     let Some(best) = leader.or_else(furthest) else {
         return Vec::new();
     };
-    let (what, count) = match best.records {
-        Some(records) => ("locks held", best.active_keys.saturating_sub(records)),
-        None => ("locks and records", best.active_keys),
-    };
     let mut text = format!(
-        "{what} {}, waiters {}, tokens granted {}, state {}",
-        grouped(count),
+        "locks held {}, waiters {}, tokens granted {}, state {}",
+        grouped(best.active_keys.saturating_sub(best.records)),
         grouped(best.waiters),
         grouped(best.tokens_granted),
         best.state_hash,

@@ -11,8 +11,7 @@ pub(super) fn lines(leader: &NodeStatus, known: &[&NodeStatus]) -> Vec<String> {
 
 /// Returns true if `member` has not replied to `leader` recently.
 pub(super) fn is_silent(member: &MemberStatus, leader: &NodeStatus) -> bool {
-    Some(&member.node_id) != leader.node_id.as_ref()
-        && member.last_contact_ms.is_none_or(|ms| ms > SILENT_MS)
+    member.node_id != leader.node_id && member.last_contact_ms.is_none_or(|ms| ms > SILENT_MS)
 }
 
 fn describe(member: &MemberStatus, leader: &NodeStatus, known: &[&NodeStatus]) -> Vec<String> {
@@ -20,7 +19,7 @@ fn describe(member: &MemberStatus, leader: &NodeStatus, known: &[&NodeStatus]) -
     let running = known.iter().find(|node| node.address == *address);
     let has_its_address =
         |other: &MemberStatus| other.address == *address && !is_silent(other, leader);
-    if running.is_some_and(|node| node.node_id.as_ref() != Some(id))
+    if running.is_some_and(|node| node.node_id != *id)
         || leader.members.iter().flatten().any(has_its_address)
     {
         return vec![
@@ -28,19 +27,13 @@ fn describe(member: &MemberStatus, leader: &NodeStatus, known: &[&NodeStatus]) -
             format!("  {address} now runs without that member's data"),
         ];
     }
-    // An older leader does not report peer addresses, but another node may.
-    let views = known.iter().flat_map(|node| node.members.iter().flatten());
-    let mut views = views.filter(|view| view.node_id == *id);
-    let place = match views.find_map(|view| view.peer_address.as_ref()) {
-        Some(peer) => format!("its peer address {peer}"),
-        None => "its peer port".to_owned(),
-    };
+    let peer = &member.peer_address;
     let remedy = match running {
         Some(_) => "the node is running, so open that port in the firewall, or see its log",
         None => "start the node, or if it is running, open that port in the firewall",
     };
     vec![
-        format!("the leader cannot reach {address} at {place}:"),
+        format!("the leader cannot reach {address} at its peer address {peer}:"),
         format!("  {remedy}"),
         "  if it is far away, raise CLUSTER_HEARTBEAT_MS to twice the round trip".to_owned(),
     ]

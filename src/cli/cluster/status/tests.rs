@@ -9,7 +9,7 @@ fn member(number: u64, contact: Option<u64>, lag: u64) -> MemberStatus {
     MemberStatus {
         node_id: format!("{number:016x}"),
         address: format!("127.0.0.1:522{number}"),
-        peer_address: Some(format!("127.0.0.1:622{number}")),
+        peer_address: format!("127.0.0.1:622{number}"),
         kind: MemberKind::Voter,
         last_contact_ms: contact,
         lag_entries: Some(lag),
@@ -29,7 +29,7 @@ fn node(number: u64, role: NodeRole) -> NodeAnswer {
         commit: None,
         mode: Mode::Cluster,
         address: format!("127.0.0.1:522{number}"),
-        node_id: Some(format!("{number:016x}")),
+        node_id: format!("{number:016x}"),
         cluster_id: Some("3f2a90b1c4d5e6f73f2a90b1c4d5e6f7".to_owned()),
         format_version_written: Some(VERSION_MAX),
         protocol_level: Some(3),
@@ -45,9 +45,9 @@ fn node(number: u64, role: NodeRole) -> NodeAnswer {
         snapshot_index: None,
         purged_index: None,
         cluster_time_ms: 5,
-        now_unix_ms: None,
+        now_unix_ms: 0,
         active_keys: 19,
-        records: Some(7),
+        records: 7,
         waiters: if leads { 3 } else { 0 },
         tokens_granted: 98_765,
         connections: 340,
@@ -195,7 +195,8 @@ fn each_switch_of_the_format_comes_with_what_delays_it() {
         assert!(text.ends_with(&expected), "{text}");
         let window = format!("{heading}\n  all members are upgraded, and a rollback is still");
         let text = with([new; 3], [12; 3]);
-        assert!(text.contains(&window), "{text}");
+        let has_window = old >= support::format_version::ORDERED_RUNS;
+        assert_eq!(text.contains(&window), has_window, "{text}");
     }
 }
 
@@ -238,7 +239,7 @@ fn diverged_replicas_and_strangers_are_named() {
 }
 
 #[test]
-fn clocks_that_differ_are_named_and_slow_or_older_nodes_are_not() {
+fn clocks_that_differ_are_named_and_slow_nodes_are_not() {
     let start = Instant::now();
     let timed = |number, clock_ms, [sent, received]: [u64; 2]| {
         let at = |ms| start + Duration::from_millis(ms);
@@ -250,19 +251,18 @@ fn clocks_that_differ_are_named_and_slow_or_older_nodes_are_not() {
     let ahead = "the clock of 127.0.0.1:5226 is 4.0 s ahead of 127.0.0.1:5225:";
     let behind = "the clock of 127.0.0.1:5225 is 4.0 s ahead of 127.0.0.1:5226:";
     for (clock_ms, during, expected) in [
-        (Some(63_000), [0, 10], None),
-        (Some(64_010), [0, 10], Some(ahead)),
-        (Some(55_990), [0, 10], Some(behind)),
+        (63_000, [0, 10], None),
+        (64_010, [0, 10], Some(ahead)),
+        (55_990, [0, 10], Some(behind)),
         // A slow node, which read its clock late or early.
-        (Some(80_000), [0, 20_000], None),
-        (Some(60_000), [0, 20_000], None),
-        (Some(84_000), [0, 20_000], Some(ahead)),
+        (80_000, [0, 20_000], None),
+        (60_000, [0, 20_000], None),
+        (84_000, [0, 20_000], Some(ahead)),
         // The leader is asked afterwards, through a follower.
-        (Some(69_000), [9_000, 9_010], None),
-        (Some(64_990), [9_000, 9_010], Some(behind)),
-        (None, [0, 10], None),
+        (69_000, [9_000, 9_010], None),
+        (64_990, [9_000, 9_010], Some(behind)),
     ] {
-        let nodes = [timed(5, Some(60_000), [0, 10]), timed(6, clock_ms, during)];
+        let nodes = [timed(5, 60_000, [0, 10]), timed(6, clock_ms, during)];
         let text = shown(&nodes);
         let line = text.lines().find(|line| line.contains("the clock of"));
         assert_eq!(line, expected, "{clock_ms:?} {during:?}");
@@ -312,15 +312,14 @@ fn the_check_names_each_problem() {
         follower.notices.insert("novel".into(), "text".into());
     });
     after("the clock of", |leader, follower| {
-        (leader.now_unix_ms, follower.now_unix_ms) = (Some(0), Some(3_600_000));
+        (leader.now_unix_ms, follower.now_unix_ms) = (0, 3_600_000);
     });
-    after("6226:\n  the node is running", |older_leader, _| {
-        let member = seen(older_leader, 1);
-        (member.last_contact_ms, member.peer_address) = (None, None);
+    after("6226:\n  the node is running", |leader, _| {
+        seen(leader, 1).last_contact_ms = None;
     });
     after("5226 now runs without", |leader, emptied| {
         seen(leader, 1).last_contact_ms = None;
-        emptied.node_id = Some("new".to_owned());
+        emptied.node_id = "new".to_owned();
     });
 }
 
@@ -336,27 +335,18 @@ fn no_row_says_leader_without_a_quorum() {
 }
 
 #[test]
-fn the_count_of_an_older_server_is_not_called_locks_held() {
-    let text = shown(&changed(|leader, _| leader.records = None));
-    assert!(text.contains("locks and records 19,"), "{text}");
-}
-
-#[test]
 fn a_single_server_beside_any_other_is_a_problem() {
-    let single = |number, id: Option<&str>| {
+    let single = |number, id: &str| {
         let mut answer = node(number, NodeRole::Leader);
         let status = answer.status.as_mut().unwrap();
         (status.mode, status.cluster_id, status.members) = (Mode::Single, None, None);
-        status.node_id = id.map(str::to_owned);
+        status.node_id = id.to_owned();
         answer
     };
     for (nodes, is_problem) in [
-        ([single(5, Some("a")), single(5, Some("a"))], false),
-        ([single(5, Some("a")), single(5, Some("b"))], true),
-        // Older servers have no id.
-        ([single(5, None), single(5, None)], false),
-        ([single(5, None), single(6, None)], true),
-        ([node(5, NodeRole::Leader), single(5, None)], true),
+        ([single(5, "a"), single(5, "a")], false),
+        ([single(5, "a"), single(5, "b")], true),
+        ([node(5, NodeRole::Leader), single(5, "a")], true),
     ] {
         let found = problems::find(&nodes).concat();
         assert_eq!(found.contains("single mode"), is_problem, "{found}");
