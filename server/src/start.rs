@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use engine::SingleNode;
 use engine::coordinator::Limits;
-use raft::node::{Bootstrap, SNAPSHOT_BYTES_MAX, others_serve};
+use raft::node::{SNAPSHOT_BYTES_MAX, others_serve};
 use raft::type_config::{Peer, TypeConfig};
 use raft::{Node, Replica};
 use storage::{Options, Storage};
@@ -369,17 +369,12 @@ async fn start_node(
     let address = SocketAddr::new(cluster.bind, cluster.own.raft_port());
     let listener = host.bind(address).await;
     let listener = listener.map_err(cannot_listen(address, "peers"))?;
-    let bootstrap = if cluster.bootstrap {
-        Bootstrap::Auto
-    } else {
-        Bootstrap::Never
-    };
     let (node, feed) = Node::start(raft::node::Config {
         own: peer(&cluster.own),
         peers: cluster.peers.iter().map(peer).collect(),
         listener,
         credentials: cluster.credentials.clone(),
-        bootstrap,
+        bootstrap: cluster.bootstrap,
         heartbeat_ms: cluster.heartbeat_ms,
         election_timeout_ms: cluster.election_timeout_ms,
         storage,

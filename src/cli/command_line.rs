@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use super::cluster::{config, dev, health, init, leader, members, serve, status, top};
+use super::cluster::{bootstrap, config, dev, health, init, leader, members, serve, status, top};
 use super::data::{directory, recover, snapshot};
 use super::error::{CliError, exit_with};
 use super::exit::EXIT_USAGE;
@@ -30,6 +30,8 @@ enum Subcommands {
     Init(init::InitArgs),
     /// Run one node: a single server, or a member of a cluster
     Serve(Box<serve::ServeArgs>),
+    /// Form a new cluster from empty nodes, at their first start only
+    Bootstrap(bootstrap::BootstrapArgs),
     /// Validate or show a server's settings without starting it
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -145,6 +147,7 @@ fn dispatch(command: Subcommands) -> Result<(), CliError> {
     match command {
         Subcommands::Init(args) => init::run(&args),
         Subcommands::Serve(args) => serve::run(&args),
+        Subcommands::Bootstrap(args) => bootstrap::run(&args),
         Subcommands::Config(command) => config::run(&command),
         Subcommands::Dev(args) => dev::run(&args),
         Subcommands::Lock(args) => lock::run(&args),

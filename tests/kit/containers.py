@@ -152,5 +152,6 @@ class Network(contextlib.ExitStack):
         for node in nodes:
             operator.copy(f"ticketing-cluster/nodes/{node.host}", node)
             node.run(f"install -D -m 0600 -t /etc/ticketing/node {node.host}/* && systemctl enable --now ticketing")
+        nodes[0].run("ticketing bootstrap")
         await_that("the nodes are ready", lambda: all(node.succeeds("ticketing health") for node in nodes), pause=0.5)
         return nodes

@@ -48,10 +48,11 @@ const PAYLOAD_ENTRIES_MAX: u64 = 32;
 const SNAPSHOT_TIMEOUT_MS: u64 = 60_000;
 
 /// The permission of an empty node to bootstrap a cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
+    /// As with `Auto`, but the initiator makes an attempt only when an operator requests it.
+    Manual,
     /// When all peers are empty too, they form a new cluster.
-    #[default]
     Auto,
     /// The node waits until a peer belongs to a cluster, and joins it.
     Never,

@@ -64,6 +64,7 @@ pub use operator::overview::{Member, Overview, Role};
 pub use operator::relay::RELAYED_BYTES_MAX;
 pub use operator::requests::OperatorRefusal;
 pub use peers::control::RelayedRequest;
+pub use shared::bootstrap_requests::BootstrapOutcome;
 pub use shared::leader_history::LeaderChange;
 pub use shared::notices::{Notice, Notices, Topic};
 
@@ -304,6 +305,14 @@ impl Node {
     /// when the node has stopped.
     pub fn tunnels(&self) -> Option<mpsc::Receiver<Tunnel>> {
         tunnels::listen(&*self.handles.context.upgrade()?)
+    }
+
+    /// Has this node make one attempt to form a new cluster, if it and all its peers are empty.
+    pub async fn bootstrap(&self) -> BootstrapOutcome {
+        match self.handles.context.upgrade() {
+            Some(context) => bootstrap::request::submit(&context).await,
+            None => BootstrapOutcome::Waiting("this node has stopped".into()),
+        }
     }
 
     /// Has this leader accept a certificate for the host of a peer address for a few minutes, so

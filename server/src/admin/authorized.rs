@@ -163,7 +163,7 @@ impl Action for TransferLeadership {
     }
 }
 
-/// `POST /v1/members/{id}/...`.
+/// `POST /v1/bootstrap` and `POST /v1/members/{id}/...`.
 #[derive(Deserialize)]
 pub(super) struct ChangeMembers {}
 

@@ -48,9 +48,10 @@ pub(super) fn readiness(report: &NodeReport) -> Vec<Check> {
         };
         checks.extend([
             Check::new("consensus", raft.responds, consensus),
+            // Before `member`, because a notice names the cause.
+            granting(report),
             member(raft),
             disk(raft),
-            granting(report),
             leader(raft, active),
             caught_up(raft),
         ]);

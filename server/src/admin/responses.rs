@@ -42,10 +42,16 @@ pub(super) fn json(value: &impl Serialize) -> Response {
 
 /// Says why a request was not carried out; one whose reason will pass may be made again.
 pub(super) fn refuse(refusal: &OperatorRefusal) -> Response {
-    let mut response = sentence(StatusCode::CONFLICT, refusal.to_string());
-    if refusal.will_pass() {
-        let seconds = HeaderValue::from_static("1");
-        response.headers_mut().insert(header::RETRY_AFTER, seconds);
+    match refusal.will_pass() {
+        true => conflict_for_now(refusal.to_string()),
+        false => sentence(StatusCode::CONFLICT, refusal.to_string()),
     }
+}
+
+/// Refuses a request that may succeed a little later.
+pub(super) fn conflict_for_now(line: String) -> Response {
+    let mut response = sentence(StatusCode::CONFLICT, line);
+    let seconds = HeaderValue::from_static("1");
+    response.headers_mut().insert(header::RETRY_AFTER, seconds);
     response
 }

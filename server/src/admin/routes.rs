@@ -12,7 +12,7 @@ use axum::routing::{any, get, post};
 use axum::{Extension, Router};
 use engine::lock_table::Lock;
 use raft::Node;
-use raft::node::OperatorRefusal;
+use raft::node::{BootstrapOutcome, OperatorRefusal};
 use tokio::sync::Semaphore;
 use wire::{Key, Token};
 
@@ -25,7 +25,7 @@ use super::authorized::{
 use super::health::{self, Check};
 use super::relay::{self, Relayed};
 use super::report::{NodeReport, NodeView};
-use super::responses::{busy, deny, json, no_listing, refuse, sentence};
+use super::responses::{busy, conflict_for_now, deny, json, no_listing, refuse, sentence};
 use super::retirement::{self, Selection};
 use super::top::{self, Samples, web_page};
 use super::{blocking_age, history, hosts, jobs, locks, metrics, status};
@@ -85,6 +85,7 @@ pub(super) fn router(
         .route("/v1/jobs/retire", post(v1_jobs_retire))
         .route("/v1/locks", get(v1_locks))
         .route("/v1/locks/release", post(v1_lock_release))
+        .route("/v1/bootstrap", post(v1_bootstrap))
         .route("/v1/leader/transfer", post(v1_leader_transfer))
         .route("/v1/members/{id}/admit", post(v1_member_admit))
         .route("/v1/members/{id}/promote", post(v1_member_promote))
@@ -408,6 +409,33 @@ async fn v1_lock_release(
             StatusCode::SERVICE_UNAVAILABLE,
             "the release may or may not have succeeded: inspect the lock again",
         )
+    }
+}
+
+async fn v1_bootstrap(
+    State(endpoint): EndpointState,
+    Extension(ClientAddress(client)): Extension<ClientAddress>,
+    Authorized { identity, .. }: Authorized<ChangeMembers>,
+) -> Response {
+    let identity = identity.as_deref().map(|identity| &*identity.name);
+    let Some(node) = &endpoint.view.node else {
+        return sentence(StatusCode::CONFLICT, "a single server needs no bootstrap");
+    };
+    tracing::info!(identity, %client, "an operator requests a bootstrap");
+    match node.bootstrap().await {
+        BootstrapOutcome::Formed => {
+            sentence(StatusCode::CREATED, "the nodes have formed a cluster")
+        }
+        BootstrapOutcome::Exists => {
+            let line = "the cluster exists already: nothing was changed";
+            sentence(StatusCode::OK, line)
+        }
+        BootstrapOutcome::NotInitiator(initiator) => {
+            let line = format!("only {initiator} can bootstrap the cluster: run the command there");
+            sentence(StatusCode::MISDIRECTED_REQUEST, line)
+        }
+        BootstrapOutcome::Waiting(why) => conflict_for_now(why),
+        BootstrapOutcome::Refused(why) => sentence(StatusCode::CONFLICT, why),
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use engine::lock_table::TokenFloor;
-use raft::node::HEARTBEAT_MS;
+use raft::node::{Bootstrap, HEARTBEAT_MS};
 use raft::transport::PeerCredentials;
 use support::secret::Secret;
 
@@ -57,8 +57,8 @@ pub struct Cluster {
     pub peers: Vec<PeerAddress>,
     /// The credentials of this node. The secret is empty only when all peers are on loopback.
     pub credentials: PeerCredentials,
-    /// True if a set of empty nodes may bootstrap a cluster.
-    pub bootstrap: bool,
+    /// When a set of empty nodes bootstraps a cluster.
+    pub bootstrap: Bootstrap,
     /// Interval of heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
     /// Longest silence before an election, in milliseconds.
@@ -91,9 +91,14 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
         );
         return Err(reader.refuse(CLUSTER_PEERS, allowed));
     }
-    let bootstrap = reader.choice(CLUSTER_BOOTSTRAP)? == "auto";
+    let bootstrap = match reader.choice(CLUSTER_BOOTSTRAP)? {
+        "auto" => Bootstrap::Auto,
+        "never" => Bootstrap::Never,
+        _ => Bootstrap::Manual,
+    };
+    let may_bootstrap = bootstrap != Bootstrap::Never;
     let peers = parse_peers(&reader.text(CLUSTER_PEERS))
-        .and_then(|peers| check_peer_count(peers.len(), bootstrap).map(|()| peers))
+        .and_then(|peers| check_peer_count(peers.len(), may_bootstrap).map(|()| peers))
         .map_err(|allowed| reader.refuse(CLUSTER_PEERS, allowed))?;
     let own = reader.text(CLUSTER_SELF);
     let own = peers.iter().find(|peer| peer.client == own).cloned();

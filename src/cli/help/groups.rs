@@ -6,7 +6,10 @@ use clap::Command;
 const GROUPS: [(&str, &str); 5] = [
     ("Everyday", "once lock jobs history locks status dev"),
     ("Lock", "acquire renew release watch inspect"),
-    ("Cluster", "init serve config top health members leader"),
+    (
+        "Cluster",
+        "init serve bootstrap config top health members leader",
+    ),
     ("Recovery", "snapshot data recover"),
     ("Other", "bench conformance completions man"),
 ];

@@ -44,8 +44,8 @@ impl Containers {
                 r#"#!/bin/sh
 libraries=$(for path in /lib /lib64; do [ ! -e $path ] || echo --volume=$path:$path:ro; done)
 exec docker run --name={name} --network=host --memory={memory_bytes} --memory-swap={memory_bytes} \
-    --user="$(id -u)" --env=ADMIN_BIND --env=ADMIN_TOKEN --env=HTTP_BIND $libraries \
-    --volume='{shown}:{shown}' {image} '{shown}/ticketing' "$@"
+    --user="$(id -u)" --env=ADMIN_BIND --env=ADMIN_TOKEN --env=HTTP_BIND \
+    --env=CLUSTER_BOOTSTRAP $libraries --volume='{shown}:{shown}' {image} '{shown}/ticketing' "$@"
 "#
             );
             let path = dir.join(name);

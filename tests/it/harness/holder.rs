@@ -59,7 +59,10 @@ impl Holder {
 
     /// Runs an empty job once for `id`. Returns false if it was skipped.
     pub(crate) fn try_run(&self, key: &str, id: &str) -> Result<bool, Error> {
-        let run = Once::id(id).lease(LEASE).wait(SETTLE);
+        let run = Once::id(id)
+            .remember(Duration::from_secs(86_400))
+            .lease(LEASE)
+            .wait(SETTLE);
         let call = self.client.once(key, run, async |_| Ok::<_, Error>(()));
         Ok(self.runtime.block_on(call)? == OnceOutcome::Ran(()))
     }

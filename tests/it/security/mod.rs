@@ -1,5 +1,6 @@
 //! Secrets and certificates: how they are changed, and whom they keep out.
 
+mod bootstrap;
 mod escaping;
 mod file_notices;
 mod init;

@@ -29,7 +29,9 @@ fn closed_peer_ports_are_named_at_the_first_start_whatever_the_bootstrap_setting
     let _gate = gate::shared();
     let site = Site::new();
     site.init("");
-    site.succeed("sed -i s/=auto/=never/ ticketing-cluster/nodes/127.0.0.3*/ticketing.env");
+    site.succeed(
+        "sed -i 1aCLUSTER_BOOTSTRAP=never ticketing-cluster/nodes/127.0.0.3*/ticketing.env",
+    );
     (1..=3).for_each(|number| close_peer_port(&site, number));
     let nodes = [1, 2, 3].map(|number| site.start(number));
     for (number, [one, other]) in [(1, [2, 3]), (2, [1, 3]), (3, [1, 2])] {
@@ -39,7 +41,7 @@ fn closed_peer_ports_are_named_at_the_first_start_whatever_the_bootstrap_setting
         await_log(node, &closed);
         assert!(!node.log().contains("old copy"));
     }
-    let lock = ". ticketing-cluster/clients/env.sh; ticketing lock --wait 1 job true";
+    let lock = ". ticketing-cluster/clients/env.sh; ticketing lock --wait 1 job -- true";
     site.await_output(lock, 69, |said| said.contains("peer ports"));
 }
 

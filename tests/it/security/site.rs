@@ -107,8 +107,13 @@ impl Site {
         })
     }
 
-    /// Starts a node in its folder, with its settings as they are.
+    /// Starts a node that bootstraps by itself, unless its settings forbid that.
     pub(super) fn start(&self, number: u8) -> Process {
+        self.start_with(number, &[("CLUSTER_BOOTSTRAP", "auto")])
+    }
+
+    /// Starts a node in its folder, with its settings as they are on top of `defaults`.
+    pub(super) fn start_with(&self, number: u8, defaults: &[(&str, &str)]) -> Process {
         let settings = fs::read_to_string(self.folder(number).join("ticketing.env"));
         let settings = settings.expect("init wrote the settings");
         let lines = settings.lines().filter(|line| !line.starts_with('#'));
@@ -117,6 +122,7 @@ impl Site {
             .arg("serve")
             .current_dir(self.folder(number))
             .envs(steady_timers())
+            .envs(defaults.iter().copied())
             .envs(lines.filter_map(|line| line.split_once('=')))
             .env("DATA_DIR", self.dir.path().join(format!("data-{number}")));
         let log = self.dir.path().join(format!("{number}.log"));

@@ -196,7 +196,7 @@ impl NodeHost {
                 "DATA_DIR" => "/sim".to_owned(),
                 "CLUSTER_SELF" | "CLUSTER_PEERS" => self.own.client.clone(),
                 "CLUSTER_SECRET" => "the secret of the cluster".to_owned(),
-                "CLUSTER_BOOTSTRAP" => "auto".to_owned(),
+                "CLUSTER_BOOTSTRAP" if !self.settings.awaits_bootstrap => "auto".to_owned(),
                 "CLUSTER_REPLACE_AFTER" => "0".to_owned(),
                 // Without a fault that did the damage, a rebuild would hide a defect of the store.
                 "CLUSTER_REBUILD" if self.damage.is_none() => "never".to_owned(),

@@ -63,6 +63,8 @@ pub(crate) struct Settings {
     pub(crate) client_pause_ms: Range<u64>,
     /// True if they begin with the cluster itself.
     pub(crate) faults_from_start: bool,
+    /// True if empty nodes wait for an operator, as they do by default.
+    pub(crate) awaits_bootstrap: bool,
     /// The names of the faults that happen. Without any, the seed draws them.
     pub(crate) faults: Vec<String>,
     /// The workloads that each process of clients draws from.
@@ -162,6 +164,7 @@ impl Settings {
                 _ => WORKLOADS[..WORKLOADS_OF_ODD_SEEDS].to_vec(),
             },
             periods: None,
+            awaits_bootstrap: false,
             older_version: VERSION_MIN,
             calm_ms: [0, 0, 10_000, 30_000][random.usize(..4)],
             clock_slow_permille_max: [0, 0, 1, 10][random.usize(..4)],

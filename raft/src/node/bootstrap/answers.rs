@@ -10,6 +10,7 @@ use crate::node::error::Error;
 use crate::node::peers::control::{ANSWER_TIMEOUT, Answer, Ballot, Identity, NewCluster};
 use crate::node::peers::unanswered::UNREACHED_ADVICE;
 use crate::node::shared::context::NodeContext;
+use crate::node::shared::notices::Topic;
 use crate::node::versions::mixed_versions;
 
 /// Says which node this is.
@@ -94,6 +95,8 @@ pub(crate) async fn decided(context: &NodeContext, cluster: u128) -> Result<Answ
         return Ok(Answer::Refused("it has not confirmed this cluster".into()));
     }
     take_cluster_id(context, &context.own, cluster).await?;
+    // This node's own next round may be seconds away.
+    context.notices.set(Topic::Bootstrap, None);
     begin_log(context).await?;
     Ok(Answer::Begun)
 }

@@ -23,6 +23,10 @@ pub(crate) enum BootstrapRound {
     ClusterKnown,
     /// This node has begun its log.
     LogBegun,
+    /// A peer belongs to a cluster, which this node cannot join yet.
+    PeersHaveCluster(WaitReason),
+    /// All nodes are empty, and wait for an operator's request. The text explains that.
+    AllEmpty(String),
     /// Nothing yet: another round is needed.
     Waiting(WaitReason),
 }
@@ -55,8 +59,11 @@ impl BootstrapRound {
 }
 
 /// One round for a node that has neither a vote nor a log: asks all peers, and finds their cluster
-/// or bootstraps one if it can.
-pub(crate) async fn round(context: &NodeContext) -> Result<BootstrapRound, Error> {
+/// or bootstraps one if it can and may.
+pub(crate) async fn round(
+    context: &NodeContext,
+    is_requested: bool,
+) -> Result<BootstrapRound, Error> {
     let others = context.other_peers().into_iter();
     let asked = others.map(|peer| async move { (peer, context.try_identity_at(&peer.raft).await) });
     let (mut present, mut missing) = (Vec::new(), Unanswered::default());
@@ -68,7 +75,7 @@ pub(crate) async fn round(context: &NodeContext) -> Result<BootstrapRound, Error
     }
 
     if let Some(reason) = find_cluster(context, &present).await? {
-        return Ok(BootstrapRound::Waiting(reason));
+        return Ok(BootstrapRound::PeersHaveCluster(reason));
     }
     if context.identity.cluster_id().is_some() {
         return Ok(BootstrapRound::of_log(begin_log(context).await?));
@@ -101,9 +108,12 @@ pub(crate) async fn round(context: &NodeContext) -> Result<BootstrapRound, Error
     if let Some(missing) = missing.describe() {
         return BootstrapRound::waiting(missing);
     }
-    if let Some(initiator) = initial_members::initiator(&context.peers)
-        && *initiator != context.own
-    {
+    let initiator = initial_members::initiator(&context.peers).unwrap_or(&context.own);
+    let may_attempt = is_requested && *initiator == context.own;
+    if context.bootstrap == Bootstrap::Manual && !may_attempt {
+        return Ok(BootstrapRound::AllEmpty(all_empty(initiator)));
+    }
+    if *initiator != context.own {
         return BootstrapRound::waiting(format!(
             "waiting for {} to bootstrap the cluster. If that takes long, see its log, and check \
              that the peer port at {} is open in the firewall",
@@ -111,6 +121,16 @@ pub(crate) async fn round(context: &NodeContext) -> Result<BootstrapRound, Error
         ));
     }
     attempt(context, &present).await
+}
+
+fn all_empty(initiator: &Peer) -> String {
+    format!(
+        "no cluster exists, because all data directories are empty. If this is the first start, \
+         run `ticketing bootstrap` on {}. If the cluster has run before, do not: tokens would \
+         start over, and its locks and job records would be lost. Mount its volumes, or restore a \
+         backup",
+        initiator.client
+    )
 }
 
 /// Takes the id of the cluster that this node has confirmed, or of the only one among its peers
@@ -218,7 +238,7 @@ fn may_be_decided(cluster: &NewCluster, missing: &[u64]) -> String {
     format!(
         "cluster {:032x} may have been bootstrapped with node {}, but no peer has that id: start \
          that node with its data directory. Only if that directory is lost, stop all nodes of \
-         CLUSTER_PEERS, empty their data directories, and start them again",
+         CLUSTER_PEERS, empty their data directories, and bootstrap them again",
         cluster.id,
         missing.join(" and node ")
     )

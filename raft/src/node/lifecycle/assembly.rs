@@ -189,6 +189,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         own: config.own,
         peers: config.peers,
         bootstrap: config.bootstrap,
+        bootstrap_requests: Default::default(),
         token_floor: config.token_floor,
         notices: Notices::default(),
         relayed: Default::default(),

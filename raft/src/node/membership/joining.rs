@@ -5,15 +5,18 @@ use std::future::pending;
 use std::time::Duration;
 
 use storage::Storage;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::admission::{VOTER_RESPONDS, replaceable_after};
 use crate::node::bootstrap::attempt::{self, BootstrapRound, WaitReason};
 use crate::node::bootstrap::participant::has_log;
+use crate::node::bootstrap::request;
 use crate::node::error::Error;
 use crate::node::peers::control::{ANSWER_TIMEOUT, Answer, JoinAnswer, Request};
 use crate::node::peers::unanswered::Unanswered;
+use crate::node::shared::bootstrap_requests::Requester;
 use crate::node::shared::context::NodeContext;
+use crate::node::shared::notices::Topic;
 use crate::node::shared::peer_wait::PeerWait;
 use crate::transport::{self, Refusal};
 
@@ -51,15 +54,24 @@ pub(crate) async fn run(context: &NodeContext) -> Error {
         if let Some(error) = misplaced(context) {
             return error;
         }
+        let requesters = context.bootstrap_requests.take();
         let step = if is_settled_voter(context) {
+            // A member has nothing to bootstrap, which they learn at once.
+            drop(requesters);
             pause = ASK_PAUSE;
             wait.observe(&context.notices, None);
-            stay(context).await
+            context.notices.set(Topic::Bootstrap, None);
+            stay(context).await.map(Some)
         } else {
-            become_member(context).await
+            become_member(context, requesters).await
         };
         let mut reason = match step {
-            Ok(reason) => reason,
+            Ok(Some(reason)) => reason,
+            Ok(None) => {
+                wait.observe(&context.notices, None);
+                rest(context, ASK_PAUSE_MAX).await;
+                continue;
+            }
             Err(error) => return error,
         };
         let (WaitReason::Temporary(text) | WaitReason::NeedsOperator(text)) = &mut reason;
@@ -81,9 +93,14 @@ pub(crate) async fn run(context: &NodeContext) -> Error {
             }
             logged = Some(reason);
         }
-        sleep(pause + own_pause).await;
+        rest(context, pause + own_pause).await;
         pause = (pause * 5 / 4).min(ASK_PAUSE_MAX);
     }
+}
+
+/// Pauses between two rounds. An operator's request ends the pause.
+async fn rest(context: &NodeContext, pause: Duration) {
+    let _ = timeout(pause, context.bootstrap_requests.arrival()).await;
 }
 
 /// Returns an error if the members know this node under another address than it was started with.
@@ -142,22 +159,31 @@ async fn await_doubt(context: &NodeContext) -> Result<(), RaftStopped> {
     }
 }
 
-/// Makes one attempt to become a member. Returns what this node waits for then.
-async fn become_member(context: &NodeContext) -> Result<WaitReason, Error> {
+/// Makes one attempt to become a member. Returns what this node waits for then, or `None` if that
+/// is a bootstrap, which has a notice of its own.
+async fn become_member(
+    context: &NodeContext,
+    requesters: Vec<Requester>,
+) -> Result<Option<WaitReason>, Error> {
     // When Raft has stopped, nothing may be bootstrapped or promised any more.
-    let is_empty = !context.raft.is_initialized().await.unwrap_or(true);
-    if is_empty {
-        match attempt::round(context).await? {
-            BootstrapRound::LogBegun => {
-                return Ok(WaitReason::Temporary(
-                    "waiting for the first election".into(),
-                ));
-            }
-            BootstrapRound::Waiting(reason) => return Ok(reason),
-            BootstrapRound::ClusterKnown => {}
-        }
-    }
-    ask_to_join(context).await
+    let round = match context.raft.is_initialized().await.unwrap_or(true) {
+        true => BootstrapRound::ClusterKnown,
+        false => attempt::round(context, !requesters.is_empty()).await?,
+    };
+    request::answer(context, requesters, &round);
+    let notice = match &round {
+        BootstrapRound::AllEmpty(text) => Some(text.clone()),
+        _ => None,
+    };
+    context.notices.set(Topic::Bootstrap, notice);
+    Ok(match round {
+        BootstrapRound::AllEmpty(_) => None,
+        BootstrapRound::LogBegun => Some(WaitReason::Temporary(
+            "waiting for the first election".into(),
+        )),
+        BootstrapRound::Waiting(reason) | BootstrapRound::PeersHaveCluster(reason) => Some(reason),
+        BootstrapRound::ClusterKnown => Some(ask_to_join(context).await?),
+    })
 }
 
 /// Asks all peers, and the leader that they name, for membership. Returns what this node waits for

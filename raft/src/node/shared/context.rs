@@ -9,6 +9,7 @@ use engine::lock_table::TokenFloor;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{Mutex, mpsc, watch};
 
+use super::bootstrap_requests::BootstrapRequests;
 use super::durable_values::DurableValues;
 use super::leadership_record::LeadershipRecord;
 use super::new_hosts::NewHosts;
@@ -33,6 +34,7 @@ pub(crate) struct NodeContext {
     /// `peers` in the canonical form that nodes compare.
     pub(crate) initial_members: String,
     pub(crate) bootstrap: Bootstrap,
+    pub(crate) bootstrap_requests: BootstrapRequests,
     pub(crate) token_floor: TokenFloor,
     pub(crate) election_timeout: Duration,
     pub(crate) values: DurableValues,

@@ -7,6 +7,7 @@
 //! | [`leadership_record`] | which leader epoch may propose, and which have ended |
 //! | [`leader_history`] | the latest changes of the leader |
 //! | [`role_changes`] | a signal for changes of the vote, the role or the membership |
+//! | [`bootstrap_requests`] | the requests of operators for a bootstrap |
 //! | [`new_hosts`] | the hosts that an operator has admitted |
 //! | [`notices`] | the conditions that an operator should know of |
 //! | [`peer_wait`] | when a wait for other nodes becomes a notice |
@@ -14,6 +15,7 @@
 //! | [`replacement_limit`] | how long an empty node waits for the place of a voter |
 //! | [`durable_values`] | small values, and the order in which they reach the disk |
 
+pub(crate) mod bootstrap_requests;
 pub(crate) mod context;
 pub(crate) mod durable_values;
 pub(crate) mod leader_history;

@@ -9,6 +9,8 @@ use support::condition::{Condition, Transition};
 /// A kind of condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
+    /// All nodes are empty, and wait for `ticketing bootstrap`.
+    Bootstrap,
     /// The cluster grants nothing until the leases of an earlier one are over.
     Quarantine,
     /// An empty node waits for the place of a voter.
@@ -35,7 +37,8 @@ pub enum Topic {
 
 impl Topic {
     /// The topics that a node of a cluster sets by itself. The server sets the others.
-    const OF_NODE: [Self; 8] = [
+    const OF_NODE: [Self; 9] = [
+        Self::Bootstrap,
         Self::Quarantine,
         Self::Replacement,
         Self::Versions,
@@ -48,12 +51,16 @@ impl Topic {
 
     /// Returns true if a node with this notice can't be relied on to grant locks.
     pub fn prevents_grants(self) -> bool {
-        matches!(self, Self::Quarantine | Self::OtherCluster | Self::Stalled)
+        matches!(
+            self,
+            Self::Bootstrap | Self::Quarantine | Self::OtherCluster | Self::Stalled
+        )
     }
 
     /// Returns the word for it in the log, the status and the metrics.
     pub fn name(self) -> &'static str {
         match self {
+            Self::Bootstrap => "bootstrap",
             Self::Quarantine => "quarantine",
             Self::Replacement => "replacement",
             Self::Versions => "versions",

@@ -3,6 +3,7 @@
 //! Each scenario has one kind of fault, default timers, a fast network, and otherwise fast
 //! disks. The seed only varies the order of events.
 
+mod first_start;
 mod late_acquires;
 mod outages;
 mod world;
@@ -74,6 +75,8 @@ pub(crate) enum Scenario {
     Outages,
     /// The seed also chooses how the calls end, and the lengths of their outages.
     LateAcquires,
+    /// The seed also chooses the number of nodes, and which of them crashes when.
+    FirstStart,
 }
 
 impl Scenario {
@@ -94,6 +97,7 @@ impl Scenario {
             Self::DroppedConnection => drop_connection(&mut world(3)?),
             Self::Outages => outages::sweep(seed),
             Self::LateAcquires => late_acquires::sweep(seed),
+            Self::FirstStart => first_start::run(seed),
         }
     }
 

@@ -117,4 +117,5 @@ clean_runs! {
     a_dropped_connection_is_replaced_in_time: "--seed=1 --scenario=dropped-connection",
     // `acquire-outlives-connection`
     an_outage_leaves_no_grant_behind: "--seeds=0..3 --scenario=late-acquires",
+    only_a_request_forms_a_cluster_and_only_one: "--seeds=0..40 --scenario=first-start",
 }
