@@ -13,6 +13,9 @@ set -eu
 directory=$(dirname "$0")/secrets
 umask 077
 mkdir -p "$directory"
+# It may have existed with a wider mode.
+chmod 0700 "$directory"
+[ -e "$directory/.gitignore" ] || echo '*' >"$directory/.gitignore"
 for name in auth-token cluster-secret admin-token; do
     file=$directory/$name
     if [ ! -s "$file" ]; then

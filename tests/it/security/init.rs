@@ -94,6 +94,48 @@ fn a_second_run_changes_nothing_and_no_node_gets_the_key_of_the_ca() {
 }
 
 #[test]
+#[ignore = "needs git"]
+fn git_stages_nothing_that_init_or_the_script_for_secrets_has_written() {
+    let site = Site::new();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/secrets.sh");
+    let staged = site.succeed(&format!(
+        "set -e; exec 3>&1 >/dev/null; git init --quiet; echo '*.log' >.gitignore; \
+         ticketing init a b c; ticketing init --open-admin; ticketing init --renew; \
+         ticketing init --dir . --compose; cp clients/ca.pem .; \
+         cp '{script}' .; ./secrets.sh; git add .; git ls-files >&3"
+    ));
+    assert_eq!(staged, ".gitignore\nca.pem\nsecrets.sh\n");
+}
+
+#[test]
+fn the_script_for_secrets_closes_a_folder_that_existed() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/secrets.sh");
+    let open = Site::new().succeed(&format!(
+        "cp '{script}' . && mkdir -m 755 secrets && ./secrets.sh >/dev/null && \
+         test -s secrets/admin-token && find secrets -prune -perm /077"
+    ));
+    assert_eq!(open, "");
+}
+
+#[test]
+fn the_steps_name_the_node_that_bootstraps_and_the_web_page() {
+    let site = Site::new();
+    for (arguments, expected) in [
+        ("c a b", "on a:\n    sudo ticketing bootstrap\n"),
+        ("c a b", "http://127.0.0.1:7225/"),
+        ("--open-admin", "https://a:7225/"),
+        (
+            "--dir other --compose b a c",
+            "exec ticketing-2 ticketing bootstrap",
+        ),
+    ] {
+        let steps = site.succeed(&format!("ticketing init {arguments}"));
+        assert!(steps.contains(expected), "{steps}");
+    }
+    site.succeed("! grep -r CLUSTER_BOOTSTRAP .");
+}
+
+#[test]
 fn a_run_inside_the_directory_of_a_cluster_gets_a_warning() {
     let site = Site::new();
     site.succeed("ticketing init a");
@@ -145,7 +187,6 @@ fn shared_names_reach_every_certificate_and_outlast_later_runs() {
         let said = site.succeed(&format!("! ticketing init {arguments} 2>&1"));
         assert!(said.contains(reason), "{arguments}: {said}");
     }
-    // The directory of an older version has no such file either.
     site.succeed("rm ticketing-cluster/ca/names && ticketing init --renew");
     assert!(has("a", "nodes.ticketing.internal") && !has("a", "lb.example"));
 }
@@ -162,17 +203,18 @@ fn openssl_accepts_new_and_renewed_certificates() {
 }
 
 #[test]
-fn the_example_tokens_of_the_manual_cause_a_warning() {
+fn the_example_tokens_of_the_manual_work_only_on_loopback() {
     let page = include_str!("../../../docs/operations/IDENTITIES.md");
     let example = page.split("```").find_map(|part| part.strip_prefix("toml"));
     let (_identities, identities) = secret_file(example.unwrap());
     let (_token, token) = secret_file("replace-with-a-random-token-1\n");
-    for (flags, count) in [
-        (["--identities-file", &identities], 2),
-        (["--auth-token-file", &token], 1),
+    for flags in [
+        ["--identities-file", &identities],
+        ["--auth-token-file", &token],
     ] {
-        let said = check(&flags).unwrap();
-        assert_eq!(said.matches("example from the manual").count(), count);
+        check(&flags).unwrap();
+        let said = check(&[&flags[..], &["--bind=0.0.0.0"]].concat()).unwrap_err();
+        assert!(said.contains("example"), "{said}");
     }
 }
 

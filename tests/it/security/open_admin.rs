@@ -4,7 +4,7 @@ use super::site::{OPERATORS_STATUS, Site};
 use crate::harness::http::{get, send};
 use crate::harness::ports::Ports;
 use crate::harness::process::Process;
-use crate::harness::{SETTLE, eventually, gate};
+use crate::harness::{SETTLE, Server, eventually, gate};
 
 #[test]
 fn an_operator_reaches_all_nodes_over_tls_with_the_token_and_the_ca() {
@@ -55,37 +55,47 @@ fn the_port_is_opened_on_request_and_never_without_tls() {
 }
 
 #[test]
-fn the_scraper_gets_one_identity_also_in_a_directory_of_an_older_version() {
+fn the_scraper_gets_one_identity_however_often_the_port_is_opened() {
     let site = Site::new();
     let config = "ticketing-cluster/prometheus/prometheus.yml";
     let token = "ticketing-cluster/prometheus/token";
     let nodes_with_token = format!("cat ticketing-cluster/nodes/*/ident* | grep -cFf {token}");
-    site.succeed("ticketing init a b c --open-admin");
-    assert_eq!(site.succeed(&nodes_with_token), "3\n");
-    let new = site.succeed(&format!("cat {config}"));
-
-    site.succeed(&format!("rm {token}; sed -i /authorization/d {config}"));
-    site.await_output("ticketing init --open-admin", 1, |text| {
-        text.contains("write its token to")
-    });
-    site.succeed("sed -i '/^$/,$d' ticketing-cluster/nodes/*/identities.toml");
-    let unchanged = site.succeed("ticketing init a b c --open-admin");
-    assert!(unchanged.contains("has no token yet"), "{unchanged}");
+    site.succeed("ticketing init a b c");
     for is_first in [true, false] {
         let steps = site.succeed("ticketing init --open-admin");
         for step in ["the new identity", "Do not copy", "the files token and"] {
             assert_eq!(steps.contains(step), is_first, "{steps}");
         }
-        assert!(!is_first || !steps.contains("Restart"), "{steps}");
         assert_eq!(site.succeed(&nodes_with_token), "3\n");
-        assert_eq!(site.succeed(&format!("cat {config}")), new);
+        site.succeed(&format!("grep 'credentials_file: token' {config}"));
     }
-    site.succeed(&format!(
-        "sed -i 's/authorization.*/honor_labels: true/' {config}"
-    ));
-    let steps = site.succeed("ticketing init --open-admin");
-    assert!(steps.contains("credentials_file: token"), "{steps}");
-    site.succeed(&format!("grep honor_labels {config}"));
+    site.succeed(&format!("rm {token}"));
+    site.await_output("ticketing init --open-admin", 1, |text| {
+        text.contains("write its token to")
+    });
+}
+
+#[test]
+fn with_a_ca_the_token_goes_beyond_loopback_in_plain_text_only_on_request() {
+    const TOKEN: &str = "long-enough-beyond-loopback";
+    let (site, server) = (
+        Site::new(),
+        Server::single_with_open_admin(&["--admin-token", TOKEN]),
+    );
+    site.succeed("ticketing init a");
+    // No name of loopback, though it leads to this machine.
+    let beyond = server.admin.replace("127.0.0.1", "0.0.0.0");
+    let ca = "TICKETING_CA=ticketing-cluster/clients/ca.pem";
+    for (variable, address, code, said) in [
+        (ca, beyond.clone(), 1, "begin the address with http://"),
+        (ca, format!("http://{beyond}"), 0, "single mode"),
+        (ca, server.admin.clone(), 0, "single mode"),
+        ("", beyond, 0, "single mode"),
+    ] {
+        let line =
+            format!("{variable} TICKETING_ADMIN_TOKEN={TOKEN} ticketing status --admin {address}");
+        site.await_output(&line, code, |text| text.contains(said));
+    }
 }
 
 #[test]

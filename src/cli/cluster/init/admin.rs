@@ -21,9 +21,6 @@ use crate::input::{text, value};
 /// The name of the identity of Prometheus.
 pub(super) const SCRAPER: &str = "prometheus";
 
-/// The line of the scrape job with which it sends that identity's token.
-pub(super) const AUTHORIZATION: &str = "    authorization: {credentials_file: token}\n";
-
 const TOKEN: &str = "prometheus/token";
 const SCRAPE_CONFIG: &str = "prometheus/prometheus.yml";
 
@@ -37,7 +34,7 @@ pub(super) fn admit_scraper(
         parsed.map_err(|why| CliError::failure(format!("the nodes' {IDENTITIES}: {why}")))
     };
     let is_known = parse(shared)?.named().iter().any(|it| &*it.name == SCRAPER);
-    let token = match has_token(directory) {
+    let token = match directory.join(TOKEN).exists() {
         true => text::trim(&directory.read(TOKEN)?).to_owned(),
         false if is_known => {
             return Err(CliError::failure(format!(
@@ -55,23 +52,6 @@ pub(super) fn admit_scraper(
     Ok(NewFile::private(TOKEN, token + "\n"))
 }
 
-/// Returns the scrape configuration if an older version has written it, and no one has edited it.
-pub(super) fn upgraded_config(directory: &Directory, nodes: &[Node]) -> Option<NewFile> {
-    let new = scrape_config(nodes);
-    let is_outdated = directory.read(SCRAPE_CONFIG).ok()? == new.replace(AUTHORIZATION, "");
-    is_outdated.then(|| NewFile::public(SCRAPE_CONFIG, new))
-}
-
-/// Returns true if the directory has a token for Prometheus, which 0.3.0 did not write.
-pub(super) fn has_token(directory: &Directory) -> bool {
-    directory.join(TOKEN).exists()
-}
-
-/// Returns true if the scrape configuration in the directory sends a token.
-pub(super) fn sends_token(directory: &Directory) -> Result<bool, CliError> {
-    Ok(directory.read(SCRAPE_CONFIG)?.contains("authorization:"))
-}
-
 /// Returns true if a node's admin port can be reached from outside it.
 pub(super) fn is_open(directory: &Directory, node: &Node) -> Result<bool, CliError> {
     let settings = directory.read(folder(node).join(SETTINGS))?;
@@ -86,11 +66,7 @@ pub(super) fn opened(directory: &Directory, node: &Node) -> Result<(NewFile, Str
     // The user may have changed the address for clients, for example to IPv6.
     let ip = setting(&old, "SOCKET_BIND").and_then(|ip| text::clean(ip).parse().ok());
     let added = open_admin_lines(node, ip.unwrap_or(bind(node)));
-    let outdated = [
-        "ADMIN_BIND=",
-        "ADMIN_TLS=",
-        "# The admin endpoint has no TLS.",
-    ];
+    let outdated = ["ADMIN_BIND=", "ADMIN_TLS="];
     let kept = old
         .lines()
         .filter(|line| !outdated.iter().any(|start| line.starts_with(start)));
@@ -132,7 +108,8 @@ scrape_configs:
     scheme: {scheme}
     tls_config:
       ca_file: ca.pem
-{AUTHORIZATION}    static_configs:
+    authorization: {{credentials_file: token}}
+    static_configs:
       - targets: {targets}
 "
     )

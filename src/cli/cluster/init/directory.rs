@@ -17,6 +17,8 @@
 //!   and finishes the second, so a run takes effect completely or not at all.
 //! - *Two runs at once.* A run holds a lock on the directory.
 //! - *Files that are there.* A move never replaces one.
+//! - *`git add .`* Each of the folders has a `.gitignore` for all that is in it. The directory
+//!   itself gets none, because it may be the root of the user's repository.
 
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Write as _};
@@ -32,6 +34,8 @@ pub(super) const CLIENTS: &str = "clients";
 pub(super) const NODES: &str = "nodes";
 pub(super) const OPERATOR: &str = "operator";
 pub(super) const PROMETHEUS: &str = "prometheus";
+
+const IGNORE_ALL: &str = "# This folder has secrets. To commit ca.pem, copy it elsewhere.\n*\n";
 
 const PARTIAL: &str = ".init-partial";
 const COMPLETE: &str = ".init-complete";
@@ -136,9 +140,22 @@ impl Directory {
         if files.is_empty() {
             return Ok(());
         }
+        // These come first, so that they also cover what an interrupted run leaves behind.
+        self.stage(&self.missing_ignore_files(files))?;
         self.stage(files)?;
         rename(&self.join(PARTIAL), &self.join(COMPLETE))?;
         self.finish()
+    }
+
+    /// Returns a `.gitignore` for each folder that gets one of `files`, and has none.
+    fn missing_ignore_files(&self, files: &[NewFile]) -> Vec<NewFile> {
+        let is_used = |folder: &&str| files.iter().any(|file| file.path.starts_with(folder));
+        let folders = [CA, CLIENTS, NODES, OPERATOR, PROMETHEUS].into_iter();
+        let paths = folders
+            .filter(is_used)
+            .map(|folder| Path::new(folder).join(".gitignore"));
+        let missing = paths.filter(|path| self.join(path).symlink_metadata().is_err());
+        Vec::from_iter(missing.map(|path| NewFile::private(path, IGNORE_ALL.to_owned())))
     }
 
     /// Returns a path in the directory, not yet in use, for what this run takes out of service.

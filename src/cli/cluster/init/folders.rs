@@ -151,8 +151,8 @@ impl Cluster<'_> {
         let (client, port) = (&node.client, node.client.port);
         let peers = peer_list(self.nodes);
         let bootstrap = match self.is_new {
-            true => "# Set it to never once the cluster has started.\nCLUSTER_BOOTSTRAP=auto",
-            false => "CLUSTER_BOOTSTRAP=never",
+            true => "",
+            false => "CLUSTER_BOOTSTRAP=never\n",
         };
         let bind = bind(node);
         let peer_bind = match node.peer.host == client.host {
@@ -175,7 +175,7 @@ impl Cluster<'_> {
             "# The settings of one node. Paths are relative to this folder.\n\
              CLUSTER_SELF={client}\n\
              CLUSTER_PEERS={peers}\n\
-             {bootstrap}\n\
+             {bootstrap}\
              \n\
              # For a name with an IPv6 address, write :: here and [::] for 0.0.0.0 below.\n\
              SOCKET_BIND={bind}\n\

@@ -150,9 +150,6 @@ fn create(args: &InitArgs, nodes: Vec<Node>) -> Result<(), CliError> {
             "{} has these nodes already: nothing was changed.",
             args.dir.display()
         );
-        if is_open && !admin::has_token(&directory) {
-            next_steps::admit_scraper(&args.dir);
-        }
         next_steps::start(&args.dir, &absolute, &nodes, is_open);
         return Ok(());
     }
@@ -323,24 +320,19 @@ fn open_admin(args: &InitArgs) -> Result<(), CliError> {
     let mut shared = SharedFiles::read(&directory, &nodes)?;
     let old_identities = shared.identities().to_owned();
     let token = admin::admit_scraper(&directory, &mut shared)?;
-    let mut updated = Vec::from_iter(admin::upgraded_config(&directory, &nodes));
+    let mut updated = Vec::new();
     let has_new_identity = shared.identities() != old_identities;
     if has_new_identity {
         let file = |node| node_file(node, IDENTITIES, shared.identities().to_owned());
         updated.extend(nodes.iter().map(file));
     }
-    let (mut changes, mut was_open) = (Vec::new(), true);
+    let mut changes = Vec::new();
     for node in nodes.iter().filter(|node| !node.is_in_compose()) {
         let (file, lines) = admin::opened(&directory, node)?;
         if !admin::is_open(&directory, node)? {
             updated.push(file);
-            was_open = false;
         }
         changes.push((node, lines));
-    }
-    if was_open && has_new_identity {
-        // An older version has opened the ports. Only the identity is new, which needs no restart.
-        changes.clear();
     }
     let mut files = admin::files(&nodes, &shared, &std::path::absolute(&args.dir)?);
     files.push(token);
@@ -349,12 +341,9 @@ fn open_admin(args: &InitArgs) -> Result<(), CliError> {
     // The token comes first, so that a repeated run finds it.
     directory.add(&files)?;
     directory.update(updated)?;
-    next_steps::opened(&args.dir, &changes);
+    next_steps::opened(&args.dir, &nodes[0], &changes);
     if has_new_identity {
         next_steps::install_scraper(&args.dir, &nodes[0]);
-    }
-    if !admin::sends_token(&directory)? {
-        next_steps::send_token();
     }
     Ok(())
 }

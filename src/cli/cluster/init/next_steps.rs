@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::SystemTime;
 
-use super::admin::{AUTHORIZATION, SCRAPER, address_list, target_list};
+use super::admin::{SCRAPER, address_list, target_list};
 use super::authority::date;
-use super::directory::{CA, CLIENTS, NODES, OPERATOR, PROMETHEUS};
+use super::directory::{CA, CLIENTS, OPERATOR, PROMETHEUS};
 use super::folders::{
     Cluster, IDENTITIES, admin_bind, client_list, folder, peer_list, quoted, quoted_path,
 };
@@ -61,40 +61,48 @@ fn list_names(names: &SharedNames) {
 
 /// Explains how to start a new cluster. `absolute` is `root` from the root of the file system.
 pub(super) fn start(root: &Path, absolute: &Path, nodes: &[Node], is_admin_open: bool) {
-    let (settings, start) = if nodes[0].is_in_compose() {
+    let initiator = nodes.iter().min_by_key(|node| node.client.to_string());
+    let initiator = initiator.expect("a cluster has a node");
+    if initiator.is_in_compose() {
+        let compose = "docker compose --file deploy/compose.tls.yaml";
         say!("\n1. Start the containers, from the root of the repository:");
         say!("    export TICKETING_INIT_DIR={}", quoted_path(absolute));
         say!("    export TICKETING_PUBLISH={}", quoted(&published(nodes)));
-        say!("    docker compose --file deploy/compose.tls.yaml up --detach --build");
-        // A restart keeps the environment of a container.
-        (root.join(NODES).join("*"), "`up`")
+        say!("    {compose} up --detach --build");
+        say!("\n2. Form the cluster:");
+        say!("    {compose} exec {} ticketing bootstrap", initiator.name);
     } else {
         ports(nodes, is_admin_open);
         install(root, &nodes[0], "each node's");
-        (INSTALLED.into(), "start")
-    };
-    say!("\n2. Take a lock, here or on any machine with a copy of the folder for clients:");
+        say!(
+            "\n2. When all nodes run, form the cluster on {}:",
+            initiator.client.host
+        );
+        say!("    sudo ticketing bootstrap");
+    }
+    say!(
+        "   This is for the first start only, so put it in no script. If the nodes ever ask\n   \
+         for it again, they have lost their data: mount it, or restore a backup."
+    );
+    say!("\n3. Take a lock, here or on any machine with a copy of the folder for clients:");
     let script = Path::new(".").join(root).join(CLIENTS).join("env.sh");
     say!("    . {}", quoted_path(&script));
     say!("    ticketing lock --wait 1m demo -- echo it works");
-    say!(
-        "\n3. Set CLUSTER_BOOTSTRAP=never in {}/ticketing.env, so that\n   \
-         empty disks can never become a new cluster. It applies from the next {start}.",
-        settings.display()
-    );
     if is_admin_open {
-        watch(root, "4. ");
+        watch(root, &nodes[0], "4. ");
         return;
     }
     say!(
         "\n4. Check the cluster on a node, such as {}:",
         nodes[0].client.host
     );
-    match &*admin_bind(&nodes[0]).to_string() {
+    let admin = admin_bind(&nodes[0]).to_string();
+    match &*admin {
         "127.0.0.1:7225" => say!("    ticketing status"),
         admin => say!("    ticketing status --admin {}", quoted(admin)),
     }
-    say!("   To do that from here, or for Prometheus, run `ticketing init --open-admin`.");
+    say!("   The web page is there too, at http://{admin}/.");
+    say!("   To reach both from here, or for Prometheus, run `ticketing init --open-admin`.");
 }
 
 /// Lists the ports that a firewall must let through.
@@ -123,11 +131,16 @@ fn port_list(ports: impl Iterator<Item = u16>) -> String {
     Vec::from_iter(distinct.iter().map(u16::to_string)).join(", ")
 }
 
-fn watch(root: &Path, number: &str) {
+fn watch(root: &Path, node: &Node, number: &str) {
     say!("\n{number}Check all nodes:");
     let script = Path::new(".").join(root).join(OPERATOR).join("env.sh");
     say!("    . {}", quoted_path(&script));
     say!("    ticketing status");
+    say!(
+        "   The web page is at {}/. It asks for the token in\n   {}.",
+        address_list(std::slice::from_ref(node)),
+        root.join(OPERATOR).join("admin-token").display()
+    );
     say!(
         "   The scrape configuration is {}/prometheus.yml.",
         root.join(PROMETHEUS).display()
@@ -135,21 +148,21 @@ fn watch(root: &Path, number: &str) {
 }
 
 /// Explains how running nodes open their admin ports. `changes` has the new settings of each.
-pub(super) fn opened(root: &Path, changes: &[(&Node, String)]) {
+pub(super) fn opened(root: &Path, first: &Node, changes: &[(&Node, String)]) {
     say!(
         "{} has the folders {OPERATOR} and {PROMETHEUS}.",
         root.display()
     );
     if changes.is_empty() {
-        return watch(root, "");
+        return watch(root, first, "");
     }
     say!(
         "If a firewall protects the nodes, open TCP port {} for operators and Prometheus.",
         port_list(changes.iter().map(|(node, _)| admin_port(node)))
     );
     say!(
-        "\n1. Upgrade older nodes, which ignore ADMIN_TLS. Then put these lines in place of\n   \
-         ADMIN_BIND in {INSTALLED}/ticketing.env. The folders here have them already."
+        "\n1. Put these lines in place of ADMIN_BIND in {INSTALLED}/ticketing.env.\n   \
+         The folders here have them already."
     );
     for group in changes.chunk_by(|a, b| a.1 == b.1) {
         let nodes = group.iter().map(|(node, _)| node.client.to_string());
@@ -162,41 +175,21 @@ pub(super) fn opened(root: &Path, changes: &[(&Node, String)]) {
         "\n2. Restart one node at a time. `ticketing status` must succeed there before and after:"
     );
     say!("    sudo systemctl restart ticketing");
-    watch(root, "3. ");
-}
-
-/// Explains how a directory of an older version gets the identity of Prometheus.
-pub(super) fn admit_scraper(root: &Path) {
-    say!("Prometheus has no token yet. To create one, run this, without hosts:");
-    say!(
-        "    ticketing init --open-admin --dir {}",
-        quoted_path(root)
-    );
+    watch(root, first, "3. ");
 }
 
 /// Explains how running nodes learn the identity of Prometheus, and how it gets its token.
 pub(super) fn install_scraper(root: &Path, node: &Node) {
-    // Containers have these very files.
-    if !node.is_in_compose() {
-        say!(
-            "\nFor an alert for each job, Prometheus has the new identity {SCRAPER:?}. Append\n\
-             the last [[identity]] of {}\n\
-             to {INSTALLED}/{IDENTITIES} on every node. That needs no restart.\n\
-             Do not copy the whole file: it lacks any identity that was added on the nodes.",
-            root.join(folder(node)).join(IDENTITIES).display()
-        );
-    }
+    say!(
+        "\nFor an alert for each job, Prometheus has the new identity {SCRAPER:?}. Append\n\
+         the last [[identity]] of {}\n\
+         to {INSTALLED}/{IDENTITIES} on every node. That needs no restart.\n\
+         Do not copy the whole file: it lacks any identity that was added on the nodes.",
+        root.join(folder(node)).join(IDENTITIES).display()
+    );
     say!(
         "\nThen give Prometheus the files token and prometheus.yml from {},\nand reload it.",
         root.join(PROMETHEUS).display()
-    );
-}
-
-/// Explains what an edited scrape configuration lacks.
-pub(super) fn send_token() {
-    say!(
-        "\nYour prometheus.yml was kept. For an alert for each job, add to its scrape job:\n{}",
-        AUTHORIZATION.trim_end()
     );
 }
 
@@ -247,9 +240,14 @@ pub(super) fn join(root: &Path, cluster: &Cluster<'_>, added: &[Node], replaced:
     if let Some(old) = replaced {
         say!("    ticketing members remove {} --yes", address(old));
     }
+    // Only a node that cannot bootstrap may list an even number.
+    let never = match all.len().is_multiple_of(2) {
+        true => ", with CLUSTER_BOOTSTRAP=never",
+        false => "",
+    };
     say!(
         "\n3. Update these lines for the next start. Nothing needs a restart now.\n   \
-         In the other nodes' ticketing.env, with CLUSTER_BOOTSTRAP=never:\n     \
+         In the other nodes' ticketing.env{never}:\n     \
          CLUSTER_PEERS={}\n   \
          In the clients' env.sh, and without `export` in their crontabs and units:\n     \
          export TICKETING_ADDRS={}",
