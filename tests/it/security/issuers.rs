@@ -234,7 +234,7 @@ fn a_renewal_is_loaded_only_once_it_is_valid() {
 }
 
 #[test]
-fn an_expired_cross_signature_gets_a_warning() {
+fn an_expired_cross_signature_is_reported_until_a_client_does_without_it() {
     let (ca, old) = (root("company"), root("old"));
     let cross = ca_params("company", 2000)
         .signed_by(ca.key(), &old)
@@ -246,17 +246,15 @@ fn an_expired_cross_signature_gets_a_warning() {
         assert!(as_peer(&files).unwrap().contains("old cross-signature"));
         let server = Server::single(&files.for_clients());
         server.logs(&["WARN", "expired at 2000"]);
+        await_line(&server, "has an expired issuer");
         install(&files, &for_host("127.0.0.1"), issuer, &chain);
         await_line(&server, "reloaded files=");
         await_accepted(&server, &files);
-        // Only a direct issuer is in doubt, and only until a client has done without it.
-        let is_direct = chain == cross.pem();
-        let topic = if is_direct {
-            "certificate_exp"
-        } else {
-            "certificate_"
-        };
-        assert!(!server.log().contains(topic), "{}", server.log());
+        assert!(
+            !server.log().contains("certificate_exp"),
+            "{}",
+            server.log()
+        );
     }
 }
 

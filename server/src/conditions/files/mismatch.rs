@@ -12,8 +12,8 @@
 //!
 //! A node that was merely restarted or upgraded has only the second sign.
 //!
-//! Handles: *an expired issuer, which may be a cross-signature that no client needs.* It is
-//! unexpected if it is the direct issuer, or if the chain was valid while this node ran. So the
+//! Handles: *an expired issuer, which may be a cross-signature that no client needs.* It is always
+//! unexpected, because clients that do need it cannot connect, and removing it harms no one. So the
 //! warning of its expiry is followed by this notice, until a client shows that it can do without.
 
 use std::time::SystemTime;
@@ -41,8 +41,6 @@ pub(crate) struct MismatchWatch {
     good_names: Option<Vec<Vec<u8>>>,
     /// True if a certificate without a mismatch has been in use.
     has_matched: bool,
-    /// True if a chain without an expired issuer has been in use.
-    had_valid_issuers: bool,
     doubt: Option<Doubt>,
     last: Evidence,
 }
@@ -67,12 +65,9 @@ impl MismatchWatch {
         let earlier = self.doubt.take();
         self.has_matched |= chain.mismatch.is_none();
 
-        let expired = chain.issuers.iter().position(|one| one.end < now);
-        self.had_valid_issuers |= expired.is_none();
         // A needed one has a notice of its own.
-        let has_lost_issuer = expired.is_some_and(|at| {
-            (at == 0 || self.had_valid_issuers) && !file.needed.contains(&chain.issuers[at])
-        });
+        let mut expired = chain.issuers.iter().filter(|one| one.end < now);
+        let has_lost_issuer = expired.any(|one| !file.needed.contains(one));
         let is_out_of_date =
             now < chain.own.start || file.others.iter().any(|one| one.fault(now).is_some());
         let is_renamed = self.is_renamed(chain);
