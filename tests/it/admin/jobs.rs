@@ -1,7 +1,5 @@
 //! The state of jobs: `ticketing jobs`, its routes, its metrics and their alerts.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
@@ -20,9 +18,13 @@ use crate::harness::{Cluster, SETTLE, Server, eventually, gate};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
+fn unscheduled(id: &str) -> Once {
+    Once::id(id).remember(24 * HOUR)
+}
+
 /// Returns a run whose successor is due in an hour.
 pub(super) fn hourly(id: &str) -> Once {
-    Once::id(id).label("web-1").due(SystemTime::now() + HOUR)
+    unscheduled(id).label("web-1").due(SystemTime::now() + HOUR)
 }
 
 pub(super) fn run(client: &Client, key: &str, once: Once, succeeds: bool) {
@@ -133,11 +135,19 @@ fn a_failure_comes_first_with_its_reason_and_a_prefix_retires_many() {
         run(&client, key, hourly("1"), true);
     }
     let mut once = detached();
-    once.args(["once", "--addrs", &node.address, "--id", "7", "--label"]);
     once.args([
+        "once",
+        "--addrs",
+        &node.address,
+        "--id",
+        "7",
+        "--remember",
+        "1d",
+    ]);
+    once.args([
+        "--label",
         "billing@app-2.fra.example.net",
         "user/2",
-        "sh",
         "-c",
         "exit 3",
     ]);
@@ -180,7 +190,10 @@ fn the_time_that_a_job_has_been_running_is_exported_even_if_it_is_overdue() {
     let node = &Server::single(&[]);
     let client = blocking_client(&[node], "");
     let late = hourly("1").due(SystemTime::now() - HOUR);
-    for (key, once, label) in [("late", late, "late"), ("unscheduled", Once::id("1"), "")] {
+    for (key, once, label) in [
+        ("late", late, "late"),
+        ("unscheduled", unscheduled("1"), ""),
+    ] {
         let series = format!("ticketing_job_running_seconds{{key={label:?}}}");
         let seconds = || Page::of(&node.admin).get(&series);
         let ran = client.once(key, once, |_| {
@@ -207,7 +220,7 @@ fn a_reader_sees_only_its_keys_and_every_scrape_counts_all_failures() {
     for key in ["pay/1", "web/\"\u{1b}", r#"web/"\u{1b}"#] {
         run(&client, key, hourly("1"), false);
     }
-    run(&client, "pay/unscheduled", Once::id("1"), false);
+    run(&client, "pay/unscheduled", unscheduled("1"), false);
     let ask = |name, method, path| {
         request(
             method,
@@ -216,11 +229,13 @@ fn a_reader_sees_only_its_keys_and_every_scrape_counts_all_failures() {
             &format!("Bearer the-secret-of-{name}"),
         )
     };
-    for (name, named, listed) in [("all", 3, Some(4)), ("pay", 1, Some(2)), ("none", 0, None)] {
+    for (name, named, listed) in [("all", 2, Some(4)), ("pay", 1, Some(2)), ("none", 0, None)] {
         let text = ask(name, "GET", "/metrics").body;
         assert!(!text.contains('\u{1b}') && !text.contains("unscheduled"));
         assert_eq!(text.matches("\nticketing_job_due_").count(), named);
         assert_eq!(text.contains("web/"), name == "all");
+        // The format's own escapes, and no others, so that the label decodes to the key.
+        assert_eq!(text.contains(r#"{key="web/\"\\u{1b}"}"#), name == "all");
         let others = Page::read(&text).get(r#"ticketing_job_failed{key=""}"#);
         assert_eq!(others, (4 - named) as f64);
         let jobs = Some(ask(name, "GET", "/v1/jobs")).filter(|answer| answer.status != 401);
@@ -308,25 +323,6 @@ fn the_check_fails_with_an_older_format_until_the_switch() {
 }
 
 #[test]
-fn the_check_fails_with_a_server_that_has_no_route_for_jobs() {
-    let mut node = Server::single(&[]);
-    let status = get(&node.admin, "/v1/status").body;
-    let older = TcpListener::bind("127.0.0.1:0").unwrap();
-    node.admin = older.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        for mut stream in older.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head: String = lines.take_while(|line| !line.is_empty()).collect();
-            let is_known = head.starts_with("GET /v1/status");
-            let (code, body) = if is_known { (200, &*status) } else { (404, "") };
-            let fields = format!("Connection: close\r\nContent-Length: {}", body.len());
-            write!(stream, "HTTP/1.1 {code} \r\n{fields}\r\n\r\n{body}").unwrap();
-        }
-    });
-    expect(&node, "jobs --check", 69, "older version");
-}
-
-#[test]
 #[ignore = "heavy: fills a table"]
 fn a_full_table_is_reported_and_its_records_hide_no_lock() {
     let node = &Server::single(&["--admin-token", ADMIN_TOKEN]);
@@ -340,7 +336,7 @@ fn a_full_table_is_reported_and_its_records_hide_no_lock() {
             expect(node, "status", 0, r#"3276 jobs have the prefix "job-""#);
         }
     }
-    run(&client, "lost", Once::id("1"), false);
+    run(&client, "lost", unscheduled("1"), false);
     for number in 0..25 {
         let key = format!("lock-{number}");
         client.acquire_sticky(&key, "ops", HOUR).acquire().unwrap();

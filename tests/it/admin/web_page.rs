@@ -11,7 +11,7 @@ use super::own_keys::{ALL, PAY, identities};
 use crate::harness::browser::Browser;
 use crate::harness::http::get;
 use crate::harness::process::{detached, output};
-use crate::harness::{Cluster, Raw, SETTLE, Server, acquire};
+use crate::harness::{Cluster, Raw, SETTLE, Server, acquire, eventually};
 
 const TOKEN: &str = "the-admin-token-of-this-test";
 
@@ -36,7 +36,16 @@ fn the_page_is_open_to_all_and_its_data_is_not() {
 fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
     let mut server = server();
     let browser = Browser::open(&format!("http://{}/", server.admin));
-    assert!(!browser.shows("Admin token").contains("Rates"));
+    eventually("the first answer", SETTLE, || {
+        (browser.evaluate("document.title") == "⚠ Token needed – Ticketing").then_some(())
+    });
+    let greeting = browser.shows("admin token");
+    assert!(
+        !greeting.contains("Rates") && !greeting.contains("Authorization"),
+        "{greeting}"
+    );
+    browser.enter("#token", "wrong");
+    browser.shows("neither an identity's nor the admin token");
     browser.enter("#token", &format!(" {TOKEN} "));
     let shown = browser.shows("in single mode: locks held 0");
     assert!(shown.starts_with("Ticketing\n\nNo job is known. The server is healthy."));
@@ -53,7 +62,7 @@ fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
     ] {
         assert!(shown.contains(title), "{shown}");
     }
-    assert!(!shown.contains("Admin token"), "{shown}");
+    assert!(!shown.contains("admin token"), "{shown}");
 
     let key = "<img/src=x>\u{202e}";
     let mut session = Raw::connect(&server.address);
@@ -157,13 +166,13 @@ fn an_identity_gets_its_own_jobs_with_their_reasons_in_rows_that_do_not_wrap() {
             "--tz",
             "UTC",
         ]);
-        once.args(["--label", runner, key, "sh", "-c", "exit 3"]);
+        once.args(["--label", runner, key, "-c", "exit 3"]);
         once.env("TICKETING_AUTH_TOKEN", ALL);
         assert_eq!(output(once, SETTLE).status.code(), Some(3));
     }
     let link = "#key=pay%2Fsend-monthly-invoices";
     let browser = Browser::open(&format!("http://{}/{link}", server.admin));
-    browser.shows("Admin token");
+    browser.shows("admin token");
     browser.enter("#token", PAY);
     let shown = browser.shows("Z\tfailed\texit 3\t");
     assert!(shown.contains("invoices\tfailed\texit 3\t"), "{shown}");

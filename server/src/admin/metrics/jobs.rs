@@ -3,6 +3,8 @@
 //! - *A stale node that raises or clears an alert.* Only the serving leader reports them.
 //! - *A scrape without a token, which may see no key.* Jobs that are not named are summed up under
 //!   the empty key, so the alerts still fire, and each job counts in exactly one series.
+//! - *A key that would steer a terminal.* A label is the exact key, so that a rule can match it, and
+//!   the format has no escape for control characters. So such a job is not named either.
 
 use engine::lock_table::JobState::{Failed, Interrupted, Ok, Overdue, Running};
 
@@ -18,12 +20,11 @@ pub(in crate::admin) fn page(jobs: &[ListedJob], is_visible: impl Fn(&str) -> bo
     let counts = states.map(|state| (state, count(state)));
     page.labelled_gauge("ticketing_jobs", "Jobs, by state.", "state", counts);
 
-    let is_named = |job: &&ListedJob| job.due_unix_ms.is_some() && is_visible(&job.key);
+    let is_named = |job: &&ListedJob| {
+        job.due_unix_ms.is_some() && is_visible(&job.key) && escape::inline(&job.key) == job.key
+    };
     let (named, unnamed): (Vec<_>, Vec<_>) = jobs.iter().partition(is_named);
-    // Backslashes are doubled, so that no key gets the label of another that was escaped.
-    let label = |job: &&ListedJob| escape::inline(&job.key.replace('\\', r"\\"));
-    let labels = Vec::from_iter(named.iter().map(label));
-    let named = || labels.iter().map(String::as_str).zip(&named);
+    let named = || named.iter().map(|job| (job.key.as_str(), job));
 
     let mut flag = |name, help, is_set: fn(&ListedJob) -> bool| {
         let others = unnamed.iter().filter(|job| is_set(job)).count();

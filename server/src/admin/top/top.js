@@ -77,15 +77,14 @@ function setTitle(problem) {
   document.title = problem ? `⚠ ${problem} – Ticketing` : "Ticketing";
 }
 
-// An older leader sends neither `summary` nor `healthy`.
 function show(top) {
-  const { heading, summary, healthy, grants_per_second: grants, warnings = [], panels } = top;
+  const { heading, summary, healthy, grants_per_second: grants, warnings, panels } = top;
   // Only a change folds or unfolds the panels, so that a click on them lasts.
   if (!shown || healthy !== shown.healthy) {
     byId("cluster").open = !healthy;
   }
   shown = top;
-  const sentence = printable(summary || heading);
+  const sentence = printable(summary);
   setTitle((warnings.length > 0 || !top.active) && sentence);
   update(byId("summary"), [document.createTextNode(sentence)]);
   update(byId("heading"), [document.createTextNode(printable(heading))]);
@@ -129,6 +128,9 @@ async function refresh() {
       const isFirst = !shown;
       show(await orLeaders(await answer.json(), path));
       await (isFirst ? followLink(location.hash) : refreshOpenedRow());
+    } else if (answer.status === 401 && !headers.Authorization) {
+      // The form is all that a new visitor needs.
+      setTitle("Token needed");
     } else {
       problem = await answer.text();
     }
