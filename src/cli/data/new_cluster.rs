@@ -20,7 +20,7 @@ use crate::node::peer;
 pub(super) struct NewClusterArgs {
     /// How far to advance the token counter; must exceed the number of tokens that the old cluster
     /// may have granted after this data was written
-    #[arg(long, value_name = "N", default_value_t = 1_000_000,
+    #[arg(long, value_name = "N", default_value_t = 1_000_000_000,
           value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
     tokens_ahead: u64,
     /// Additional lower bound: every new token is greater than this

@@ -37,8 +37,8 @@ fn they_survive_a_restart_a_recovery_and_a_restore() {
     await_ready(&cluster.nodes[0]);
     let attempt = |cluster: &Cluster| {
         // It prints the first variable, and fails because the second is not set.
-        let line =
-            "once --id 1 --max-attempts 2 --retry-failed bad -- printenv TICKETING_ATTEMPT X";
+        let line = "once --id 1 --remember 1d --max-attempts 2 --retry-failed bad -- printenv \
+                    TICKETING_ATTEMPT X";
         call(binary(), cluster, line).output
     };
     assert_eq!(attempt(&cluster), "1\n");

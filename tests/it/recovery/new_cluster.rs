@@ -67,7 +67,7 @@ fn a_backup_is_restored_into_one_node_and_grown_to_three_and_no_token_comes_twic
     cluster.nodes[1].start();
     let (_, first) = grant(&mut cluster, "after");
     assert!(started.elapsed() >= Duration::from_secs(3));
-    assert!(first > unsaved && first > token + 1_000_000, "{first}");
+    assert!(first > unsaved && first > token + 1_000_000_000, "{first}");
     assert_ne!(status(&cluster.nodes[1])["cluster_id"], saved["cluster_id"]);
     grow(&mut cluster, 1);
     assert_held(&mut cluster, &key);

@@ -62,7 +62,7 @@ fn a_recovered_sticky_lock_is_renewed_and_released_but_not_acquired_during_the_q
     cluster.start_all();
     assert_eq!(holder.token_of("freeze", "ops"), Some(token));
     let acquire = [
-        "acquire", "--holder", "ops", "--wait", "1", "freeze", "--addrs",
+        "acquire", "--holder", "ops", "--lease", "1h", "--wait", "1", "freeze", "--addrs",
     ];
     let refused = run(
         &cluster,
