@@ -2,6 +2,7 @@
 #
 #   ticketing init --compose
 #   docker compose --file deploy/compose.tls.yaml up --detach --build      (or docker-compose)
+#   docker compose --file deploy/compose.tls.yaml exec ticketing-1 ticketing bootstrap      (the first time only)
 #
 # Each node takes its settings, secrets and certificate from its own folder, and reloads them when
 # they change. TICKETING_INIT_DIR names the directory of `init` if that is not the default.

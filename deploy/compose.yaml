@@ -2,6 +2,7 @@
 #
 #   deploy/secrets.sh
 #   docker compose --file deploy/compose.yaml up --detach --build      (or docker-compose)
+#   docker compose --file deploy/compose.yaml exec ticketing-1 ticketing bootstrap      (the first time only)
 #
 # No line needs editing; README.md beside this file explains the variables. It is written in what
 # Compose 1.29 and Compose 2 both understand.
@@ -14,7 +15,7 @@
 x-environment: &environment
   CLUSTER_PEERS: >-
     ${TICKETING_HOST_1:-127.0.0.1}:5225=peer-1:6225,${TICKETING_HOST_2:-127.0.0.1}:5226=peer-2:6225,${TICKETING_HOST_3:-127.0.0.1}:5227=peer-3:6225
-  CLUSTER_BOOTSTRAP: ${CLUSTER_BOOTSTRAP:-auto}
+  CLUSTER_BOOTSTRAP: ${CLUSTER_BOOTSTRAP:-}
   CLUSTER_SECRET_FILE: /run/secrets/cluster-secret
   AUTH_TOKEN_FILE: /run/secrets/auth-token
   ADMIN_TOKEN_FILE: /run/secrets/admin-token

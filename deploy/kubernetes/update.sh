@@ -46,15 +46,11 @@ get_pods() {
         --output "jsonpath={range .items[*]}$1{\"\\n\"}{end}"
 }
 
-# Prints the generation that the change has made.
-set_strategy() {
-    kubectl --namespace "$namespace" patch statefulset/ticketing --type merge --output 'jsonpath={.metadata.generation}' \
-        --patch "{\"spec\":{\"updateStrategy\":$1}}" || return
-    await disown_strategy >&2
-}
-
-stop_rolling_updates() {
-    set_strategy '{"type":"OnDelete","rollingUpdate":null}'
+# require_on_delete ADVICE
+require_on_delete() {
+    strategy=$(get '{.spec.updateStrategy.type}')
+    [ -n "$strategy" ] || fail "there is no statefulset/ticketing in the namespace $namespace"
+    [ "$strategy" = OnDelete ] || fail "with the strategy $strategy, Kubernetes replaces a pod even while another is down. $1"
 }
 
 # Sets `pods` to a line for each replica, the last one first: NAME updated|outdated|absent ready|unready UID SINCE.
@@ -100,17 +96,6 @@ await() {
         fi
         sleep 1
     done
-}
-
-# A patch makes kubectl the owner of what it changes. Helm 4 applies on the server, so it could then set no other strategy,
-# not even in a rollback. This leaves the value, and removes that owner. It fails if the list of owners changes meanwhile.
-disown_strategy() {
-    awaited="kubectl no longer owns the update strategy"
-    owners=$(get '{range .metadata.managedFields[*]}{.manager},{.fieldsV1.f:spec.f:updateStrategy}{"\n"}{end}') || return 1
-    entry=$(echo "$owners" | awk '/^kubectl-patch,./ { print "/metadata/managedFields/" NR - 1; exit }')
-    [ -z "$entry" ] || kubectl --namespace "$namespace" patch statefulset/ticketing --type json --patch "[
-        {\"op\": \"test\", \"path\": \"$entry/manager\", \"value\": \"kubectl-patch\"},
-        {\"op\": \"remove\", \"path\": \"$entry/fieldsV1/f:spec/f:updateStrategy\"}]" >/dev/null
 }
 
 # Reads addresses, one on each line, and prints those of pods that the StatefulSet no longer has.
@@ -199,6 +184,16 @@ explain_uncreated_pod() {
         --output 'jsonpath={range .items[*]}the last refusal, at {.lastTimestamp}: {.message}{"\n"}{end}' 2>/dev/null | tail -n 1
 }
 
+# Exits if the pods wait for a bootstrap. Only a person can tell a first start from lost volumes.
+check_cluster_exists() {
+    [ -z "$(pods_that_are ready)" ] || return 0
+    # The right to exec is optional.
+    cause=$(kubectl --namespace "$namespace" exec ticketing-0 --container ticketing -- $program health 2>/dev/null |
+        sed -n 's/^not ready: granting: \(.*ticketing bootstrap\)/\1/p')
+    [ -z "$cause" ] || fail "$cause. The command for a first start is:
+    kubectl --namespace $namespace exec ticketing-0 -- ticketing bootstrap"
+}
+
 # Evicts an outdated pod if all others are ready, or sets `finished` if none is left.
 advance() {
     read_pods || return 1
@@ -209,6 +204,7 @@ $(pods_that_are "outdated unready" && pods_that_are "outdated ready")
 END
     missing=$(pods_that_are unready | cut -d ' ' -f 1 | grep -Fxv "${next:-none}" | paste -s -d ' ' -)
     if [ -n "$missing" ]; then
+        check_cluster_exists
         awaited="these pods are ready: $missing"
         return 1
     elif [ "$readiness" != unready ] && ! pods_have_settled; then
@@ -225,25 +221,14 @@ END
     fi
 }
 
-# A StatefulSet of version 0.1.0 has rolling updates, and perhaps a partition that holds them back.
-strategy=$(get '{.spec.updateStrategy}')
-[ -n "$strategy" ] || fail "there is no statefulset/ticketing in the namespace $namespace"
+require_on_delete "Nothing was changed: set OnDelete without this script, and then run it again"
 readiness_before=$(get_pods '{.metadata.name} {.status.conditions[?(@.type=="Ready")].status}')
-generation=$(stop_rolling_updates)
 "$@" || {
     code=$?
-    # Rolling updates resume only if that starts none: the command has changed nothing, and no partition hid a change.
-    case $strategy in
-    *OnDelete* | *'"partition":'[1-9]*) ;;
-    *) [ "$(get '{.metadata.generation}')" != "$generation" ] || set_strategy "$strategy" >/dev/null ;;
-    esac
     echo "$0: the command failed, so no pod was replaced. Correct it and run this again" >&2
     exit "$code"
 }
-if [ "$(get '{.spec.updateStrategy.type}')" = RollingUpdate ]; then
-    stop_rolling_updates >/dev/null
-    echo "$0: the command set the strategy RollingUpdate, so Kubernetes may have stopped a pod already. Use OnDelete" >&2
-fi
+require_on_delete "The command has set it, so Kubernetes may be doing that now. Use OnDelete"
 
 replaced=false
 finished=false

@@ -217,7 +217,7 @@ spec:
               A renewal was refused, or a renewed lease expired without a release. The work under
               that lock was probably interrupted.
         # Queues are empty for a moment after a failover, and between the attempts of a retrying job.
-        # Young grants do not count: a rolling reboot has waiters for hours. Older servers report no age.
+        # Young grants do not count: a rolling reboot has waiters for hours.
         - alert: TicketingEndlessLockBlocks
           expr: >-
             max by (namespace, job) (

@@ -40,7 +40,6 @@ PLACEHOLDERS = [
 KEEP_PLACEHOLDERS = (
     "CHANGELOG.md",
     "benches/callers/go/",
-    "clients/compat/",
     "clients/installed.py",
     "deploy/release/",
     "docs/internals/RELEASING.md",
@@ -144,7 +143,7 @@ def use_the_download(files: Files) -> None:
     """Makes the README's examples call the installed binary. The test of the examples finds them by their first words."""
     replace(files, "README.md", r"^( *)(cargo (-q )?)?ticketing ", r"\1ticketing ")
     table, row = "tests/it/cli/examples.rs", r'("README.md",\n +)'
-    replace(files, table, rf'{row}"(cargo )?ticketing lock --lease 60 demo"', r'\1"ticketing lock --lease 60 demo"')
+    replace(files, table, rf'{row}"(cargo )?ticketing lock demo"', r'\1"ticketing lock demo"')
     download = r'\1"release=https://",\3Trial::Elsewhere("tests/release"),'
     replace(files, table, rf'{row}"(cargo ticketing dev|release=https://)",(\n +).*', download)
 

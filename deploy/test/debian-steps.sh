@@ -26,6 +26,7 @@ for name in auth-token cluster-secret admin-token; do
     (umask 077 && head -c 30 /dev/urandom | base64 >/etc/ticketing/$name)
 done
 systemctl enable --now ticketing
+ticketing bootstrap
 await_ready
 first=$(property MainPID)
 [ "$(property MemoryMax) $(property TasksMax)" = "536870912 1024" ]
@@ -63,6 +64,7 @@ cd /root
 ticketing init 127.0.0.1
 install -D -m 0600 -t /etc/ticketing/node ticketing-cluster/nodes/127.0.0.1/*
 systemctl enable --now ticketing
+ticketing bootstrap
 await_ready
 second=$(property MainPID)
 # shellcheck source=/dev/null

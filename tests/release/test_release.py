@@ -130,7 +130,7 @@ class Release(unittest.TestCase):
     def test_the_downloaded_binary_runs_the_example_of_the_readme(self) -> None:
         self.assertEqual(self.shell("command -v ticketing").strip(), str(self.installed / "ticketing"))
         # With a fixed id, because midnight between two hosts would start a second run.
-        example = re.sub(r"--per \S+", "--id today", self.tree.block("README.md", "sh", "for host in"))
+        example = re.sub(r"--per \S+", "--id today --remember 1d", self.tree.block("README.md", "sh", "for host in"))
         self.assertEqual(self.shell(example).count("the backup runs on "), 1)
 
     def ci_step(self) -> str:
@@ -177,11 +177,6 @@ class Release(unittest.TestCase):
         page = "clients/go/README.md"
         self.write("main.go", self.tree.block(page, "go"))
         self.takes_a_lock(f"go mod init program\n{self.tree.block(page, 'sh', 'go get')}go run .")
-
-    def test_a_go_program_of_an_earlier_release_needs_only_a_replace(self) -> None:
-        shutil.copytree(self.tree.root / "clients/compat/4cd49f37/go", self.project, dirs_exist_ok=True)
-        replace = self.tree.block("clients/go/README.md", "sh", "-replace")
-        self.shell(f"{replace}go run . 127.0.0.1:5225 127.0.0.1:5226 127.0.0.1:5227")
 
     def test_java(self) -> None:
         page = "clients/java/README.md"
@@ -284,6 +279,7 @@ class Release(unittest.TestCase):
             compose = f"docker compose --file deploy/{file}"
             try:
                 shell(start.replace("compose.tls.yaml", file))
+                shell(f"{compose} exec -T ticketing-1 ticketing bootstrap")
                 await_healthy(compose, image)
                 shell(f"echo TICKETING_IMAGE={name} >deploy/.env; {compose} up --detach --no-build --no-deps ticketing-1")
                 await_healthy(compose, name)

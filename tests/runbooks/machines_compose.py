@@ -41,10 +41,12 @@ class Compose(unittest.TestCase):
         (self.folder / "deploy").mkdir()
         file = Path(shutil.copy(ROOT / "deploy/compose.tls.yaml", self.folder / "deploy"))
         file.write_text(re.sub(r"    ports:\n(      .*\n)+", "", file.read_text()))
-        prepare, _ = START.split("docker compose")
+        prepare, _, bootstrap = START.split("docker compose")
         self.shell(prepare.replace("cargo ticketing", "./ticketing") + BE_PATIENT)
         self.addCleanup(self.shell, "docker compose down --volumes")
         self.shell("docker compose up --detach")
+        # Compose 1 needs -T without a terminal.
+        self.assertIn("have formed a cluster", self.shell("docker compose" + bootstrap.replace(" exec ", " exec -T ")))
 
     def shell(self, script: str) -> str:
         settings = {name: value for name, value in os.environ.items() if not name.startswith("TICKETING_")}
@@ -87,8 +89,15 @@ class Compose(unittest.TestCase):
         self.assertTrue((self.folder / "ticketing-1-copy/format").exists())
         self.shell(pages.with_short_quarantine(RECOVER))
         self.replace(2, 3)
-        self.grant(ahead=999_000)
+        self.grant(ahead=999_999_000)
 
-        self.shell(pages.with_short_quarantine(RESTORE))
+        # The backup is older than the recovery, whose tokens it must skip too.
+        self.shell(pages.with_short_quarantine(RESTORE).replace("--yes", f"--tokens-from {self.token} --yes"))
         self.replace(2, 3)
-        self.grant(ahead=998_000_000)
+        self.grant()
+
+    def test_empty_volumes_do_not_become_a_new_cluster(self) -> None:
+        self.grant()
+        self.shell("docker compose down --volumes && docker compose up --detach")
+        self.shell("until ! admin status --check >said && grep 'no cluster exists' said; do sleep 1; done")
+        self.assertEqual(self.shell(f"{ACQUIRE.replace('300', '3')} again || [ $? = 69 ]"), "")

@@ -9,6 +9,10 @@ from runbooks import CLIENT, Runbooks, repeat
 # Long enough for a busy machine to install the certificates before they expire.
 CERTIFICATE_SECONDS = 60
 
+# Leaves a stopped node with the data of a cluster, so that it becomes ready whenever its settings let it start.
+ONE_NODE = """ticketing init node && install -D -m 0600 -t /etc/ticketing/node ticketing-cluster/nodes/*/*
+    systemctl enable --now ticketing && ticketing bootstrap && systemctl stop ticketing"""
+
 
 class Systemd(Runbooks, unittest.TestCase):
     new_network = Network
@@ -59,6 +63,18 @@ class Systemd(Runbooks, unittest.TestCase):
             refusal = self.operator.run("sudo --user nobody ticketing data inspect 2>&1 || true")
             self.assertIn("run this as root", refusal)
 
+    def test_a_link_to_the_folder_exposes_no_secret(self) -> None:
+        with Network() as network:
+            node = network.machine("node")
+            node.run("ticketing init node")
+            link = "install -D -m 0600 -t {0} ticketing-cluster/nodes/*/*; ln -sfn {0} /etc/ticketing/node; systemctl restart ticketing"
+            self.assertFalse(node.succeeds(link.format("/srv/node")))
+            repeat(node, "journalctl --unit ticketing | grep 'move the folder there'")
+            self.assertIn("move the folder there", node.run("! ticketing config check 2>&1"))
+            self.assertEqual(node.run("find /srv/node -type f -perm /077"), "")
+            node.run(link.format("/etc/ticketing/node-1") + "; ticketing bootstrap; systemctl reload ticketing")
+            self.assertFalse(node.succeeds("sudo --user nobody cat /etc/ticketing/node/admin-token"))
+
     def test_config_check_predicts_the_next_start(self) -> None:
         from_init = "install -D -m 0600 -t /etc/ticketing/node ticketing-cluster/nodes/*/*; cd /etc/ticketing/node"
         elsewhere = f"{from_init}; echo IDENTITIES_FILE=/srv/identities.toml >>ticketing.env; install identities.toml /srv -m"
@@ -78,7 +94,7 @@ class Systemd(Runbooks, unittest.TestCase):
         ]
         with Network() as network:
             node = network.machine("node")
-            node.run("ticketing init node && systemctl enable ticketing")
+            node.run(ONE_NODE)
             for situation, error in situations:
                 node.run(situation)
                 expected = f"{error}.*\n64$" if error else "node:5225 of a cluster.*\n0$"
@@ -133,13 +149,14 @@ class Systemd(Runbooks, unittest.TestCase):
         ]
         with Network() as network:
             node = network.machine("node")
-            node.run("ticketing init node && systemctl enable ticketing")
+            node.run(ONE_NODE)
             for situation, error in situations:
                 with self.subTest(situation):
                     node.run(f"{fresh}{situation}; systemctl daemon-reload")
                     said = node.run("ticketing config check 2>&1 && echo 0 || echo $?")
                     node.run("systemctl start ticketing")
-                    repeat(node, "systemctl show ticketing | grep -x ExecMainStatus=64" if error else "ticketing health")
+                    # One situation has a new data directory.
+                    repeat(node, "systemctl show ticketing | grep -x ExecMainStatus=64" if error else "ticketing health --live")
                     self.assertRegex(said, f"{error}.*\n64$" if error else "\n0$")
             node.run("systemctl stop ticketing")
             self.assertEqual(node.run("ticketing data inspect"), node.run("ticketing data inspect /var/lib/ticketing/a"))

@@ -27,7 +27,7 @@ SAVE, RESTORE = _unread.pop("Backup and restore")
 COMPOSE = _unread.pop("With Compose")
 # deploy/test/real-kubernetes runs these.
 del _unread["On Kubernetes"]
-[FORBID_BOOTSTRAP] = _unread.pop("The first start")
+[BOOTSTRAP] = _unread.pop("The first start")
 [RESTART] = _unread.pop("A rolling restart")
 NEW_SECRET, ADD_SECRET, DROP_SECRET = _unread.pop("The auth token, the admin token and the cluster secret")
 RENEW, INSTALL_CERTIFICATE = _unread.pop("A certificate")

@@ -10,6 +10,9 @@ from servers import await_that
 
 CLIENT = ". ticketing-cluster/clients/env.sh\n"
 
+# As with the real `sudo`, the command gets no variables, and has to read the unit.
+BOOTSTRAP = "unset ADMIN_BIND TICKETING_ADMIN_ADDRS\n" + pages.BOOTSTRAP
+
 # With the default timeout, a test machine that is overloaded keeps no leader.
 BE_PATIENT = """printf '%s\\n' CLUSTER_ELECTION_TIMEOUT_MS=3000 CLUSTER_HEARTBEAT_MS=600 |
     tee --append ticketing-cluster/nodes/*/ticketing.env"""
@@ -47,9 +50,9 @@ class Runbooks:
             self.operator, self.token = self.network.machine("operator"), 0
             self.operator.run(f"ticketing init {flags} {' '.join(HOSTS)} && {BE_PATIENT}")
             self.nodes = [self.install(host) for host in HOSTS]
+            self.nodes[0].run(BOOTSTRAP)
             for node in self.nodes:
                 repeat(node, "ticketing health")
-                node.run(pages.FORBID_BOOTSTRAP)
             self.grant()
             yield self.nodes
             self.grant()
@@ -128,7 +131,7 @@ class Runbooks:
     def test_all_addresses_change(self) -> None:
         write_files, stop, inspect, install, recover, join, promote, check = pages.MOVE_CLUSTER
         with self.cluster() as nodes:
-            self.operator.run(CLIENT + "ticketing acquire --holder me --lease 1h kept; ticketing once --id 1 job true")
+            self.operator.run(CLIENT + "ticketing acquire --holder me --lease 1h kept; ticketing once --id 1 --remember 1d job -- true")
             self.operator.run(write_files + BE_PATIENT)
             self.on_all(stop)
             # The page calls the node with the newest data lock4.
@@ -143,9 +146,9 @@ class Runbooks:
                 node.run(join)
             newest.run(pages.retrying(promote))
             repeat(self.operator, check)
-            self.grant(ahead=999_000)
+            self.grant(ahead=999_999_000)
             # The name still holds its lock, and the run is still recorded.
-            repeat(self.operator, CLIENT + "ticketing renew --holder me kept; ticketing once --id 1 job false")
+            repeat(self.operator, CLIENT + "ticketing renew --holder me kept; ticketing once --id 1 --remember 1d job -- false")
 
     def test_two_of_three_disks_are_lost(self) -> None:
         with self.cluster() as (first, survivor, third):
@@ -158,7 +161,7 @@ class Runbooks:
             assert "last token" in survivor.run(pages.INSPECT_DATA)
             survivor.run(self.quarantine(pages.RECOVER))
             self.replace(first, third, at=survivor)
-            self.grant(ahead=999_000)
+            self.grant(ahead=999_999_000)
 
     def test_a_backup_is_restored(self) -> None:
         with self.cluster() as (first, second, third):
@@ -174,6 +177,10 @@ class Runbooks:
         with self.cluster() as (first, *others):
             for node in self.nodes:
                 self.lose_disk(node)
+            self.on_all(pages.START)
+            repeat(first, "! ticketing status --check >said && grep 'no cluster exists' said")
+            assert not self.operator.succeeds(CLIENT + "ticketing lock --wait 3 demo -- true")
+            self.on_all(pages.EMPTY)
             first.run(pages.with_short_quarantine(pages.RECOVER_FROM_TOKEN))
             self.replace(*others, at=first)
             self.grant(ahead=4_999_999_000)

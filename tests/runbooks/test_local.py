@@ -54,7 +54,8 @@ class Loopback(contextlib.ExitStack):
         (self.folder / "ticketing").symlink_to(BINARY)
         shutil.copy(Path(__file__).with_name("systemctl"), self.folder)
         assert shutil.which("systemctl", path=self.folder), "the commands would reach this machine's systemd"
-        self.ports: dict[str, int] = {}
+        # As on the pages, the first host has the smallest address.
+        self.ports = dict(zip(HOSTS, sorted((free_port(OFFSETS) for _ in HOSTS), key=str)))
 
     def port(self, host: str) -> int:
         if host not in self.ports:

@@ -78,10 +78,6 @@ spec:
             - name: CLUSTER_PEERS
               value: >-
                 ticketing-0.ticketing-peers.$(POD_NAMESPACE).svc:5225,ticketing-1.ticketing-peers.$(POD_NAMESPACE).svc:5225,ticketing-2.ticketing-peers.$(POD_NAMESPACE).svc:5225
-            # Set it to `never` once the cluster is bootstrapped: a full set of empty volumes must not
-            # become a new cluster by itself.
-            - name: CLUSTER_BOOTSTRAP
-              value: auto
             - name: CLUSTER_SECRET_FILE
               value: /etc/ticketing/secrets/cluster-secret
             - name: AUTH_TOKEN_FILE

@@ -42,11 +42,11 @@ monitoring:
   operator: true
   # The labels by which your Prometheus selects those objects, such as `release: kube-prometheus-stack`.
   labels: {}
-  # The secret and key of a token for the scrapes, such as `{name: ticketing-metrics, key: token}`.
+  # The secret and key of a token that can only read, for the scrapes, such as `{name: ticketing-metrics, key: token}`.
   # Without one, all jobs share one alert. The token must not end with a newline.
   token: {}
 
-# Variables of the server (docs/reference/SETTINGS.md). Set `CLUSTER_BOOTSTRAP: never` after the first start.
+# Variables of the server (docs/reference/SETTINGS.md).
 # `HTTP_BIND: "off"`, with the quotes, turns the HTTP API on port 8225 off.
 settings: {}
 

@@ -5,12 +5,11 @@ import time
 import first_month
 import holders
 import page
-import upgrades
 from cluster import address, await_ready, drain, in_network_of, leader, pods, status
 
 DRAINS = 5
-# A rolling restart of 0.5.0 on two cores. The scenario `old-evictions` measures it again.
-RELEASED_RESTART_SECONDS = 284
+# The page promises about two minutes.
+RESTART_SECONDS_MAX = 142
 # Two leases, but too short for the liveness probe to restart the node.
 SILENCE_SECONDS = 20
 
@@ -32,33 +31,17 @@ def freeze_the_holders_caches() -> None:
                                for name, pod in pods().items()])
 
 
-def restart_in_half_the_time() -> None:
+def restart_in_time() -> None:
     began = time.monotonic()
     first_month.restart()
     seconds = time.monotonic() - began
-    assert seconds <= RELEASED_RESTART_SECONDS / 2, seconds
+    assert seconds <= RESTART_SECONDS_MAX, seconds
 
 
 def check() -> None:
     first_month.install(first_month.HELM_INSTALL)
     first_month.connect()
     holders.start()
-    holders.survive(*[drop_the_leaders_packets] * 3, *[drain] * DRAINS, restart_in_half_the_time)
+    holders.survive(*[drop_the_leaders_packets] * 3, *[drain] * DRAINS, restart_in_time)
     freeze_the_holders_caches()
     holders.survive(drain)
-
-
-def compare_with_the_release() -> None:
-    """Prints the figures of 0.5.0. With its addresses and frozen caches, a drain must cost every lock."""
-    def restart() -> None:
-        first_month.replace_all_pods("released/" + page.block("rollout restart"))
-
-    upgrades.install(upgrades.HELM_INSTALL)
-    holders.survive(restart)
-    losses = []
-    for _ in range(DRAINS):
-        losses.append(holders.losers(drain))
-        holders.start(losses[-1])
-    print(f"the holders that lost their locks in each drain: {losses}")
-    freeze_the_holders_caches()
-    assert holders.losers(drain) == list(holders.COMMANDS)

@@ -146,17 +146,12 @@ def install_base() -> None:
     run("kubectl", "apply", "--kustomize", shared_overlay())
 
 
-def install_chart() -> None:
-    updates.wait_for_a_chart_that_cannot_start()
-    updates.repair_a_chart_that_never_started()
-
-
 def operate(install: Callable[[], None], changes: list[Callable[[], None]]) -> None:
     page.create_namespace()
     for _ in range(3):
         control_plane.add_volume()
     install()
-    run("sh", "-c", updates.WAIT)
+    page.follow("admin status")
     await_ready(3)
     start_client("client", LOAD)
     check_load()
@@ -167,11 +162,12 @@ def check() -> None:
     scheduling.check()
     # These many updates do not wait for caches, so they get a short one.
     name_server.start(cache_seconds=1)
-    operate(install_chart, [updates.helm_rollback, updates.helm_alone, updates.scale_to_five, updates.shrink_as_the_script_advises,
-                            updates.scale_to_five, updates.shrink_without_the_right_to_exec])
+    operate(updates.repair_a_chart_that_never_started,
+            [updates.rolling_updates_are_refused, updates.helm_alone, updates.scale_to_five, updates.shrink_as_the_script_advises,
+             updates.scale_to_five, updates.shrink_without_the_right_to_exec])
     run("kubectl", "delete", "namespace", page.NAMESPACE)
     operate(install_base, [deleted_leader, lost_volume, updates.mistyped_command, updates.mistyped_image,
-                           updates.refused_by_a_limit_range, updates.broken_first_pod, updates.partition_left_behind,
+                           updates.refused_by_a_limit_range, updates.broken_first_pod, updates.used_up_budget,
                            updates.while_a_pod_is_down])
     name_server.start()
     a_lease_outlasts(outages.lost_quorum, outages.swapped_addresses)

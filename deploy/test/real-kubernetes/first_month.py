@@ -18,14 +18,14 @@ APPLY = f"kubectl apply --kustomize {Path(page.OVERLAY).parent}"
 HELM_INSTALL = page.block("helm install") + " --set shareMachines=true"
 
 
-def install(command: str) -> None:
+def install(command: str, readme: str = page.README) -> None:
     operators.define_kinds()
     page.create_namespace()
     for _ in range(3):
         add_volume()
     page.shell(command)
     operators.issue_certificates()
-    print(page.follow("admin status"))
+    print(page.shell(page.block("admin status", readme)))
 
 
 def connect(readme: str = page.README) -> None:
@@ -49,12 +49,6 @@ def connect(readme: str = page.README) -> None:
 
 def check_metrics(nodes: int, job_key: str) -> None:
     operators.check_prometheus(f"sum(up) == {nodes}", f'ticketing_job_failed{{key="{job_key}"}}')
-
-
-def scrape_with_a_token() -> None:
-    check_metrics(3, job_key="")
-    page.follow("monitoring.token")
-    check_metrics(3, job_key="shop/report")
 
 
 def replace_all_pods(script: str) -> None:
@@ -124,16 +118,9 @@ def shrink_without_removing_members() -> None:
 
 
 def use_identities() -> None:
-    token = Path("deploy/secrets/auth-token").read_text().strip()
-    write("identities.toml", f"""[[identity]]
-        name = "shop"
-        tokens = ["{token}"]
-        prefixes = [""]
-        rights = ["acquire", "release"]
-    """)
     replace_all_pods(page.block("identitiesSecretName"))
     take_lock(lease_seconds=250)
-    assert json.loads(page.shell("admin inspect --json demo"))["identity"] == "shop"
+    assert json.loads(page.shell("admin inspect --json demo"))["identity"] == "clients"
 
 
 def with_helm() -> None:
@@ -141,10 +128,11 @@ def with_helm() -> None:
     connect()
     list_services(5)
     holders.start()
-    holders.survive(scrape_with_a_token, renew_the_authorities, grow, let_a_new_pod_lead, evict_the_new_leader,
+    holders.survive(renew_the_authorities, grow, let_a_new_pod_lead, evict_the_new_leader,
                     shrink, grow, shrink_without_removing_members)
-    check_metrics(5, job_key="shop/report")
+    check_metrics(5, job_key="")
     use_identities()
+    check_metrics(5, job_key="shop/report")
 
 
 def with_kustomize() -> None:

@@ -10,13 +10,13 @@ from shell import run, until
 REPLACE, INSPECT, RECOVER, SAVE, RESTORE = range(1, 6)
 
 
-def follow(step: int, new_volumes: int = 0) -> str:
-    """Runs a block after the first one, which has the functions. Only the quarantine is shortened."""
+def follow(step: int, new_volumes: int = 0, flags: str = "") -> str:
+    """Runs a block after the first one, which has the functions. The quarantine is shortened."""
     section = (MANIFESTS.parents[1] / "docs/operations/RECOVERY.md").read_text().split("\n## On Kubernetes\n")[1]
     blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
     for _ in range(new_volumes):
         control_plane.add_volume()
-    script = re.sub(" (recover|restore -) ", r"\g<0>--quarantine 2 ", blocks[step])
+    script = re.sub(" (recover|restore -) ", rf"\g<0>--quarantine 2 {flags}", blocks[step])
     return run("sh", "-ec", f"namespace={NAMESPACE}\n{blocks[0]}{script}")
 
 
@@ -36,7 +36,8 @@ def recover_from_two_lost_volumes() -> None:
 
 
 def restore_the_backup() -> None:
-    follow(RESTORE, new_volumes=3)
+    """The backup is older than the recovery, whose tokens it must skip too."""
+    follow(RESTORE, new_volumes=3, flags=f"--tokens-from {take_lock()} ")
 
 
 def check() -> None:

@@ -8,17 +8,18 @@ import control_plane
 import evictions
 import faults
 import first_month
+import first_start
 import page
 import pinned
 import upgrades
 from shell import attempt
 
 SCENARIOS = {
+    "first-start": first_start.check,
     "faults": faults.check,
     "helm": first_month.with_helm,
     "kustomize": first_month.with_kustomize,
     "evictions": evictions.check,
-    "old-evictions": evictions.compare_with_the_release,
     "old-manifests": upgrades.from_the_manifests,
     "old-chart": upgrades.from_the_chart,
 }

@@ -25,7 +25,6 @@ from shell import PATIENCE_SECONDS, attempt, create, get, run, until, write
 
 SCRIPT = MANIFESTS / "update.sh"
 SET = "statefulset/ticketing"
-WAIT = page.block("admin status").splitlines()[0].replace("k ", f"kubectl --namespace {NAMESPACE} ", 1)
 
 
 class Update:
@@ -71,24 +70,13 @@ def patch(what: str, **spec: object) -> None:
     run("kubectl", "patch", what, "--type=merge", "--patch", json.dumps({"spec": spec}))
 
 
-def leave_partition(partition: int) -> None:
-    """Leaves the strategy as the script of version 0.1.0 did: with 0 after a success, and with more after a failure."""
-    patch(SET, updateStrategy={"type": "RollingUpdate", "rollingUpdate": {"partition": partition}})
-
-
 def mistyped_command() -> None:
-    """The command's exit code is passed on, and the strategy stays as it was, whether it is the old one or the new."""
+    """The command's exit code is passed on."""
     before = uids()
-    for prepare in (lambda: leave_partition(0), lambda: Update("true").finish()):
-        prepare()
-        strategy = get(SET)["spec"]["updateStrategy"]
-        ended = attempt(SCRIPT, NAMESPACE, "kubeclt", "apply")
-        assert ended.returncode == 127, ended
-        assert get(SET)["spec"]["updateStrategy"] == strategy
-    assert strategy == {"type": "OnDelete"}
-    assert uids() == before
+    assert attempt(SCRIPT, NAMESPACE, "kubeclt", "apply").returncode == 127
     assert attempt(SCRIPT, NAMESPACE).returncode == 64
     assert attempt(SCRIPT, "tikceting", "true").returncode == 1
+    assert uids() == before
 
 
 def mistyped_image() -> None:
@@ -125,18 +113,13 @@ def broken_first_pod() -> None:
     assert Update("kubectl", "set", "env", SET, "RUST_LOG=info").finish() == names(0, 2, 1)
 
 
-def partition_left_behind() -> None:
-    """The change that a partition has hidden is delivered, but only when the disruption budget allows it."""
+def used_up_budget() -> None:
+    """A change is delivered only when the disruption budget allows it."""
     before = uids()
-    leave_partition(3)
-    run("kubectl", "set", "env", SET, "RUST_LOG-")
-    assert attempt(SCRIPT, NAMESPACE, "false").returncode == 1
-    assert get(SET)["spec"]["updateStrategy"] == {"type": "OnDelete"}
-    leave_partition(3)
     budget = "poddisruptionbudget/ticketing"
     patch(budget, maxUnavailable=0)
     until("the budget is used up", lambda: get(budget)["status"]["disruptionsAllowed"] == 0)
-    update = Update("true")
+    update = Update("kubectl", "set", "env", SET, "RUST_LOG-")
     update.await_line("ticketing-2 can be evicted")
     assert uids() == before
     run("kubectl", "apply", "--kustomize", shared_overlay())
@@ -157,40 +140,25 @@ def while_a_pod_is_down() -> None:
     assert not running & uids()
 
 
-def wait_for_a_chart_that_cannot_start() -> None:
-    """Helm reports success, and prints the README's command, which does not. No pod gets a machine, or a volume."""
-    notes = run(*helm_upgrade("volumeClaim.storageClassName=missing"), "--wait")
-    assert WAIT in notes, notes
-    waited = attempt("sh", "-c", f"{WAIT} --timeout=5s")
-    assert waited.returncode != 0 and "timed out" in waited.stderr, waited
-    run("helm", "uninstall", "ticketing", "--cascade=foreground", "--wait")
-    run("kubectl", "delete", "persistentvolumeclaims", "--all")
-
-
 def repair_a_chart_that_never_started() -> None:
-    """All pods are broken, so the budget refuses every eviction. The release has the strategy of version 0.1.0."""
-    run(*helm_upgrade("shareMachines=true", "updateStrategy=RollingUpdate", "settings.CLUSTER_BOOTSTRAP=atuo"))
-    leave_partition(3)
+    """All pods are broken, so the budget refuses every eviction. The new ones then wait for their bootstrap."""
+    run(*helm_upgrade("shareMachines=true", "settings.CLUSTER_BOOTSTRAP=manaul"))
     until("all pods have crashed", lambda: [pod["status"]["phase"] for pod in pods().values()] == ["Running"] * 3)
     refused = try_to_evict(0)
     assert "disruption budget" in refused.stderr, refused
-    assert Update(*helm_upgrade("updateStrategy=OnDelete", "settings.CLUSTER_BOOTSTRAP=auto")).finish() == names(2, 1, 0)
+    repaired = attempt(SCRIPT, NAMESPACE, *helm_upgrade("settings.CLUSTER_BOOTSTRAP=manual"))
+    assert repaired.stdout.count("replacing ticketing-") == 3 and "ticketing bootstrap" in repaired.stderr, repaired
 
 
-def helm_rollback() -> None:
-    """Helm can change the strategy after the script has, and after the script of version 0.2.0, which kept it as its own."""
+def rolling_updates_are_refused() -> None:
+    """The script fails after a command that sets that strategy, and runs no command while it is set."""
     before = uids()
-    Update(*helm_upgrade("updateStrategy=RollingUpdate")).finish()
-    Update(*helm_upgrade("updateStrategy=OnDelete")).finish()
-    rollback = ["helm", "rollback", "ticketing"]
-    run(*rollback)
-    assert get(SET)["spec"]["updateStrategy"]["type"] == "RollingUpdate"
-
-    patch(SET, updateStrategy={"type": "OnDelete", "rollingUpdate": None})
-    refused = attempt(*helm_upgrade())
-    assert 'conflict with "kubectl-patch"' in refused.stderr, refused
-    Update(*rollback).finish()
-    Update(*helm_upgrade("updateStrategy=OnDelete")).finish()
+    for command, advice in ((helm_upgrade("updateStrategy=RollingUpdate"), "The command has set it"),
+                            (["kubectl", "rollout", "restart", SET], "Nothing was changed")):
+        refused = attempt(SCRIPT, NAMESPACE, *command)
+        assert refused.returncode == 1 and advice in refused.stderr, refused
+    run(*helm_upgrade("updateStrategy=OnDelete"))
+    assert Update("true").finish() == []
     assert uids() == before
 
 
@@ -225,7 +193,7 @@ def refused_shrink(*command: object) -> str:
 
 def with_least_rights() -> list[object]:
     """Returns the script's command line for a user who has only the rights that the page lists."""
-    for role, verbs, resource in (("set", "get,patch", "statefulsets"), ("pods", "list,delete", "pods"),
+    for role, verbs, resource in (("set", "get", "statefulsets"), ("pods", "list,delete", "pods"),
                                   ("evict", "create", "pods/eviction")):
         if attempt("kubectl", "get", "role", role).returncode != 0:
             run("kubectl", "create", "role", role, f"--verb={verbs}", f"--resource={resource}")

@@ -19,7 +19,7 @@ use crate::input::value;
 const CREDENTIALS: &str = "/run/credentials/ticketing.service";
 
 /// The folder whose modes our unit corrects before each start.
-const NODE_FOLDER: &str = "/etc/ticketing/node";
+pub(super) const NODE_FOLDER: &str = "/etc/ticketing/node";
 
 const ADVICE: &str = "copy the file into /etc/ticketing/node, and name it by a relative path";
 
@@ -31,6 +31,17 @@ const PRIVATE_STATE: &str = "/var/lib/private";
 
 /// Stands in for a dynamic user, who owns no files either.
 const NOBODY: u32 = 65_534;
+
+/// Fails if our unit would refuse the node's folder, because its parent does not protect it.
+pub(super) fn check_node_folder() -> Result<(), String> {
+    match [NODE_FOLDER, "/etc/ticketing"].map(|path| Path::new(path).canonicalize()) {
+        [Ok(folder), Ok(parent)] if !folder.starts_with(&parent) => Err(format!(
+            "{NODE_FOLDER} is a link out of /etc/ticketing, which would expose its secrets: move \
+             the folder there"
+        )),
+        _ => Ok(()),
+    }
+}
 
 /// The file system as the service sees it.
 pub(super) struct ServiceView {

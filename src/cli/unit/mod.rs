@@ -16,7 +16,7 @@ use crate::config::{
 };
 use crate::input::text;
 use crate::logging::LogFilter;
-use files::{Account, Hidden, ServiceView};
+use files::{Account, Hidden, NODE_FOLDER, ServiceView};
 
 const BY_HAND: &str = "pass the node's settings as flags or variables";
 
@@ -125,6 +125,9 @@ impl Unit {
         let mut variables = self.variables(&[])?;
         if let Some(path) = &variables.missing_file {
             return Err(format!("its EnvironmentFile {path} is missing"));
+        }
+        if self.property("BindReadOnlyPaths").contains(NODE_FOLDER) {
+            files::check_node_folder()?;
         }
         let view = self.view(&systemctl("cat")?);
         let peer_tls = variables.value(PEER_TLS).unwrap_or_default();

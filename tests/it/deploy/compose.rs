@@ -230,6 +230,7 @@ impl Project {
             containers: Vec::new(),
         };
         project.compose(&["up", "--detach", "--no-build"]);
+        project.compose(&["exec", "-T", "ticketing-1", "ticketing", "bootstrap"]);
         for node in 1..=NODES {
             let id = project.compose(&["ps", "--quiet", &format!("ticketing-{node}")]);
             project.containers.push(id);
