@@ -77,12 +77,12 @@ public class BlockTest {
     }
 
     public void testARenewedLockLeavesAThirdOfItsLeaseToStop() throws Exception {
-        var signals = Map.of(
-                PLAIN.withRenew(), 20_000,
-                PLAIN.withRenew(Duration.ofSeconds(8)), 4_000,
-                PLAIN.withRenew().withWorkBudget(Duration.ofSeconds(1)), 29_000,
-                PLAIN.withRenew().withWorkBudget(Duration.ZERO), 30_000);
-        for (var signal : signals.entrySet()) {
+        var signals = List.of(
+                Map.entry(PLAIN.withRenew(), 20_000),
+                Map.entry(PLAIN.withRenew(Duration.ofSeconds(8)), 4_000),
+                Map.entry(PLAIN.withRenew().withWorkBudget(Duration.ofSeconds(1)), 29_000),
+                Map.entry(PLAIN.withRenew().withWorkBudget(Duration.ZERO), 30_000));
+        for (var signal : signals) {
             Node node = new Node(2);
             var call = Started.of(() -> node.client.acquire("k", signal.getKey()));
             node.answer('a', request -> node.peer.grant(7, request));
