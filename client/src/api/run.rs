@@ -283,8 +283,8 @@ impl Ticket {
 
     /// Reports the run that has [begun](Self::begin_run) as failed, leaves it to the next caller,
     /// and releases the lock. Under [`Once::max_attempts`], `outcome` ends the record's label:
-    /// `failed`, `exit N` or `signal N`. It is resent as a [finish](Self::finish_run) is. Below
-    /// level 4 this only releases.
+    /// `failed`, `exit N` or `signal N`. It is tried for 5 s, because the run is repeated in any
+    /// case. Below level 4 this only releases.
     ///
     /// # Errors
     ///
@@ -378,10 +378,9 @@ impl Ticket {
             Ok(_) => outcome,
             Err(_) => ended(outcome).as_str(),
         };
-        // After a loss, it only reports why the work was stopped.
-        let timeout = match self.is_lost() {
-            true => RELEASE_TIMEOUT,
-            false => run.finish_timeout,
+        let timeout = match attributes.get(name::RETRY) {
+            Some(_) => RELEASE_TIMEOUT,
+            None => run.finish_timeout,
         };
         self.step(run, RunStep::Finish, outcome, attributes, timeout)
             .await

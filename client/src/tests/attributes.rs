@@ -2,8 +2,8 @@
 
 use std::time::UNIX_EPOCH;
 
-use wire::Envelope;
 use wire::Level::{Four, Three};
+use wire::{Envelope, name};
 
 use super::level2::{Attempt, Cause, Request, accept_at, connected_at};
 use super::*;
@@ -157,18 +157,21 @@ fn without_clock(attributes: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_begin_with_an_unknown_attribute_fails_with_the_servers_message() {
-    let (_server, client, mut peer) = connected_at(Four).await;
-    let call = start(&client, Once::schedule("@daily", "UTC").wait(ms(20_000)));
-    let named = "+id x\n+remember 300\n+due 900\n+tick 5\n+next 9\n+late 3\n";
-    peer.answer_step(Ok(named)).await;
-    peer.grant_job().await;
-    peer.raw(b"+cause unknown_attribute\n+message why\n").await;
-    let begin = peer.answer_step(Err(Cause::Forbidden)).await;
-    assert_eq!(without_clock(&begin), "+details+due 9+tick 5+next 9+late 3");
-    peer.expect_claimed_release(7).await;
-    let error = call.await.unwrap().unwrap_err();
-    assert_eq!(error.to_string(), "the leader refused this call: why");
+async fn a_refused_begin_runs_nothing_and_fails_with_the_servers_message() {
+    for cause in [name::UNKNOWN_ATTRIBUTE, name::SLOW_CLOCK] {
+        let (_server, client, mut peer) = connected_at(Four).await;
+        let call = start(&client, Once::schedule("@daily", "UTC").wait(ms(20_000)));
+        let named = "+id x\n+remember 300\n+due 900\n+tick 5\n+next 9\n+late 3\n";
+        peer.answer_step(Ok(named)).await;
+        peer.grant_job().await;
+        peer.raw(format!("+cause {cause}\n+message why\n").as_bytes())
+            .await;
+        let begin = peer.answer_step(Err(Cause::Forbidden)).await;
+        assert_eq!(without_clock(&begin), "+details+due 9+tick 5+next 9+late 3");
+        peer.expect_claimed_release(7).await;
+        let error = call.await.unwrap().unwrap_err();
+        assert_eq!(error.to_string(), "the leader refused this call: why");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -448,6 +448,18 @@ async fn a_finish_is_given_up_after_ten_minutes_or_a_longer_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failure_that_is_to_be_retried_is_reported_for_only_5_s() {
+    let (_server, client, mut peer) = connected_at(Level::Four).await;
+    let (fail, started) = (async |_: &Ticket| Err::<(), _>(Error::Busy), Instant::now());
+    let (failed, ()) = tokio::join!(client.once("k", by_id().retry_failed(), fail), async {
+        peer.grant_key().await;
+        peer.step(RunStep::Begin, Some(false)).await;
+    });
+    assert_error!(failed, Err(Error::Busy));
+    assert_eq!(started.elapsed().as_secs(), 5);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_finish_of_a_supervised_run_continues_until_it_is_cancelled() {
     let (mut server, client, mut peer) = connected_at(Level::Three).await;
     let call = ask_with(&client, "k", 0, Acquire::renew);
