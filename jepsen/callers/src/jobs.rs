@@ -13,7 +13,7 @@ use checker::history::{
 use client::{Client, Once, RunDecision, Ticket};
 use tokio::time::{sleep, timeout};
 
-use crate::worker::{Clients, Worker};
+use crate::worker::{Clients, JOB_PATIENCE_MAX, Worker};
 
 /// A key, whether its failures are retried, and its limit on attempts.
 type Job = (&'static str, bool, Option<u16>);
@@ -63,7 +63,7 @@ async fn run(mut worker: Worker, client: Client, job: Job, phase: u64) {
             [(); 2].map(|()| Duration::from_millis(worker.random.u64(..WORK_MS_MAX)));
         let patience = match worker.chance(25) {
             true => patience,
-            false => Duration::MAX,
+            false => JOB_PATIENCE_MAX,
         };
         let is_ok = worker.chance(60);
         let recorder = &worker.setup.connector.recorder;
@@ -166,7 +166,6 @@ impl Runner<'_> {
         let mut ticket = acquire.await_answer().await?;
         let token = ticket.token().get();
         self.note(&self.label, JobStep::Granted { token });
-        // Before format version 5 the client repeats the begin without its tick, or as no peek.
         match ticket.begin_run_in_time(once, || is_peek).await?.decision {
             RunDecision::Work => return self.work(ticket).await,
             RunDecision::Skip { label, .. } => {

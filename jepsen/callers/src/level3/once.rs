@@ -11,7 +11,7 @@ use checker::history::{EventKind, MS, OnceEvent, OnceStep, REMEMBER_SECONDS};
 use client::{Client, Once, OnceOutcome, Ticket};
 use tokio::time::{sleep, timeout};
 
-use crate::worker::{Clients, Worker};
+use crate::worker::{Clients, JOB_PATIENCE_MAX, Worker};
 
 /// The length of a period, in milliseconds.
 pub const PERIOD_MS: u64 = 1000;
@@ -85,7 +85,7 @@ async fn call(
     let work_time = Duration::from_millis(worker.random.u64(..WORK_MS_MAX));
     let patience = match worker.chance(10) {
         true => Duration::from_millis(worker.random.u64(..WORK_MS_MAX)),
-        false => Duration::MAX,
+        false => JOB_PATIENCE_MAX,
     };
     let recorder = &worker.setup.connector.recorder;
     let note = |runner: &str, step| {

@@ -61,7 +61,7 @@ pub enum JobCaller {
     /// The run's tick, and the due time that follows from it.
     #[default]
     Current,
-    /// A due time that follows from its own clock, as clients of 0.3.0 do.
+    /// No tick, and a due time that follows from its own clock.
     Released,
     /// Nothing: a person has chosen the id.
     ByHand,

@@ -53,7 +53,7 @@ impl Call<'_> {
         self.plan.tick_s.filter(|_| !self.is_ahead())
     }
 
-    /// Returns false if it surely began no run. Before the switch, a peek is sent as a begin.
+    /// Returns false if it surely began no run. Below level 4, a peek is sent as a begin.
     pub(super) fn may_begin(&self) -> bool {
         self.skipped.is_none() && !(self.is_ordered && self.plan.caller == JobCaller::Peek)
     }
