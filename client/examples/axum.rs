@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use axum::routing::post;
 use ticketing_client::{Client, Error};
 
-/// The longest time that a payment takes.
+/// The time that a payment needs to stop if its lock is lost.
 const BUDGET: Duration = Duration::from_secs(5);
 
 /// axum drops this future if the HTTP client goes away. That releases the lock.

@@ -7,20 +7,19 @@
 //! # async fn example() -> Result<(), ticketing_client::Error> {
 //! let client = ClientBuilder::from_env()?.build()?;
 //! let budget = Duration::from_secs(10); // The time that the work needs to stop.
-//! let ticket = client
+//! let request = client
 //!     .lock("order-1", budget)
 //!     .wait(Duration::from_secs(60))
-//!     .retry() // The wait survives a failover.
-//!     .renew() // The work may take longer than the lease.
-//!     .await?;
-//! // The work, with `ticket.token()` as the fencing token of every write.
-//! ticket.release().await?;
+//!     .retry(); // The wait survives a failover.
+//! request.run(async |ticket| {
+//!     // The work, with `ticket.token()` as the fencing token of every write.
+//! }).await?;
 //! # Ok(()) }
 //! ```
 //!
-//! - [`Client::with_lock`] does the same in one call, and cancels the work when the lock is lost.
-//! - [`Acquire::renew`] keeps a lock for as long as the work takes, and [`Ticket::lost`] reports
-//!   when it is lost.
+//! - [`Acquire::run`] and [`Client::with_lock`] renew the lock, and cancel the work if it is lost.
+//! - Awaiting the request returns a [`Ticket`] instead. [`Acquire::renew`] keeps that for as long as
+//!   the work takes, and [`Ticket::lost`] reports when it is lost.
 //! - [`Acquire::shared`] and [`Acquire::permits`] let several holders work at a time.
 //! - [`Client::lock_all`] takes several keys without deadlocks.
 //! - [`Client::acquire_sticky`] takes a lock that belongs to a name and outlives the process.
