@@ -188,7 +188,7 @@ fn a_tick_in_the_future_hides_no_exit_code_and_the_warning_says_that_work_is_rep
 #[ignore = "needs libfaketime"]
 fn a_host_whose_clock_is_slow_does_not_run_a_tick_whose_record_may_have_expired() {
     let server = Server::single(&[]);
-    let call = |key, behind| {
+    let call = |key, behind: Duration| {
         let words = ["-q", "--per", "1m", key, "--", "echo", "ran"];
         let mut command = client("once", &server.address, &words);
         let time = (Timestamp::now() - behind).strftime("%F %H:%M:10");
