@@ -559,7 +559,7 @@ part_real_kubernetes() {
     pinned control-plane conda kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4 \
         coredns prometheus etcd cni-plugins || return 0
     # Debug builds need more CPU than the pods get, and then let leases expire.
-    if released=$(PROFILE=release tests/it/released_version/build ba1e580a); then
+    if released=$(PROFILE=release tests/it/released_version/build); then
         run cargo build --release --locked --bin ticketing
         optional "root, containerd and runc" deploy/test/real-kubernetes/run \
             "$target/release/ticketing" "$released" "$prefix"
