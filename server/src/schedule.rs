@@ -266,13 +266,8 @@ impl NamedRun {
         }
     }
 
-    /// Returns the run with an id that is remembered for a day.
-    pub fn of_id(id: String) -> Self {
-        Self::with_id(id, Duration::from_secs(86_400))
-    }
-
     /// Returns the run with an id that the caller has chosen. No lifetime suits every such record.
-    pub fn with_id(id: String, remember: Duration) -> Self {
+    pub fn of_id(id: String, remember: Duration) -> Self {
         Self {
             id,
             remember,

@@ -11,12 +11,13 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use wire::name::{
+    AT, BAD_ATTRIBUTE, CAUSE, DETAILS, DUE, FOREVER, GRACE, LATE, MAX_ATTEMPTS, MESSAGE, NEXT, NOW,
+    OUTCOME, PEEK, REASON, RETRY, SCHEDULE, TICK, TZ, UNKNOWN_ATTRIBUTE, URGENT,
+};
 use wire::{
     ATTEMPTS_MAX, Attributes, Cause, Envelope, GRACE_SECONDS_MAX, Key, Owner, REASON_BYTES_MAX,
-    Reply, Request, RunOutcome, RunStep, TIME_MAX, name::AT, name::BAD_ATTRIBUTE, name::CAUSE,
-    name::DETAILS, name::DUE, name::FOREVER, name::GRACE, name::LATE, name::MAX_ATTEMPTS,
-    name::MESSAGE, name::NEXT, name::NOW, name::OUTCOME, name::PEEK, name::REASON, name::RETRY,
-    name::SCHEDULE, name::TICK, name::TZ, name::UNKNOWN_ATTRIBUTE, name::URGENT,
+    Reply, Request, RunOutcome, RunStep, TIME_MAX,
 };
 
 use crate::lock_table::{RunExtras, Tick, WallTime};

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use raft::node::{Node, OperatorRefusal};
+use raft::node::{Bootstrap, Node, OperatorRefusal};
 
 use crate::cluster::{Cluster, Running, Settings, TEST_TIMEOUT};
 use crate::copies::copy;
@@ -80,12 +80,12 @@ async fn three_and_a_newcomer() -> Cluster {
     for number in 0..3 {
         let peers = initial_members.clone();
         cluster
-            .try_start(number, peers, Default::default())
+            .try_start(number, peers, Bootstrap::Auto)
             .await
             .unwrap();
     }
     cluster.acquire("a").await;
-    cluster.try_start(3, all, Default::default()).await.unwrap();
+    cluster.try_start(3, all, Bootstrap::Auto).await.unwrap();
     cluster
 }
 

@@ -109,7 +109,7 @@ fn by_id_or_period(
     let run = match (id, period) {
         (Some(id), _) => {
             let remember = remember.ok_or_else(|| bad(NEEDS_REMEMBER))?;
-            NamedRun::with_id(id, Duration::from_secs(remember))
+            NamedRun::of_id(id, Duration::from_secs(remember))
         }
         (_, Some(seconds)) => NamedRun::of_period(Duration::from_secs(seconds), now),
         _ => return Err(bad("one of `id`, `per` and `schedule` is required")),

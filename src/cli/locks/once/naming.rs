@@ -46,7 +46,7 @@ impl NamingArgs {
             (_, Some(period), _) => NamedRun::of_period(period, now),
             (.., Some(id)) => {
                 let remember = self.remember.ok_or_else(|| no_remember(id))?;
-                NamedRun::with_id(id.clone(), remember)
+                NamedRun::of_id(id.clone(), remember)
             }
             _ => {
                 return Err(CliError::usage(
