@@ -197,10 +197,8 @@ fn a_host_whose_clock_is_slow_does_not_run_a_tick_whose_record_may_have_expired(
     };
     assert_eq!(call("job", Duration::ZERO).1, "ran\n");
     let (code, out, error) = call("job", HOUR / 3);
-    assert!(
-        code != 0 && out.is_empty() && error.contains("clock"),
-        "{error}"
-    );
+    assert_eq!((code, &*out), (code::NO_SERVER, ""), "{error}");
+    assert!(error.contains("clock"), "{error}");
     assert_eq!(state(&server), json!(["ok", null]));
     assert_eq!(ran("acquire", &server.address, "--wait 0 job").0, 0);
     // A job whose callers are all slow still runs.
