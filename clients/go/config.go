@@ -24,8 +24,8 @@ type Config struct {
 	// Addresses are those of all nodes, each as host:port and spelled as in the cluster's own configuration. No
 	// other address is dialled unless the client follows the leader.
 	Addresses []string
-	// AuthToken is the secret that clients and servers share. It is used byte for byte. Printing a Config leaves it out.
-	AuthToken []byte
+	// AuthToken is the secret that clients and servers share. It is used byte for byte.
+	AuthToken Secret
 	// TLS turns TLS on, unless it is nil.
 	TLS *tls.Config
 	// FollowLeader lets the client dial a leader that a node names, so one address is enough. A client that verifies TLS
@@ -43,18 +43,24 @@ type Config struct {
 	NoFollow bool
 }
 
-// String describes the settings without the auth token.
-func (c Config) String() string {
-	token := "none"
-	if len(c.AuthToken) > 0 {
-		token = "hidden"
+// A Secret is hidden when it is printed, logged or encoded. Any []byte can be assigned to it.
+//
+// fmt calls no methods below an unexported field, so it still prints the bytes of a Config that is stored in one by value.
+type Secret []byte
+
+// String returns a placeholder, which tells only whether there is a secret.
+func (s Secret) String() string {
+	if len(s) == 0 {
+		return ""
 	}
-	return fmt.Sprintf("{Addresses:%v AuthToken:%s TLS:%t FollowLeader:%t TokenFile:%s CAFile:%s NoFollow:%t}",
-		c.Addresses, token, c.TLS != nil, c.FollowLeader, c.TokenFile, c.CAFile, c.NoFollow)
+	return "[hidden]"
 }
 
-// Format prints String for every verb, also for those that would otherwise print the fields, such as %#v.
-func (c Config) Format(out fmt.State, _ rune) { fmt.Fprint(out, c.String()) }
+// Format prints the placeholder for every verb, also for %#v and %d.
+func (s Secret) Format(out fmt.State, _ rune) { fmt.Fprint(out, s.String()) }
+
+// MarshalText returns the placeholder. That is not base64, so decoding such JSON fails and yields no wrong token.
+func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // A Logger takes a message and alternating keys and values. *slog.Logger is one.
 type Logger interface {

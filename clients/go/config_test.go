@@ -1,23 +1,43 @@
 package ticketing
 
 import (
+	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"net"
 	"strings"
 	"testing"
 )
 
-func TestAPrintedConfigHidesItsToken(t *testing.T) {
-	config := Config{Addresses: []string{"a:1"}, AuthToken: []byte("s3cret")}
-	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%d"} {
-		token := strings.TrimPrefix(fmt.Sprintf(verb, config.AuthToken), "[]byte")
-		for _, value := range []any{config, &config, struct{ Locks Config }{config}} {
-			printed := fmt.Sprintf(verb, value)
-			if strings.Contains(printed, token) || strings.Contains(printed, "s3cret") || !strings.Contains(printed, "a:1") {
-				t.Errorf("%s prints %s", verb, printed)
+func TestAPrintedOrEncodedConfigHidesItsToken(t *testing.T) {
+	token := []byte("s3cret")
+	config := Config{Addresses: []string{"a:1"}, AuthToken: token, TokenFile: "shown"}
+	type embedding struct {
+		Config
+		Name string
+	}
+	for _, value := range []any{config, &config, struct{ Locks Config }{config}, embedding{Config{AuthToken: token}, "shown"}} {
+		check := func(output, secret, shown string) {
+			if strings.Contains(output, secret) || strings.Contains(output, "s3cret") || !strings.Contains(output, shown) {
+				t.Errorf("%T becomes %s", value, output)
 			}
 		}
+		for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%d"} {
+			check(fmt.Sprintf(verb, value), strings.TrimPrefix(fmt.Sprintf(verb, token), "[]byte"), fmt.Sprintf(verb, "shown"))
+		}
+		// Structured loggers do this.
+		encoded, err := json.Marshal(value)
+		expectError(t, err, nil)
+		check(string(encoded), base64.StdEncoding.EncodeToString(token), "shown")
 	}
+}
+
+func TestJSONCanGiveATokenButNotTheHiddenOne(t *testing.T) {
+	var config Config
+	expectError(t, json.Unmarshal([]byte(`{"AuthToken": "czNjcmV0"}`), &config), nil)
+	expect(t, string(config.AuthToken), "s3cret")
+	encoded, _ := json.Marshal(config)
+	expect(t, json.Unmarshal(encoded, &config) != nil, true)
 }
 
 // twoNodes returns a client of two nodes, whose requests both arrive at the one script. Nodes of a cluster announce the

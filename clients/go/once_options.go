@@ -8,10 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-const (
-	// scheduleBytesMax is the limit for a schedule, and for its zone. With it, all attributes fit into one request.
-	scheduleBytesMax = 480
-)
+// scheduleBytesMax is the limit for a schedule, and for its zone. With it, all attributes fit into one request.
+const scheduleBytesMax = 480
 
 // OnceOptions name a run, by one of Schedule, Per and ID, and say how it is done. As in Options, a duration that lacks
 // its unit, such as Remember: 86400, is refused.
