@@ -71,11 +71,6 @@ def said(*command, **options):
     return ended.stdout.strip()
 
 
-def with_descendants(pid: int) -> list[int]:
-    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return [pid, *(it for child in children for it in with_descendants(int(child)))]
-
-
 class ServerTest(unittest.TestCase):
     """A test with three nodes from `init` and a folder of its own."""
 

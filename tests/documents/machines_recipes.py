@@ -55,6 +55,13 @@ until [ -e /mnt/finish ]; do sleep 0.1; done
 seq 501 1000
 """
 
+# Its first attempt lasts until TERM, and then exits 0.
+TRAPPING = """#!/bin/sh
+trap 'exit 0' TERM
+step "$TICKETING_ATTEMPT"
+while [ "$TICKETING_ATTEMPT" = 1 ]; do sleep 0.1; done
+"""
+
 # Lines from crontabs that set SHELL=/bin/bash, and what their job does. dash reads `&>` as `&`, and has no `source`.
 BASH_LINES = {
     "source": ("source ./activate && ./job &>>log", 'echo "$ACTIVATED" >&2'),
@@ -280,8 +287,8 @@ class Machines(unittest.TestCase):
             self.assertEqual(state(host, "report", "Result"), "success", host.run("journalctl --unit report"))
         self.assertEqual(len(self.runs("timer-report")), 1)
 
-    def start_unit(self, host: Machine, name: str, work: str, more: str = "") -> str:
-        """Runs the recipe's service with its own key, other work and more settings. Returns the steps that ran.
+    def begin_unit(self, host: Machine, name: str, work: str, more: str = "") -> None:
+        """Starts the recipe's service with its own key, other work and more settings.
 
         The program `step` notes its first argument, and exits with its second. An id keeps a tick from dividing the calls.
         """
@@ -291,9 +298,16 @@ class Machines(unittest.TestCase):
         host.write("/usr/local/bin/step", f'#!/bin/sh\necho "$1" >>/home/report/{name}\nexit "${{2:-0}}"\n', "755")
         host.write(f"/etc/systemd/system/{name}.service", f"{unit}{more.format(call=call)}\n")
         host.run(f"systemctl daemon-reload; systemctl start --no-block {name}")
+
+    def steps_at_the_end(self, host: Machine, name: str) -> str:
         has_ended = f"! systemctl list-jobs | grep {name} && systemctl is-active {name} | grep -x 'inactive\\|failed'"
         await_that("the service has ended", lambda: host.succeeds(has_ended), pause=0.5)
         return " ".join(host.run(f"cat /home/report/{name} || true").split())
+
+    def start_unit(self, host: Machine, name: str, work: str, more: str = "") -> str:
+        """Runs such a service to its end, and returns the steps that ran."""
+        self.begin_unit(host, name, work, more)
+        return self.steps_at_the_end(host, name)
 
     def test_only_one_wrapped_line_runs_all_steps_of_a_unit_once(self) -> None:
         first, second, _ = self.hosts
@@ -315,9 +329,33 @@ class Machines(unittest.TestCase):
         host = self.hosts[0]
         limits = re.findall(r"`(StartLimit.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
         restart = "\n".join(["ExecStartPre=step start", "Restart=on-failure", "[Unit]", *limits])
-        self.assertEqual(self.start_unit(host, "restarted", "-- step make 3", restart), "start make start start")
-        self.assertEqual(state(host, "restarted", "ActiveState"), "failed")
         self.assertEqual(self.start_unit(host, "retried", "--retry-failed -- step make 3", restart), " ".join(["start make"] * 3))
+        self.assertEqual(state(host, "retried", "ActiveState"), "failed")
+
+        # With this pause, systemd's default limit of five starts in ten seconds is never reached.
+        self.begin_unit(host, "restarted", "-- step make 3", "Restart=on-failure\nRestartSec=3")
+        self.addCleanup(host.run, "systemctl stop restarted")
+        await_that("it keeps restarting", lambda: int(state(host, "restarted", "NRestarts")) > 5, pause=1)
+        self.assertEqual(host.run("cat /home/report/restarted"), "make")
+
+    def test_the_limit_of_restarts_also_blocks_a_healthy_job_that_runs_more_often(self) -> None:
+        host = self.hosts[0]
+        limits = re.findall(r"`(StartLimit.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
+        host.write("/etc/systemd/system/often.timer", "[Timer]\nOnCalendar=*:*:*\nAccuracySec=1ms\n")
+        self.begin_unit(host, "often", "-- step make", "\n".join(["[Unit]", *limits]))
+        host.run("systemctl start often.timer")
+        self.addCleanup(host.run, "systemctl stop often.timer")
+        await_that("systemd refuses a start", lambda: state(host, "often", "Result") == "start-limit-hit", pause=0.5)
+
+    def test_a_restart_repeats_an_interrupted_run_although_it_exited_0_but_not_after_systemctl_stop(self) -> None:
+        host = self.hosts[0]
+        host.write("/usr/local/bin/trapping", TRAPPING, "755")
+        for name, command, steps in [("killed", "kill --kill-who=main", "1 2"), ("stopped", "stop", "1")]:
+            self.begin_unit(host, name, "-- trapping", "Restart=on-failure")
+            await_that("the job runs", lambda name=name: host.succeeds(f"test -s /home/report/{name}"), pause=0.5)
+            host.run(f"systemctl {command} {name}")
+            self.assertEqual(self.steps_at_the_end(host, name), steps)
+        self.assertEqual([state(host, name, "ExecMainStatus") for name in ("killed", "stopped")], ["0", "143"])
 
     def test_a_third_machine_reboots_when_one_is_healthy_again(self) -> None:
         def permits() -> str:

@@ -18,7 +18,6 @@ from harness import (
     run,
     running,
     said,
-    with_descendants,
 )
 
 # Without cron's five fields.
@@ -31,6 +30,11 @@ ALTER TABLE orders ALTER note SET STORAGE EXTERNAL;
 INSERT INTO orders SELECT id, repeat(md5(id::text), CASE id WHEN 30000 THEN 1000 ELSE 1 END) FROM generate_series(1, 60000) id;
 """
 INDEX_OF_LONG_NOTES = "SELECT indexrelid::regclass FROM pg_index JOIN pg_class ON indrelid = reltoastrelid WHERE relname = 'orders'"
+
+
+def with_descendants(pid):
+    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    return [pid, *(it for child in children for it in with_descendants(int(child)))]
 
 
 def send(pids, number):

@@ -22,7 +22,7 @@ from http.client import HTTPSConnection
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-from harness import BINARY, PATIENCE, ROOT, ServerTest, await_that, block, daily_schedule, require, run, running, said, with_descendants
+from harness import BINARY, PATIENCE, ROOT, ServerTest, await_that, block, daily_schedule, require, run, running, said
 
 # Notes the token of each run under a lock.
 JOB = '[ -z "$TICKETING_TOKEN" ] || echo "$TICKETING_TOKEN" >>runs'
@@ -63,6 +63,15 @@ def due_at(recipe: str, hours_ago: int) -> str:
     hour, minute, zone = daily_schedule(recipe)
     tick = datetime.now(UTC) - timedelta(hours=hours_ago)
     return recipe.replace(f"{minute} {hour} * * *", f"{tick.minute} {tick.hour} * * *").replace(str(zone), "UTC")
+
+
+def arguments_in_tree(pid: int) -> str:
+    """Returns the arguments of a process and its descendants, which any user can read."""
+    # The first programs of a pipeline may be exiting.
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+        return Path(f"/proc/{pid}/cmdline").read_text() + "".join(arguments_in_tree(int(child)) for child in children)
+    return ""
 
 
 class Webhook(HTTPServer):
@@ -477,12 +486,31 @@ class Recipes(ServerTest):
         self.assertEqual([self.code(line) for line in (release, forget, old, rename)], [0] * 4)
         self.assertEqual((len(self.runs()), self.jobs()), (2, [("cron/sales", "ok")]))
 
+    def monitor_for(self, url: str) -> str:
+        """Sets a webhook up as the recipe says, and returns its script."""
+        ((line, path),) = re.findall("`(url = .*?)` into `(.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
+        (self.folder / "webhook").write_text(line.replace("https://…", url))
+        self.use_admin_ports()
+        return block("guide/RECIPES.md", "Failures to a webhook").replace(path, f"{self.folder}/webhook")
+
+    def test_curl_shows_the_url_of_a_webhook_to_other_users_unless_it_comes_from_a_file(self) -> None:
+        require("curl or jq", shutil.which("curl") and shutil.which("jq"))
+        server = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        server.settimeout(PATIENCE)
+        url = f"http://127.0.0.1:{server.getsockname()[1]}/secret"
+        # The monitor has something to report, because no job is known.
+        cured = self.monitor_for(url)
+        self.environment["WEBHOOK_URL"] = url
+        for script, is_shown in [(cured, False), (re.sub(r"--config \S+", '"$WEBHOOK_URL"', cured), True)]:
+            host = self.start(script)
+            with server.accept()[0]:
+                arguments = arguments_in_tree(host.pid)
+            self.assertEqual(("curl\0" in arguments, url in arguments), (True, is_shown))
+
     def test_a_webhook_gets_failures_and_outages(self) -> None:
         require("curl or jq", shutil.which("curl") and shutil.which("jq"))
-        line, check = self.follow("cron"), block("guide/RECIPES.md", "Failures to a webhook")
-        webhook = self.enterContext(Webhook())
-        self.use_admin_ports()
-        self.environment["WEBHOOK_URL"] = webhook.url
+        line, webhook = self.follow("cron"), self.enterContext(Webhook())
+        check = self.monitor_for(webhook.url)
 
         def posted(script: str = check) -> str:
             webhook.received.clear()
@@ -528,10 +556,9 @@ class Recipes(ServerTest):
 
     def test_a_webhook_gets_a_report_that_is_too_long_for_an_argument(self) -> None:
         require("curl or jq", shutil.which("curl") and shutil.which("jq"))
-        cured, webhook = block("guide/RECIPES.md", "Failures to a webhook"), self.enterContext(Webhook())
+        webhook = self.enterContext(Webhook())
+        cured = self.monitor_for(webhook.url)
         control = re.sub(r"printf .* jq -Rs .*\|", """jq -n --arg text "$problems" '{text: $text}' |""", cured)
-        self.use_admin_ports()
-        self.environment["WEBHOOK_URL"] = webhook.url
         self.fail_jobs(1000)
 
         def posted(script: str) -> str:
@@ -549,8 +576,8 @@ class Recipes(ServerTest):
         token = self.acquire(key, lease=250)
         host = self.start(script)
         await_that("curl waits", lambda: self.cluster.metric(self.cluster.leader(), "waiters") == 1)
-        arguments = "".join(Path(f"/proc/{pid}/cmdline").read_text() for pid in with_descendants(host.pid))
-        self.assertIn("--cacert", arguments)
+        arguments = arguments_in_tree(host.pid)
+        self.assertIn("--cacert\0", arguments)
         self.assertEqual((self.code(f"ticketing release {key} {token}"), host.wait(PATIENCE)), (0, 0))
         return self.auth_token() in arguments
 
