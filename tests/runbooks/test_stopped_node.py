@@ -26,7 +26,7 @@ class StoppedNode(unittest.TestCase):
         self.assertEqual(self.owners(), {"63406:63407"})
         # The volume of a pod.
         self.shell(f"chown 0 ticketing && chmod 770 ticketing && rm ticketing/lock && {RECOVER}")
-        self.assertRegex(self.shell("ticketing data inspect"), "last token +1000007")
+        self.assertRegex(self.shell("ticketing data inspect"), "last token +1000000007")
         self.assertEqual(self.owners(), {"63406:63407"})
 
     @needs_root
@@ -47,6 +47,7 @@ class StoppedNode(unittest.TestCase):
         self.assertRegex(self.shell(check), "ticketing.service, with .*ticketing.env\n127.0.0.1:5225 of a cluster")
         for file, line, error in [
             ("identities.toml", "rihgts = []", "expected one of"),
+            ("ticketing.env", "ADMINTLS=true", "rename it to ADMIN_TLS"),
             ("ticketing.env", "CLUSTER_PEER=a:1", "CLUSTER_PEER is not a setting"),
         ]:
             self.shell(f"echo '{line}' >>/etc/ticketing/node/{file}")
