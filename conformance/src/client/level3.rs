@@ -1,7 +1,7 @@
 //! The cases for clients of level 3: pings, releases by claim, and holders that keep their locks.
 //!
-//! Some of these duties need no new frame. They belong to level 3 because a released client of
-//! level 2 must keep passing the cases of its level.
+//! Some of these duties need no new frame. They belong to level 3 because the protocol does not
+//! require them of a client of level 2.
 
 use wire::Cause;
 

@@ -113,16 +113,6 @@ impl Attributes {
         frames.map(|frame| split(&frame[1..]))
     }
 
-    /// Returns the attributes of a step of a run without those that came with format version 5,
-    /// for a server that has refused them as unknown.
-    #[must_use]
-    pub fn before_format_5(&self) -> Self {
-        use super::name::{LATE, NEXT, NOW, PEEK, REASON, TICK};
-        let newer = [TICK, NEXT, LATE, NOW, PEEK, REASON];
-        let older = self.iter().filter(|(name, _)| !newer.contains(name));
-        older.fold(Self::default(), |all, (name, value)| all.with(name, value))
-    }
-
     /// Returns the `+` frames.
     pub fn frames(&self) -> &str {
         self.0.as_deref().map_or("", String::as_str)

@@ -19,8 +19,7 @@ pub enum StickForm {
     Convert(Token, Claim),
     /// Extends the name's grant only if it satisfies an acquire with this limit.
     Acquire(Limit),
-    /// Returns the token of the name's grant. Send it with a lease of 1 s, which is all that a
-    /// released server then adds.
+    /// Returns the token of the name's grant. It is sent with a lease of 1 s, which has no effect.
     LookUp,
 }
 
