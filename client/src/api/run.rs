@@ -333,7 +333,12 @@ impl Ticket {
         warning: UnrecordedWarning,
     ) -> Result<(), Error> {
         if is_ok || !retry_failed {
-            self.finish_run(if is_ok { "ok" } else { "failed" }).await?;
+            let dispatcher = self.dispatcher.clone();
+            tokio::select! {
+                biased;
+                finished = self.finish_run(if is_ok { "ok" } else { "failed" }) => finished?,
+                never = run_log::warn_without_leader(&dispatcher, warning.key()) => match never {},
+            }
             warning.disarm();
             return Ok(());
         }

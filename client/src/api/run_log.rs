@@ -33,6 +33,10 @@ impl UnrecordedWarning {
         }
     }
 
+    pub(super) fn key(&self) -> &RunKey {
+        self.key.as_ref().expect("only `disarm` takes it")
+    }
+
     pub(super) fn disarm(mut self) {
         self.key = None;
     }
@@ -99,7 +103,8 @@ pub(super) fn long_period(key: &RunKey) {
     );
 }
 
-/// Warns once if the wait for the job's key is a wait for a server. Never returns.
+/// Warns once if the wait for the job's key, or to record its run, is a wait for a server. Never
+/// returns.
 pub(super) async fn warn_without_leader(dispatcher: &Dispatcher, key: &RunKey) -> Infallible {
     let reason = dispatcher.leaderless_for(NO_LEADER_WARNING_AFTER).await;
     let last_error = dispatcher.settings.dialer.last_error().clone();

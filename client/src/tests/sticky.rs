@@ -447,6 +447,21 @@ async fn a_finish_is_given_up_after_ten_minutes_or_a_longer_wait() {
     }
 }
 
+#[cfg(feature = "tracing")]
+#[tokio::test(start_paused = true)]
+async fn a_finish_warns_once_after_30_s_without_a_leader() {
+    let log = capture_log();
+    let (server, client, mut peer) = connected_at(Level::Three).await;
+    let _call = finishing(&client, &mut peer, Once::id("stuck").remember(ms(1000))).await;
+    drop((server, peer));
+    for (wait_ms, count) in [(29_000, 0), (2000, 1), (100_000, 1)] {
+        tokio::time::sleep(ms(wait_ms)).await;
+        let lines = log("record=k@stuck");
+        assert_eq!(lines.len(), count, "{lines:#?}");
+        assert!(lines.iter().all(|line| line.contains("no leader for 30s")));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_failure_that_is_to_be_retried_is_reported_for_only_5_s() {
     let (_server, client, mut peer) = connected_at(Level::Four).await;
