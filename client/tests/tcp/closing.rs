@@ -29,7 +29,7 @@ enum Ending {
 
 async fn serve_until(stream: impl AsyncRead + AsyncWrite + Unpin, unanswered: Unanswered) {
     if unanswered == Unanswered::Hello {
-        Peer::authenticate(stream).await.request().await;
+        Peer::authenticate(stream).await.expect_hello().await;
         return;
     }
     let mut peer = Peer::handshake(stream).await;

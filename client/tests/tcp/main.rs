@@ -60,12 +60,13 @@ async fn an_address_that_refuses_does_not_matter() {
         let (_listener, address) = self::listener().await;
         address
     };
-    let addresses = [gone, address];
+    let addresses = [gone, address.clone()];
     let client = Client::builder().addresses(addresses).token("secret");
     let client = client.build().unwrap();
     let (token, _peer) = tokio::join!(try_lock(&client), async {
         let (stream, _) = listener.accept().await.unwrap();
         let mut peer = Peer::handshake(stream).await;
+        peer.say(Reply::Leader(address)).await;
         let acquire = peer.acquire().await;
         peer.grant(1, &acquire).await;
         peer

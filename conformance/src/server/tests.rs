@@ -75,6 +75,7 @@ fn grant(request: Request, token: u64) -> Reply {
             token: release.token,
             key: release.key,
         },
+        Request::Hello => Reply::Level(wire::Level::One),
         other => panic!("{other:?} in a case of level 1"),
     }
 }
