@@ -24,11 +24,11 @@ const PATIENT: &str = "--renew --lease=250 --kill-after=100";
 const PROGRAM: &str = r#"./program -c "$PARENT""#;
 
 fn start(server: &Server, flags: &str, line: &str, then: &str) -> Running {
-    let dir = TempDir::new().unwrap();
+    let dir = TempDir::new().expect("it can be made");
     // In a process of its own, or another test's fork could keep the file open for writing.
     let mut copy = Command::new("sh");
     copy.args(["-c", r#"cp "$(command -v bash)" program"#]);
-    assert!(copy.current_dir(&dir).status().unwrap().success());
+    assert!(copy.current_dir(&dir).status().expect("sh runs").success());
     let mut command = lock(&server.address, &Vec::from_iter(flags.split(' ')));
     command.args(["job", "--", "sh", "-c", line]);
     command.envs([("CHILD", CHILD), ("PARENT", PARENT), ("THEN", then)]);

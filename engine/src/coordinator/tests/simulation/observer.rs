@@ -275,6 +275,7 @@ impl Observer {
         let session = session.unwrap_or_else(|| panic!("{reply:?} to {id:?}, which is gone"));
         assert_eq!(session.node, world.here);
         session.knows_leader |= matches!(reply, Reply::Leader(_));
+        let session = &self.sessions[&id];
         if let Reply::Granted { .. } | Reply::Claimed { .. } | Reply::TimedOut { .. } = reply {
             // Clients would take this node for a single server.
             assert!(session.knows_leader, "{reply:?} before any L");
