@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use super::ctrl_c::{assert_stops, script};
 use super::{Running, client, ran};
 use crate::harness::process::{children, status_field};
 use crate::harness::{Cluster, SETTLE, Server, eventually};
@@ -59,4 +60,17 @@ fn a_signal_ends_the_wait() {
         assert_eq!(runner.code(), code);
         assert!(runner.process.log().contains(message));
     }
+}
+
+#[test]
+fn ctrl_c_during_the_wait_stops_the_script() {
+    let mut cluster = Cluster::start(1);
+    let node = &mut cluster.nodes[0];
+    let line = "\"$0\" once --id 1 --remember 1d --lease 250 job -c 'echo ready; read -r line'";
+    let mut script = script(node, line);
+    script.said("ready");
+    node.kill();
+    script.process.type_in("done\n");
+    script.said("ticketing: still waiting for a server");
+    assert!(assert_stops(script).contains("not known to be recorded"));
 }

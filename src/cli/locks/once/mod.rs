@@ -38,10 +38,11 @@ use super::lock_request::{CommonLockArgs, LockRequestArgs, WaitStyle};
 use super::names::check_name;
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::{EXIT_LEASE_OVER, EXIT_NOT_ACQUIRED};
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
+use crate::cli::signals::Received;
 use crate::schedule::NamedRun;
 
 /// The arguments of `once`.
@@ -211,7 +212,7 @@ async fn run_or_skip(
         }
         begun.decision
     });
-    let mut result = match decision {
+    let result = match decision {
         Ok(RunDecision::Work) => {
             request.warn_if_volatile(&job.client, "the record of this run");
             return work::work(args, job, ticket, record).await;
@@ -236,14 +237,11 @@ async fn run_or_skip(
         }
         Err(error) => Err(error.context(&format!("{record:?}"))),
     };
-    // A signal that came together with the reply decides the exit code, as one before it does.
-    if let Some(signal) = job.signals.pending() {
-        let _ = result.map_err(CliError::report);
-        result = Err(CliError::silent(signal.exit_code()));
-    }
+    let code = result.map_or_else(CliError::report, |()| 0);
     // If the release fails, the lease ends the grant.
     let _ = ticket.release().await;
-    result
+    // A signal that came with the reply or after it decides the exit code, as one before it does.
+    exit_with(job.signals.pending().map_or(code, Received::exit_code))
 }
 
 /// Waits for `future`. A signal ends the wait, and the call.

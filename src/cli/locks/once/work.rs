@@ -65,25 +65,13 @@ pub(super) async fn work(
     let end = job.run_command(&tickets, &variables).await;
     let end = end.inspect_err(|_| args.report_unfinished(&run, RunOutcome::Started))?;
     let ticket = tickets.into_iter().next().expect("there is one key");
-    let (key, reason) = (ticket.key().clone(), end.failure_reason());
-    let (released, state) = match outcome(end) {
-        Some(outcome) if !args.retry_failed || end.code == 0 => {
-            return finish(args, job, ticket, record, &outcome, end.code).await;
+    let (released, state) = match (outcome(end), end.failure_reason()) {
+        (Some(outcome), _) if args.retry_failed && end.code != 0 => {
+            (ticket.fail_run(&outcome).await, RunOutcome::Failed)
         }
-        None if reason.is_none() => (ticket.release().await, RunOutcome::Started),
-        outcome => {
-            let failed = async {
-                match reason {
-                    Some(reason) => ticket.fail_run_because(reason).await,
-                    None => ticket.fail_run(&outcome.unwrap_or_default()).await,
-                }
-            };
-            let failed = await_leader(args, job, &key, failed).await;
-            (
-                failed.unwrap_or(Err(Error::Indeterminate)),
-                RunOutcome::Failed,
-            )
-        }
+        (Some(outcome), _) => return finish(args, job, ticket, record, &outcome, end.code).await,
+        (None, Some(reason)) => (ticket.fail_run_because(reason).await, RunOutcome::Failed),
+        (None, None) => (ticket.release().await, RunOutcome::Started),
     };
     let result = job.exit(end, &released);
     args.report_unfinished(&run, state);
@@ -130,16 +118,16 @@ async fn finish(
         () = job.client.close() => {}
         _ = job.signals.next() => {}
     }
-    exit_with(failure.code())
+    Err(job.signals.note_ctrl_c(CliError::silent(failure.code())))
 }
 
 /// Waits for the reply to a finish, until [`FINISH_GRACE`] after a signal that asks to stop.
-async fn await_leader<T>(
+async fn await_leader(
     args: &OnceArgs,
     job: &mut LockedJob<'_>,
     key: &Key,
-    finish: impl Future<Output = T>,
-) -> Result<T, Received> {
+    finish: impl Future<Output = Result<(), Error>>,
+) -> Result<Result<(), Error>, Received> {
     let signalled = async {
         loop {
             let signal = job.signals.next().await;
