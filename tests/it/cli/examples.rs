@@ -398,7 +398,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "deploy/README.md",
-        "ticketing lock --lease 120",
+        "ticketing lock demo",
         Trial::Elsewhere("deploy::compose kills a leader under held locks"),
     ),
     (

@@ -59,7 +59,7 @@ fn a_tick_is_run_shown_and_forgotten_by_the_same_flags() {
         let words = format!("--tz Asia/Tokyo {words}");
         result_of(scheduled(&server.address, &schedule, &words))
     };
-    let run = || call("--label me job printenv TICKETING_RUN");
+    let run = || call("--label me job -- printenv TICKETING_RUN");
     let first = run();
     assert!(
         first.1.ends_with(&format!("-{month:02}-01T03:30Z\n")),
@@ -164,7 +164,7 @@ fn hosts_that_call_early_on_time_and_late_run_each_tick_once() {
     .into_iter()
     .enumerate()
     {
-        let words = format!("--tz {zone} job-{job} printenv TICKETING_RUN");
+        let words = format!("--tz {zone} job-{job} -- printenv TICKETING_RUN");
         let mut delays_s = [-1, 0, 40 * 60];
         for tick in ticks.split(' ').map(|tick| format!("2027-{tick}Z")) {
             let due = tick.parse::<Timestamp>().unwrap().as_second();

@@ -45,8 +45,9 @@ fn a_run_is_recorded_although_children_were_ignored_and_the_kernel_does_not_show
     let (code, output, error) = result_of(detached_shell(&line));
     assert!(error.contains("(INJECTED)"), "{error}");
     assert_eq!((code, output.as_str()), (4, "ran\n"), "{error}");
-    let (code, output, _) = result_of(detached_shell(&line));
-    assert_eq!((code, output.as_str()), (0, ""));
+    let (code, output, error) = result_of(detached_shell(&line));
+    assert_eq!((code, output.as_str()), (1, ""));
+    assert!(error.contains("exit 4\". To run it again"), "{error}");
 }
 
 #[test]
