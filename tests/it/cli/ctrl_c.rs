@@ -2,6 +2,7 @@
 
 use rustix::process::Signal;
 
+use super::unread_signals::NO_SIGNALS;
 use super::{Running, ran, send};
 use crate::harness::http::get;
 use crate::harness::process::{on_terminal, status_field};
@@ -96,7 +97,12 @@ fn a_later_int_from_a_program_still_gives_an_exit() {
     let lock = status_field(script.pid("supervisor "), "PPid:");
     script.process.type_in(CTRL_C);
     script.said("handled");
-    send(lock.parse().unwrap(), Signal::INT);
+    // The kernel would merge the second INT with one that is still pending.
+    let lock = lock.parse().unwrap();
+    eventually("it has taken the first", SETTLE, || {
+        (status_field(lock, "ShdPnd:") == NO_SIGNALS).then_some(())
+    });
+    send(lock, Signal::INT);
     assert_eq!(script.said("next "), "130");
 }
 

@@ -373,7 +373,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "deploy/README.md",
-        ". ticketing-cluster",
+        ". ticketing-cluster/clients",
         Trial::Elsewhere("security::init"),
     ),
     (
@@ -393,7 +393,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "deploy/README.md",
-        "docker compose --file deploy/compose.tls.yaml ps",
+        ". ticketing-cluster/operator",
         Trial::Elsewhere("deploy::compose"),
     ),
     (

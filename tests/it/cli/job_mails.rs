@@ -87,6 +87,23 @@ fn a_check_of_one_job_is_not_passed_by_another_with_its_prefix() {
 }
 
 #[test]
+fn a_check_without_a_token_asks_for_one_that_can_only_read() {
+    let server = Server::single_with_open_admin(&["--admin-token", "a-token-for-this-test-only"]);
+    let mut command = binary();
+    command.args([
+        "jobs",
+        "--check",
+        "--timeout-ms=60s",
+        "--admin",
+        &server.admin,
+    ]);
+    let (code, _, error) = result_of(command);
+    assert_ne!(code, 0, "{error}");
+    let advice = ["the right `read`", "TICKETING_ADMIN_TOKEN_FILE"];
+    assert!(advice.iter().all(|it| error.contains(it)), "{error}");
+}
+
+#[test]
 fn a_record_is_not_counted_as_a_held_lock() {
     let server = Server::single(&[]);
     assert_eq!(

@@ -14,7 +14,7 @@ const GRACEFUL: &str = "trap \"exit 0\" INT TERM; echo supervisor $PPID; echo co
                         while :; do sleep 0.05; done";
 
 /// An empty set of signals in the status of a process.
-const NO_SIGNALS: &str = "0000000000000000";
+pub(super) const NO_SIGNALS: &str = "0000000000000000";
 
 /// Returns the ids of all threads of a process but the first.
 fn other_threads(pid: u32) -> Vec<String> {
