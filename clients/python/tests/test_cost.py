@@ -11,7 +11,6 @@ import ticketing
 import ticketing.blocking
 from ticketing import _eager
 from ticketing._connection import timers
-from ticketing.testing import MemoryClient
 
 from .server import CERTIFICATE, Server, until
 from .test_runtime import finish, start
@@ -57,16 +56,16 @@ class Cost(unittest.IsolatedAsyncioTestCase):
                 self.assertLessEqual(turns, 4)
                 self.assertEqual(others, [0, 0])
 
-    async def test_a_short_block_sets_no_timer_for_its_renewal(self):
-        async def count(**options):
-            with counting(asyncio.get_running_loop()) as counts:
+    async def test_a_short_block_sets_no_timer_and_leaves_nothing_for_the_standby_thread(self):
+        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+            await client.wait_ready(60)
+            loop = asyncio.get_running_loop()
+            # With a stopped clock, every block is short on any machine.
+            with mock.patch.object(loop, "time", return_value=loop.time()), counting(loop) as counts:
                 for _ in range(LOCKS):
-                    async with client.lock("a", **options):
+                    async with client.lock("a", wait=60):
                         pass
-            return counts
-
-        async with MemoryClient() as client:
-            self.assertEqual(await count(), await count(renew=False))
+            self.assertEqual((counts[1:], client._binding.standby._new), ([0, 0], {}))
 
     async def test_a_read_allocates_no_large_buffer(self):
         # In a process of its own, because the server's reads do allocate one.

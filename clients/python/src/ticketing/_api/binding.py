@@ -11,7 +11,7 @@ from typing import Protocol
 from .. import _forks
 from .._backend import Backend
 from .._call.nesting import Nesting
-from .._connection.timers import Timers
+from .._connection.timers import Timer, Timers
 from .._errors import Closed
 from .._lease.standby import Standby
 from .._runner import INHERITED
@@ -32,15 +32,13 @@ class JobCall(Protocol):
 class Binding:
     """What a client shares with its tickets."""
 
-    #: The timeouts of the tickets, in the event loop of :meth:`backend`.
-    timers: Timers
-
     def __init__(self, create_backend: Callable[[], Backend]) -> None:
         self._create_backend = create_backend
         self._bound: tuple[asyncio.AbstractEventLoop, Backend] | None = None
         #: None if the event loop is the client's own, which the application cannot block.
         self.standby: Standby | None = Standby(create_backend)
         self.nesting = Nesting()
+        self._timers: Timers | None = None
         #: The record keys of the last runs that got a warning from the server.
         self.warned_runs: deque[str] = deque(maxlen=WARNED_RUNS_MAX)
         #: The calls of ``once`` in progress. Their callers' threads add and remove them.
@@ -63,7 +61,6 @@ class Binding:
             if not bound_loop.is_closed():
                 raise RuntimeError("the client belongs to another event loop: create one client for each loop")
             backend.abandon()
-        self.timers = Timers()
         self._bound = loop, self._create_backend()
         return self._bound[1]
 
@@ -71,6 +68,13 @@ class Binding:
         """Returns the event loop in which the client was last used. Any thread may call this after the first use."""
         assert self._bound is not None
         return self._bound[0]
+
+    def call_later(self, delay: float, callback: Callable[[], object]) -> Timer:
+        """Sets a timeout of a ticket in the running event loop. It costs little if the ticket is released soon."""
+        loop, timers = asyncio.get_running_loop(), self._timers
+        if timers is None or timers.loop is not loop:
+            timers = self._timers = Timers()
+        return timers.call_at(loop.time() + delay, callback)
 
     async def drain(self) -> None:
         if self._bound is not None:

@@ -163,8 +163,7 @@ class Hold:
 
     def _call_after(self, seconds_left: Callable[[], float], callback: Callable[[], object]) -> Callable[[], None]:
         """Has the event loop call ``callback`` once no seconds are left. Returns a function that cancels this."""
-        loop = asyncio.get_running_loop()
-        timer: asyncio.TimerHandle
+        timer: Timer
 
         def check() -> None:
             nonlocal timer
@@ -172,7 +171,7 @@ class Hold:
                 timer.cancel()
                 left = seconds_left()
                 if left > 0:
-                    timer = loop.call_later(min(left, LEASE_CHECK_INTERVAL), check)
+                    timer = self._binding.call_later(min(left, LEASE_CHECK_INTERVAL), check)
                 else:
                     cancel()
                     callback()
@@ -182,10 +181,10 @@ class Hold:
             for grant in self._grants:
                 grant.listeners.discard(listener)
 
-        listener = functools.partial(loop.call_soon_threadsafe, check)
+        listener = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, check)
         for grant in self._grants:
             grant.listeners.add(listener)
-        timer = loop.call_later(min(seconds_left(), LEASE_CHECK_INTERVAL), check)
+        timer = self._binding.call_later(min(seconds_left(), LEASE_CHECK_INTERVAL), check)
         return cancel
 
     async def _wait_while(self, seconds_left: Callable[[], float]) -> None:
@@ -220,13 +219,12 @@ class Hold:
             if self._binding.standby is not None:
                 self._binding.standby.add(grant, self._wants_renewal)
         if request.plain_budget is None:
-            self._schedule_renewals(WATCH_AFTER)
+            self._schedule_renewals(watch_after=WATCH_AFTER)
         else:
             # Most blocks end within this delay, and then need no timer of the loop. The default lease is far longer.
-            due = self._binding.loop().time() + WATCH_AFTER
-            self._renewal_delay = self._binding.timers.call_at(due, self._schedule_renewals, 0)
+            self._renewal_delay = self._binding.call_later(WATCH_AFTER, self._schedule_renewals)
 
-    def _schedule_renewals(self, watch_after: float) -> None:
+    def _schedule_renewals(self, watch_after: float = 0) -> None:
         if not self._wants_renewal():
             return
         backend = self._binding.backend()
@@ -236,7 +234,12 @@ class Hold:
                 self._renewals[-1].watch(watch_after)
 
     def _stop_renewing(self) -> None:
+        if not self._is_renewing:
+            return
         self._is_renewing = False
+        if self._binding.standby is not None:
+            for grant in self._grants:
+                self._binding.standby.discard(grant)
         if self._renewal_delay is not None:
             self._renewal_delay.cancel()
         while self._renewals:

@@ -35,23 +35,23 @@ class Timers:
     """The timeouts of one owner in the running event loop."""
 
     def __init__(self) -> None:
-        self._loop = asyncio.get_running_loop()
+        self.loop = asyncio.get_running_loop()
         self._collected: _Collected = {}
         self._passed_on_at: float | None = None
 
     def call_at(self, when: float, callback: Callable[..., object], *args: object) -> Timer:
         if self._passed_on_at is None:
-            self._passed_on_at = self._loop.time() + COLLECT_FOR
-            self._loop.call_at(self._passed_on_at, self._pass_on)
+            self._passed_on_at = self.loop.time() + COLLECT_FOR
+            self.loop.call_at(self._passed_on_at, self._pass_on)
         timer = Timer(self._collected)
         if when > self._passed_on_at:
             self._collected[timer] = when, callback, args
         else:
-            timer.handle = self._loop.call_at(when, callback, *args)
+            timer.handle = self.loop.call_at(when, callback, *args)
         return timer
 
     def _pass_on(self) -> None:
         self._passed_on_at = None
         while self._collected:
             timer, (when, callback, args) = self._collected.popitem()
-            timer.handle = self._loop.call_at(when, callback, *args)
+            timer.handle = self.loop.call_at(when, callback, *args)

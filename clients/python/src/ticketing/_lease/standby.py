@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections import deque
+import math
 from collections.abc import Callable
 
 from .._backend import Backend
@@ -19,8 +19,8 @@ from .grant import Grant
 from .renewal import Renewal
 from .watchdog import Watchdog
 
-#: Seconds for which new grants are collected before the thread takes them. Most are released by then.
-COLLECT_FOR = 0.05
+#: The share of its lease for which a new grant waits before the thread takes it. Most are released by then.
+COLLECT_FOR = 1 / 20
 
 #: The share of a lease's usable time after which the thread renews. The application's loop is due at a third.
 DUE_AFTER = 1 / 2
@@ -35,18 +35,24 @@ class Standby:
     def __init__(self, create_backend: Callable[[], Backend]) -> None:
         self._create_backend = create_backend
         self._backend: Backend | None = None
-        self._new: deque[tuple[Grant, Callable[[], bool]]] = deque()
-        self._is_collecting = False
+        self._new: dict[Grant, Callable[[], bool]] = {}
+        #: Seconds within which the thread takes the new grants.
+        self._taken_within = math.inf
         self._is_used = False
         self._closing: asyncio.Task[None] | None = None
 
     def add(self, grant: Grant, is_wanted: Callable[[], bool]) -> None:
-        self._new.append((grant, is_wanted))
-        if not self._is_collecting:
-            self._is_collecting = self._is_used = True
+        self._new[grant] = is_wanted
+        delay = grant.lease_s * COLLECT_FOR
+        if delay < self._taken_within:
+            self._taken_within, self._is_used = delay, True
             # Some versions of Python start no thread once the main thread has returned.
             with contextlib.suppress(RuntimeError, Closed):
-                _RUNNER.submit(lambda: asyncio.get_running_loop().call_later(COLLECT_FOR, self._take_new))
+                _RUNNER.submit(lambda: asyncio.get_running_loop().call_later(delay, self._take_new))
+
+    def discard(self, grant: Grant) -> None:
+        """Spares the thread a grant that is no longer wanted."""
+        self._new.pop(grant, None)
 
     def start(self, watchdog: Watchdog) -> None:
         """Runs a watchdog in the thread. If that cannot start, it renews nothing either."""
@@ -65,9 +71,12 @@ class Standby:
 
     def _take_new(self) -> None:
         # First, so that a grant that is added meanwhile is either taken below or starts another round.
-        self._is_collecting = False
-        while self._new:
-            grant, is_wanted = self._new.popleft()
+        self._taken_within = math.inf
+        while True:
+            try:
+                grant, is_wanted = self._new.popitem()
+            except KeyError:
+                return
             if is_wanted():
                 Renewal(self._connect, grant, is_wanted, DUE_AFTER)
 
