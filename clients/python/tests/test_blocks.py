@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import functools
 import gc
+import logging
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -85,10 +86,12 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
     async def test_a_renewed_ticket_needs_no_reference(self) -> None:
         async with Server(level=2) as server, ticketing.Client([server.address]) as client:
             await client.wait_ready(60)
-            self.assertTrue(await client.try_acquire("a", lease=3, renew=True))
-            await client.elect("b", "me", lease=3)
-            gc.collect()
-            await until(lambda: {key for key, _ in server.claimed["r"]} == {"a", "b"})
+            with clock_at(0.0) as now:
+                self.assertTrue(await client.try_acquire("a", lease=3, renew=True))
+                await client.elect("b", "me", lease=3)
+                gc.collect()
+                now.return_value = 0.7
+                await until(lambda: {key for key, _ in server.claimed["r"]} == {"a", "b"})
 
 
 class Releases(unittest.IsolatedAsyncioTestCase):
@@ -96,7 +99,7 @@ class Releases(unittest.IsolatedAsyncioTestCase):
         self.client = MemoryClient()
         self.addAsyncCleanup(self.client.close)
         self.warning = mock.Mock()
-        patch = mock.patch("logging.Logger.warning", self.warning)
+        patch = mock.patch.object(logging.getLogger("ticketing"), "warning", self.warning)
         patch.start()
         self.addCleanup(patch.stop)
 

@@ -15,6 +15,7 @@ from ticketing.testing import BlockingMemoryClient, MemoryClient
 from .server import Server, until
 from .test_attributes import DONE, ENDED, ScriptedServer
 from .test_once import fail, succeed
+from .test_renewal import clock_at
 from .test_runtime import PATIENCE, in_thread
 
 RUN = {"id": "1", "remember": 3600, "label": "me"}
@@ -75,6 +76,18 @@ class Outages(unittest.IsolatedAsyncioTestCase):
 
 
 class Closing(unittest.IsolatedAsyncioTestCase):
+    def setUp(self) -> None:
+        clock = clock_at(0.0)
+        self.now = clock.__enter__()
+        self.addCleanup(clock.__exit__, None, None, None)
+
+    async def next_renewals(self, server: Server) -> set[str]:
+        """Makes a renewal of each lease of 3 s due. Returns the keys that are renewed first."""
+        server.claimed["r"].clear()
+        self.now.return_value += 0.7
+        await until(lambda: server.claimed["r"])
+        return {key for key, _ in server.claimed["r"]}
+
     async def test_a_job_keeps_its_lock_and_its_record_and_other_calls_end(self) -> None:
         async with ScriptedServer(level=4) as server:
             server.replies, client, done = [DONE, DONE], ticketing.Client([server.address]), asyncio.Event()
@@ -89,9 +102,7 @@ class Closing(unittest.IsolatedAsyncioTestCase):
             for call in (waiter, client.acquire("late")):
                 with self.assertRaises((ticketing.Closed, ticketing.Indeterminate)):
                     await call
-            server.claimed["r"].clear()
-            await until(lambda: job.done() or len(server.claimed["r"]) >= 2)
-            self.assertEqual({key for key, _ in server.claimed["r"]}, {"job"})
+            self.assertEqual([await self.next_renewals(server) for _ in range(2)], [{"job"}, {"job"}])
             done.set()
             self.assertTrue(await job)
             await until(lambda: server.connections == 0)
@@ -105,8 +116,7 @@ class Closing(unittest.IsolatedAsyncioTestCase):
             await until(lambda: working.called)
             self.assertIsNone(await in_thread(client.close))
             self.assertIsInstance(await in_thread(lambda: client.acquire("late")), ticketing.Closed)
-            server.claimed["r"].clear()
-            await until(lambda: server.claimed["r"])
+            self.assertEqual(await self.next_renewals(server), {"job"})
             done.set()
             self.assertIs(await job, True)
             await until(lambda: server.connections == 0 and threads.issuperset(threading.enumerate()))
