@@ -201,7 +201,8 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
-        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin --max-hold 30m --wait 1h cron/report",
+        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin --max-hold 30m --wait 1h \
+         cron/report",
         Trial::Elsewhere("tests/documents"),
     ),
     (
@@ -261,7 +262,8 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
-        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin --max-hold 30m --wait 1h cron/import",
+        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin --max-hold 30m --wait 1h \
+         cron/import",
         Trial::Elsewhere("tests/documents"),
     ),
     (

@@ -182,7 +182,8 @@ fn a_command_does_not_start_after_a_term_while_its_supervisor_starts() {
     let server = Server::single(&[]);
     let strace = "strace -D -f -P /proc/self/exe -e trace=execve -e inject=execve:signal=STOP";
     let mut once = Running::start(detached_shell(&format!(
-        "exec {strace} \"$0\" once --addrs {} --id 1 --remember 1d --lease 250 job -c 'echo started'",
+        "exec {strace} \"$0\" once --addrs {} --id 1 --remember 1d --lease 250 job \
+         -c 'echo started'",
         server.address
     )));
     eventually("the supervisor is stopped", PATIENCE, || {

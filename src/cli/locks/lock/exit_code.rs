@@ -65,7 +65,7 @@ impl StopCause {
     fn as_str(self) -> &'static str {
         match self {
             Self::NoRenewal => {
-                "leave out --lease, or add --renew, to hold the lock for as long as the command runs"
+                "leave out --lease, or add --renew, to hold the lock while the command runs"
             }
             Self::NotRenewable => "this server cannot renew, because it offers only level 1",
             Self::NotRenewed => {

@@ -13,7 +13,8 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::{OnceArgs, notices};
+use super::args::OnceArgs;
+use super::notices;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::{EXIT_FAILURE, EXIT_LOCK_LOST, EXIT_SIGNAL, signal_code};

@@ -70,7 +70,7 @@ pub(super) trait Host {
     fn has_variable(&self, name: &str) -> bool;
 }
 
-/// What a line has.
+/// The result of scanning a line.
 #[derive(Debug, Default)]
 pub(super) struct Findings<'a> {
     /// True if it has a pipe, and has not set or unset `pipefail` before.
