@@ -227,6 +227,16 @@ class Causes(unittest.IsolatedAsyncioTestCase):
                 with self.assertRaisesRegex(ticketing.ProtocolError, "TLS with .* failed: .*certificate"):
                     await client.acquire("a", wait=60)
 
+    async def test_closing_frees_a_tls_socket_without_the_servers_answer(self):
+        async with Server(tls=True) as server:
+            async with ticketing.Client([server.address], tls=ssl.create_default_context(cafile=CERTIFICATE)) as client:
+                await client.acquire("a", wait=60)
+                connection = client._binding.backend()._connections._connectors[0].sockets[-1]
+                # After `pause_reading`, the server's TLS layer would still answer.
+                asyncio.get_running_loop()._remove_reader(server.writers[-1].get_extra_info("socket").fileno())
+            server.writers[-1].transport.abort()
+            self.assertEqual(connection.fileno(), -1)
+
     async def test_a_connection_that_ends_in_the_tls_handshake_is_retried(self):
         async def close(reader, writer):
             await reader.read(4096)

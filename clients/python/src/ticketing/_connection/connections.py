@@ -131,10 +131,15 @@ class Connections:
         connectors = [connector.task for connector in self._connectors.values()]
         for task in connectors:
             task.cancel()
-        for session in list(self._sessions):
+        sessions = list(self._sessions)
+        for session in sessions:
             session.end(EndReason.CLOSED)
         self.notify()
         await asyncio.gather(*connectors, return_exceptions=True)
+        # TLS waits for the server to confirm the close, which may take longer than the event loop runs.
+        for session in sessions:
+            session.abort()
+        await asyncio.sleep(0)
 
     def abandon(self) -> None:
         for session in self._sessions:

@@ -21,6 +21,7 @@ A lease counts from before its request was sent, plus the time that the grant re
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import enum
 import itertools
 import math
@@ -580,6 +581,13 @@ class Session(asyncio.BufferedProtocol):
 
     def end_as_silent(self) -> None:
         self.end(EndReason.LOST, "no answer in time")
+
+    def abort(self) -> None:
+        """Frees the socket of a session that has ended, in the next turn of the event loop."""
+        if self._transport is not None:
+            # Early releases of Python 3.11 and 3.12 raise this if the server has closed the TLS connection first.
+            with contextlib.suppress(AttributeError):
+                self._transport.abort()
 
     def end(self, reason: EndReason, detail: str = "") -> None:
         """Closes the connection, and ends all requests on it."""
