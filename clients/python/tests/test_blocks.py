@@ -93,6 +93,15 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
                 now.return_value = 0.7
                 await until(lambda: {key for key, _ in server.claimed["r"]} == {"a", "b"})
 
+    async def test_a_closed_client_does_not_log_the_end_of_a_renewed_lock(self) -> None:
+        with clock_at(0.0) as now, mock.patch.object(logging.getLogger("ticketing"), "warning") as warning:
+            async with MemoryClient() as client:
+                await client.acquire("a", lease=1, renew=True)
+            now.return_value = 2.0
+            # The timer of its renewal is due before this one.
+            await asyncio.sleep(1)
+        warning.assert_not_called()
+
 
 class Releases(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self) -> None:

@@ -91,9 +91,15 @@ class Closing(unittest.IsolatedAsyncioTestCase):
     async def test_a_job_keeps_its_lock_and_its_record_and_other_calls_end(self) -> None:
         async with ScriptedServer(level=4) as server:
             server.replies, client, done = [DONE, DONE], ticketing.Client([server.address]), asyncio.Event()
-            working = mock.AsyncMock(side_effect=done.wait)
-            job = asyncio.ensure_future(client.once("job", lease=3, **RUN)(working)())
-            await until(lambda: working.called)
+            working = asyncio.Event()
+
+            @client.once("job", lease=3, **RUN)
+            async def work() -> bool:
+                working.set()
+                return await done.wait()
+
+            job = asyncio.ensure_future(work())
+            await until(working.is_set)
             await client.acquire("other", wait=60, lease=3, renew=True)
             server.granting.clear()
             waiter = asyncio.ensure_future(client.once("waiter", **RUN)(fail)())

@@ -210,7 +210,7 @@ class Hold:
         """Any thread may call this."""
         if not self._is_renewing or os.getpid() != self._process:
             return False
-        return not self._lapse() and (self._outlasts_closing or not self._binding.is_closing)
+        return (self._outlasts_closing or not self._binding.is_closing) and not self._lapse()
 
     def _start_renewing(self, request: Request) -> None:
         self._is_renewing = True

@@ -161,9 +161,11 @@ class OnceCall:
         recording = ticket._release_once(lambda: asyncio.ensure_future(self._record(ticket, step)))
         step.start()
         try:
-            await asyncio.shield(recording)
+            # From Python 3.14 on, `shield` would log the error that follows a cancellation.
+            await asyncio.wait([recording])
         finally:
             step.cancel()
+        recording.result()
 
     async def _record(self, ticket: Ticket, step: asyncio.Future[Any]) -> ReleaseOutcome:
         text = "the run %r has ended, and is still waiting for a leader to record it"

@@ -71,8 +71,7 @@ class Renewal:
 
     def _check(self) -> None:
         # The other of the two threads may have renewed meanwhile.
-        due_in = self._due_in()
-        if due_in > 0 and self._is_wanted():
+        if self._is_wanted() and (due_in := self._due_in()) > 0:
             self._timer = self._loop.call_later(due_in, self._check)
         else:
             self._start_renewal()
