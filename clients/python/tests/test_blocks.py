@@ -186,6 +186,25 @@ class Releases(unittest.IsolatedAsyncioTestCase):
         self.warning.assert_not_called()
 
 
+class Futures(unittest.IsolatedAsyncioTestCase):
+    async def test_a_returned_task_runs_under_the_lock(self) -> None:
+        async with MemoryClient() as client:
+
+            @client.locked("a")
+            async def start() -> asyncio.Future:
+                return asyncio.ensure_future(client.holders("a"))
+
+            self.assertEqual(await (await start()), [(1, "")])
+            self.assertEqual(await client.holders("a"), [])
+
+    async def test_a_blocking_function_waits_for_its_future_and_cannot_wait_for_one_of_asyncio(self) -> None:
+        with BlockingMemoryClient() as client, ThreadPoolExecutor() as pool:
+            for decorate in (client.locked("a"), client.lock("a")):
+                self.assertTrue(decorate(lambda: pool.submit(client.holders, "a"))().result(0))
+                self.assertRaises(ZeroDivisionError, decorate(lambda: pool.submit(lambda: 1 / 0)))
+                self.assertRaisesRegex(TypeError, "asyncio client", decorate(asyncio.get_running_loop().create_future))
+
+
 class Tries(unittest.IsolatedAsyncioTestCase):
     async def test_a_try_that_discards_its_ticket_is_refused_even_if_the_lock_is_free(self) -> None:
         async with MemoryClient() as client:

@@ -155,7 +155,7 @@ class Client:
         **options: Unpack[Options],
     ) -> Callable[[Function], Function]:
         """Returns a decorator that runs a function under :meth:`lock`. ``key`` may be a function of the same
-        arguments. :func:`current_ticket` returns the ticket."""
+        arguments. :func:`current_ticket` returns the ticket. A returned future is waited for under the lock."""
 
         def decorate(function: Function) -> Function:
             _check_decorated(function)
@@ -166,7 +166,7 @@ class Client:
                 with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
-                        return check_result(function(*args, **kwargs))
+                        return check_result(completed(function(*args, **kwargs)))
                     finally:
                         _CURRENT_TICKET.reset(outer)
 
@@ -366,7 +366,7 @@ class _Block(contextlib._GeneratorContextManager[BlockingHold]):
     def __call__(self, function: Function) -> Function:
         @functools.wraps(function)
         def run_checked(*args: Any, **kwargs: Any) -> Any:
-            return check_result(function(*args, **kwargs))
+            return check_result(completed(function(*args, **kwargs)))
 
         return cast(Function, super().__call__(run_checked))
 

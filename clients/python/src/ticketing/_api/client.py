@@ -191,7 +191,7 @@ class Client:
         **options: Unpack[Options],
     ) -> Callable[[AsyncFunction], AsyncFunction]:
         """Returns a decorator that runs a coroutine function under :meth:`lock`. ``key`` may be a function of the
-        same arguments. :func:`current_ticket` returns the ticket."""
+        same arguments. :func:`current_ticket` returns the ticket. A returned future is waited for under the lock."""
 
         def decorate(function: AsyncFunction) -> AsyncFunction:
             _check_decorated(function)
@@ -202,7 +202,7 @@ class Client:
                 async with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
-                        return check_result(await function(*args, **kwargs))
+                        return check_result(await awaited(await function(*args, **kwargs)))
                     finally:
                         _CURRENT_TICKET.reset(outer)
 
@@ -216,8 +216,8 @@ class Client:
         """Returns a decorator for a job that one caller runs for each tick of ``schedule``, in each period ``per``, or
         for each ``id``. The others wait, and take over if the runner dies or is cancelled. Otherwise they return None,
         or raise :class:`RunFailed` if the run did not succeed. :class:`OnceOptions` lists the arguments. The function
-        runs as under :meth:`locked`, see :attr:`Ticket.run`. If it returns a future, the run lasts until that is done.
-        If it has parameters other than ``self``, the key, ``id`` or ``at`` must be a function of them.
+        runs as under :meth:`locked`, see :attr:`Ticket.run`. If it has parameters other than ``self``, the key, ``id``
+        or ``at`` must be a function of them.
 
         A run that raises an ``Exception`` is recorded too, unless ``retry_failed`` is set. In an outage, the record is
         tried for ten minutes, or for the wait if that is longer. :class:`NotRecorded` means that the work was done and

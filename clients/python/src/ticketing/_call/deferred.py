@@ -1,8 +1,8 @@
 """Finds work that a decorated function has put off until after its lock is released.
 
 Calling a coroutine function or a generator function runs none of its body. Another decorator can hide what kind of
-function it is, and may or may not run the body, so only the result shows it. A job that returns a future has only
-started its work, so its run lasts until that future is done.
+function it is, and may or may not run the body, so only the result shows it. A function that returns a future has
+only started its work, so it keeps its lock until that future is done.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ def check_result(value: Value, *, is_job: bool = False) -> Value:
         value.close()
         advice = "use the asyncio client, and have every decorator in between await it"
         raise TypeError(f"the coroutine {value.__name__}() was not awaited under the lock: {advice}")
-    if is_job and asyncio.isfuture(value) and not value.done():
-        raise TypeError("the job returned a future of asyncio, for which only the asyncio client can wait")
+    if asyncio.isfuture(value) and not value.done():
+        raise TypeError("the function returned a future of asyncio, for which only the asyncio client can wait")
     name = _pending_generator(value)
     if name is not None and (is_job or name != "<genexpr>"):
         raise TypeError(f"the generator {name} would run after the lock is released: return a list")
