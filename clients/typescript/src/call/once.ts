@@ -49,8 +49,8 @@ export type RunOutcome = typeof OUTCOMES[number];
 
 /** The value of the work, or the label of the record that says who ran it and how it ended. */
 export type OnceOutcome<T> =
-  | { readonly ran: true; readonly value: T; readonly outcome?: RunOutcome }
-  | { readonly ran: false; readonly label: string; readonly outcome?: RunOutcome };
+  | { readonly ran: true; readonly value: T; readonly outcome: RunOutcome }
+  | { readonly ran: false; readonly label: string; readonly outcome: RunOutcome };
 
 /** `pause` sleeps, unless the signal is aborted or the client is closed. */
 export async function once<T>(
