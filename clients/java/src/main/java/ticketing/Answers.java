@@ -29,7 +29,7 @@ final class Answers {
         return release;
     }
 
-    static boolean isExiting() {
+    private static boolean isExiting() {
         try {
             Runtime.getRuntime().removeShutdownHook(NO_HOOK);
             return false;
@@ -43,10 +43,9 @@ final class Answers {
         try {
             return answer.get();
         } catch (ExecutionException failure) {
-            if (failure.getCause() instanceof IllegalArgumentException invalid) throw invalid;
-            if (failure.getCause() instanceof TicketingException exception) {
-                exception.fillInStackTrace();
-                throw exception;
+            Throwable cause = failure.getCause();
+            if (cause instanceof TicketingException || cause instanceof IllegalArgumentException) {
+                throw (RuntimeException) cause.fillInStackTrace();
             }
             throw new IllegalStateException(failure);
         }

@@ -2,16 +2,19 @@ package ticketing;
 
 import java.nio.channels.AsynchronousCloseException;
 import java.nio.channels.spi.AbstractInterruptibleChannel;
+import java.util.concurrent.locks.LockSupport;
 
 /**
  * Detects an interrupt during some work, even if the work clears the thread's flag.
  *
  * <p>The work must stay in its caller's thread, whose transactions and locks it may use. The JDK reports that thread's
  * interrupts only to the channel or selector on which it last began an operation, so this has a channel. It misses interrupts
- * after the work has used a blocking channel or a selector of its own. Newer JDKs than 17 wake the thread before they tell the
- * channel, so there it also misses an interrupt if the work returns first.
+ * after the work has used a blocking channel or a selector of its own.
  */
 final class InterruptWatch {
+    /** The maximum ns for which it listens after the work. That covers a few time slices on a busy machine. */
+    private static final long LINGER_MAX = 50_000_000L;
+
     /** That of the innermost work in each thread. */
     private static final ThreadLocal<InterruptWatch> CURRENT = new ThreadLocal<>();
 
@@ -50,14 +53,27 @@ final class InterruptWatch {
             InterruptWatch outer = CURRENT.get();
             CURRENT.set(this);
             channel.listen();
+            long started = System.nanoTime();
             try {
                 return work.run(ticket);
             } finally {
+                linger(System.nanoTime() - started);
                 channel.stopListening();
                 CURRENT.set(outer);
                 if (outer != null) outer.channel.listen();
             }
         };
+    }
+
+    /**
+     * Handles: work that returns as soon as it is woken. Newer JDKs than 17 wake the thread before they tell the channel, so
+     * the interrupting thread needs time for that. It gets a hundredth of the work's time, so short work is no slower.
+     */
+    private void linger(long worked) {
+        long until = System.nanoTime() + Math.min(worked / 100, LINGER_MAX);
+        while (!sawInterrupt() && !Thread.currentThread().isInterrupted() && until - System.nanoTime() > 0) {
+            LockSupport.parkNanos(until - System.nanoTime());
+        }
     }
 
     boolean sawInterrupt() {

@@ -93,6 +93,16 @@ public class OnceTest {
         }
     }
 
+    /** No test can hold up the interrupting thread inside the JDK, so this checks that it is given time. */
+    public void testInterruptsAreWatchedForAMomentAfterTheWork() throws Exception {
+        Locker.Work<Long, InterruptedException> work = ticket -> {
+            Thread.sleep(1000);
+            return System.nanoTime();
+        };
+        long ended = new InterruptWatch().around(work).run(null);
+        Check.that(System.nanoTime() - ended >= 9_000_000, "it listens for a hundredth of the work's time");
+    }
+
     public void testAnInterruptIsSeenAfterANestedRun() throws Exception {
         Thread caller = Thread.currentThread();
         try (Client client = new MemoryClient()) {
