@@ -88,7 +88,8 @@ func hold(c *Client, g grant) *holding {
 		defer t.mu.Unlock()
 		t.end(ErrLeaseOver)
 	})
-	t.check = newAlarm(g.endsIn()-g.margin, func() {
+	now := readClocks()
+	t.check = newAlarm(now, g.lease-g.margin-now.since(g.since), func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.scheduleCheck()
@@ -99,7 +100,7 @@ func hold(c *Client, g grant) *holding {
 // scheduleCheck sets the ticket's one alarm, for its watch, its next renewal or its loss. The caller has mu.
 func (t *holding) scheduleCheck() {
 	if t.remaining() > 0 {
-		t.check.set(shorter(shorter(t.lostIn(t.deadlineIn()), t.renewIfDue()), t.watchIfDue()))
+		t.check.set(readClocks(), shorter(shorter(t.lostIn(t.deadlineIn()), t.renewIfDue()), t.watchIfDue()))
 	}
 }
 

@@ -21,17 +21,16 @@ var alarms = struct {
 }{due: map[*alarm]reading{}}
 
 // newAlarm calls ring in a goroutine of its own, and again after each set. It may ring early or once more.
-func newAlarm(delay time.Duration, ring func()) *alarm {
+func newAlarm(now reading, delay time.Duration, ring func()) *alarm {
 	a := &alarm{time.AfterFunc(longestWait, ring)}
-	a.set(delay)
+	a.set(now, delay)
 	return a
 }
 
-func (a *alarm) set(delay time.Duration) {
-	due := readClocks().add(delay)
+func (a *alarm) set(now reading, delay time.Duration) {
 	alarms.mu.Lock()
 	defer alarms.mu.Unlock()
-	alarms.due[a] = due
+	alarms.due[a] = now.add(delay)
 	a.timer.Reset(delay)
 	if !alarms.isSweeping {
 		alarms.isSweeping = true

@@ -85,13 +85,18 @@ func (t *holding) startRenewing(maxHold time.Duration) {
 	defer t.mu.Unlock()
 	now := readClocks()
 	t.maxHold, t.heldSince, t.workSince = maxHold, now, now
-	defer t.scheduleCheck()
 	if isClosed(t.ended) {
 		return
 	}
 	t.renewals, t.stopRenewals = context.WithCancel(context.Background())
 	// If each of many holders watched, each change would send all of them to all of them.
 	t.isWatchPending = t.grant.limit == 1
+	// Nothing is due before this. scheduleCheck would be exact, but its readings of the clocks slow down a short block.
+	firstCheck := shorter(ticketWatchDelay, t.grant.renewalInterval()-now.since(t.grant.since))
+	if maxHold > 0 {
+		firstCheck = shorter(firstCheck, maxHold-t.grant.margin)
+	}
+	t.check.set(now, firstCheck)
 }
 
 // watchIfDue starts the ticket's watch, or returns the time until that is due. So a ticket that is released early needs no
