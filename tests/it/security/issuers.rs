@@ -258,6 +258,22 @@ fn an_expired_cross_signature_is_reported_until_a_client_does_without_it() {
     }
 }
 
+#[test]
+fn the_check_fails_before_any_client_has_refused_an_expired_higher_intermediate() {
+    let ca = root("company");
+    let files = files_under(&ca);
+    for (end_year, code, said) in [(2000, 1, "has an expired issuer"), (VALID.end, 0, "")] {
+        let higher = Ca::signed_by(ca_params("higher", end_year), new_key(), &ca).unwrap();
+        let lower = Ca::signed_by(ca_params("lower", VALID.end), new_key(), &higher).unwrap();
+        let chain = lower.pem() + &higher.pem();
+        install(&files, &for_host("127.0.0.1"), &lower, &chain);
+        let server = Server::single(&files.for_clients());
+        let check = format!("ticketing status --check --admin {}", server.admin);
+        Site::new().await_output(&check, code, |text| text.contains(said));
+        assert_eq!(lock(&server, &files).contains("expired"), code == 1);
+    }
+}
+
 fn notices(server: &Server) -> String {
     get(&server.admin, "/v1/status").json()["notices"].to_string()
 }
