@@ -20,6 +20,9 @@ from servers import BINARY, PATIENCE, ROOT, await_that, free_port, listens, runn
 # The tests import these from here, because only this module knows where they are.
 __all__ = ["BINARY", "PATIENCE", "ROOT", "InitCluster", "await_that", "free_port", "listens", "running"]
 
+# With the default timers, a test machine that is overloaded keeps no leader.
+PATIENT_TIMERS = ("CLUSTER_ELECTION_TIMEOUT_MS=5000", "CLUSTER_HEARTBEAT_MS=600")
+
 
 def block(page, heading, index: int = 0):
     """Returns a block of code, by default the first, below a heading of a page in docs/."""

@@ -6,7 +6,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
 from containers import HOSTS, Machine, Network
-from harness import await_that, block
+from harness import PATIENT_TIMERS, await_that, block
 
 INSTALL, CRONTAB = (block("guide/JOBS.md", "Monitoring it", index) for index in (0, 1))
 
@@ -26,8 +26,7 @@ class Monitor(unittest.TestCase):
         self.nodes = [network.machine(host) for host in HOSTS]
         self.first = self.nodes[0]
         self.first.run(block("guide/JOBS.md", "Putting it on three hosts"))
-        # With the default timeout, a test machine that is overloaded keeps no leader.
-        for setting in ("CLUSTER_ELECTION_TIMEOUT_MS=5000", "CLUSTER_HEARTBEAT_MS=600"):
+        for setting in PATIENT_TIMERS:
             self.first.run(f"echo {setting} | tee --append ticketing-cluster/nodes/*/ticketing.env")
         for node in self.nodes:
             self.install_folder(node)

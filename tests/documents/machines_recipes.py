@@ -14,6 +14,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
 from containers import Machine, Network
 from harness import (
     PATIENCE,
+    PATIENT_TIMERS,
     ROOT,
     avoid_tick,
     await_that,
@@ -137,7 +138,7 @@ class Machines(unittest.TestCase):
         self.hosts[0].run(f"touch --date @{start.timestamp():.0f} /mnt/clock")
         # A leader with the real time would warn of the hosts' clocks.
         for node in self.nodes:
-            node.write("/etc/faked-time", faked_time)
+            node.write("/etc/faked-time", faked_time + "\n".join(PATIENT_TIMERS))
             node.write("/etc/systemd/system/ticketing.service.d/time.conf", "[Service]\nEnvironmentFile=-/etc/faked-time\n")
             node.run("systemctl daemon-reload; systemctl restart ticketing")
             self.addCleanup(node.run, "rm /etc/faked-time; systemctl restart ticketing")
