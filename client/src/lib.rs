@@ -18,8 +18,8 @@
 //! ```
 //!
 //! - [`Acquire::run`] and [`Client::with_lock`] renew the lock, and cancel the work if it is lost.
-//! - Awaiting the request returns a [`Ticket`] instead. [`Acquire::renew`] keeps that for as long as
-//!   the work takes, and [`Ticket::lost`] reports when it is lost.
+//! - Awaiting the request returns a [`Ticket`] instead. [`Acquire::renew`] keeps that for as long
+//!   as the work takes, and [`Ticket::lost`] reports when it is lost.
 //! - [`Acquire::shared`] and [`Acquire::permits`] let several holders work at a time.
 //! - [`Client::lock_all`] takes several keys without deadlocks.
 //! - [`Client::acquire_sticky`] takes a lock that belongs to a name and outlives the process.

@@ -85,7 +85,7 @@ pub(super) struct LockRequest {
     loss_policy: Option<LossPolicy>,
 }
 
-/// Whether the tickets of a request renew automatically.
+/// The choice of automatic renewal for the tickets of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Renewal {
     Off,

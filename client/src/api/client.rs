@@ -271,7 +271,8 @@ impl Client {
     /// `budget` is the longest time that the work under the lock takes: 0 s to the lease. It is the
     /// sum of the critical work, the longest pause to be expected in it, and its commit or
     /// rollback. If less than that is left of the lease when the grant arrives, the grant is
-    /// released. For a lock that [renews](Acquire::renew), it is the time that the work needs to stop.
+    /// released. For a lock that [renews](Acquire::renew), it is the time that the work needs to
+    /// stop.
     ///
     /// # Examples
     ///

@@ -276,8 +276,8 @@ impl Once {
         matches!(self.id, RunId::Period(period) if period > REMEMBER_MAX)
     }
 
-    /// Checks the options. The id and the defaults of a schedule are placeholders until a server has
-    /// named the run.
+    /// Checks the options. The id and the defaults of a schedule are placeholders until a server
+    /// has named the run.
     pub(super) fn check(&self, job: Key) -> Result<CheckedRun, Error> {
         let mut due = self.due.map(unix_seconds);
         let (mut not_before, mut tick) = (self.not_before, self.tick);

@@ -245,10 +245,11 @@ impl Ticket {
     }
 
     /// Records the run that has [begun](Self::begin_run) and releases the lock, in one step. The
-    /// `outcome` ends the record's label: `ok`, `failed`, `exit N` or `signal N`. It is resent until a
-    /// leader answers: for ten minutes, or for the run's [wait](Once::wait) if that is longer. Drop
-    /// the future to give up earlier. To leave a run unrecorded, call [`fail_run`](Self::fail_run),
-    /// or [`release`](Self::release) the ticket, which counts as an interruption.
+    /// `outcome` ends the record's label: `ok`, `failed`, `exit N` or `signal N`. It is resent
+    /// until a leader answers: for ten minutes, or for the run's [wait](Once::wait) if that is
+    /// longer. Drop the future to give up earlier. To leave a run unrecorded, call
+    /// [`fail_run`](Self::fail_run), or [`release`](Self::release) the ticket, which counts as an
+    /// interruption.
     ///
     /// # Errors
     ///

@@ -22,9 +22,8 @@ use wire::{
 
 use crate::api::acquire::{Renewal, check_key, invalid};
 use crate::call::carrier::Carrier as _;
-use crate::call::request::{
-    Permit, RELEASE_TIMEOUT, Repeatable, StickyAnswer, slot, whole_seconds,
-};
+use crate::call::limits::Permit;
+use crate::call::request::{RELEASE_TIMEOUT, Repeatable, StickyAnswer, slot, whole_seconds};
 use crate::connection::dispatcher::Dispatcher;
 use crate::{Acquire, AcquireError, Client, Error, ReleaseOutcome, logging};
 

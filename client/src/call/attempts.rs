@@ -19,7 +19,8 @@ use wire::{Cause, Key, Lease, Owner};
 
 use super::carrier::Carrier;
 use super::claim::{CallClaim, ClaimTerms};
-use super::request::{AcquireCall, Call, Grant, Permit};
+use super::limits::Permit;
+use super::request::{AcquireCall, Call, Grant};
 use super::retry::{AttemptEnd, RetryState, RetryStep, after};
 use super::state::check_grant;
 use crate::clock::timeout_at;

@@ -6,12 +6,14 @@
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::Error;
-use crate::call::request::Permit;
 use crate::clock::timeout_at;
+
+/// One place under a limit; its drop makes the place free again.
+pub(crate) type Permit = OwnedSemaphorePermit;
 
 /// The number of acquires that may be under way unless it is set, queued ones included.
 pub(crate) const ACQUIRES_DEFAULT: usize = 1_024;

@@ -11,7 +11,8 @@ use wire::{ClaimedAcquire, Envelope, Key, Lease, Level, Named, Owner, Request};
 
 use crate::Error;
 use crate::call::claim::CallClaim;
-use crate::call::request::{AcquireCall, LATE_ANSWER_TIMEOUT, Permit, SentFrame};
+use crate::call::limits::Permit;
+use crate::call::request::{AcquireCall, LATE_ANSWER_TIMEOUT, SentFrame};
 use crate::call::state::{AcquireAction, AcquireEvent, AcquireFailure, AcquireState, react};
 use crate::clock::ClockReading;
 use crate::error::DisconnectReason;

@@ -7,7 +7,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use wire::{
     Attributes, Claim, Holders, Key, Lease, Level, Owner, Reply, Request, StickForm, Token,
@@ -17,7 +17,7 @@ use wire::{
 use crate::Error;
 use crate::call::backlog::{Backlog, EndingClaim};
 use crate::call::claim::CallClaim;
-use crate::call::limits::CallLimits;
+use crate::call::limits::{CallLimits, Permit};
 use crate::clock::{ClockReading, LeaseValidity};
 
 /// The time for which a release is tried, reconnects included.
@@ -33,9 +33,6 @@ pub(crate) enum Call {
     Release(ReleaseCall),
     Repeatable(RepeatableCall),
 }
-
-/// One place under a limit; its drop makes the place free again.
-pub(crate) type Permit = OwnedSemaphorePermit;
 
 /// An acquire without an answer.
 pub(crate) struct AcquireCall {

@@ -19,9 +19,9 @@ use wire::{Key, Owner, Token};
 use crate::call::backlog::{Backlog, EndingClaim};
 use crate::call::carrier::Carrier;
 use crate::call::claim::BackgroundWithdrawal;
-use crate::call::limits::CallLimits;
+use crate::call::limits::{CallLimits, Permit};
 use crate::call::request::{
-    BackgroundRelease, Call, Permit, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, ReleaseOutcome,
+    BackgroundRelease, Call, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, ReleaseOutcome,
     Repeatable, RepeatableCall,
 };
 use crate::clock::{Clock, timeout_at};

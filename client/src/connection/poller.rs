@@ -12,7 +12,8 @@ use wire::{Holder, Holders, Key, Version};
 
 use crate::Error;
 use crate::call::carrier::Carrier as _;
-use crate::call::request::{Permit, RELEASE_TIMEOUT, Repeatable};
+use crate::call::limits::Permit;
+use crate::call::request::{RELEASE_TIMEOUT, Repeatable};
 use crate::connection::contact::Contact;
 use crate::connection::dispatcher::Dispatcher;
 

@@ -227,7 +227,8 @@ impl HeldLease {
         was_lost
     }
 
-    /// Makes [`retire`](Self::retire) fire the lost signal, which it does before the release is sent.
+    /// Makes [`retire`](Self::retire) fire the lost signal, which it does before the release is
+    /// sent.
     pub(crate) fn signal_release(&self) {
         self.state().signals_release = true;
     }

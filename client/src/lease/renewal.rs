@@ -17,7 +17,8 @@ use tokio::time::{Instant, sleep};
 use wire::{Claim, Key, Lease, Token};
 
 use crate::call::carrier::Carrier as _;
-use crate::call::request::{Permit, RELEASE_TIMEOUT, Repeatable};
+use crate::call::limits::Permit;
+use crate::call::request::{RELEASE_TIMEOUT, Repeatable};
 use crate::clock::LeaseValidity;
 use crate::connection::dispatcher::Dispatcher;
 use crate::connection::poller::KeyPoller;

@@ -47,7 +47,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         self.say(Reply::Level(level)).await;
     }
 
-    /// Returns the next request, which the offered level must allow. It answers a repeated hello itself.
+    /// Returns the next request, which the offered level must allow. It answers a repeated hello
+    /// itself.
     pub(crate) async fn request(&mut self) -> Request {
         let request = soon("a request", self.next()).await;
         request.expect("the client closed the connection")

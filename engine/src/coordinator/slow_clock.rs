@@ -1,7 +1,7 @@
 //! Refuses to begin a run that a slow clock has named long after it ran.
 //!
-//! Handles: *a host whose clock is so slow that the record of its tick has expired.* It would repeat
-//! a run that the other hosts did. Such a begin is refused if all of these hold:
+//! Handles: *a host whose clock is so slow that the record of its tick has expired.* It would
+//! repeat a run that the other hosts did. Such a begin is refused if all of these hold:
 //!
 //! | condition | so that |
 //! |---|---|
@@ -10,10 +10,10 @@
 //! | the run has no record | a skip stays a skip |
 //!
 //! Only the lock table knows the last two, and what an entry does there belongs to its format
-//! version. So the leader first proposes the begin as a peek, which skips a recorded run as the begin
-//! would, and otherwise changes nothing. Unless it then refuses, it proposes the begin itself. The
-//! caller holds the job's key meanwhile, and the table checks that again. Only a slow caller pays for
-//! the second commit.
+//! version. So the leader first proposes the begin as a peek, which skips a recorded run as the
+//! begin would, and otherwise changes nothing. Unless it then refuses, it proposes the begin
+//! itself. The caller holds the job's key meanwhile, and the table checks that again. Only a slow
+//! caller pays for the second commit.
 
 use wire::name::SLOW_CLOCK;
 

@@ -15,8 +15,8 @@
 //! leader sees it in the future, so the next run repairs the job. If no run comes, readers
 //! report it as a failure.
 //!
-//! None of this refuses or skips a run. A leader whose clock is wrong raises alerts, and stops no run
-//! that is newer than the job's last success.
+//! None of this refuses or skips a run. A leader whose clock is wrong raises alerts, and stops no
+//! run that is newer than the job's last success.
 
 use serde::{Deserialize, Serialize};
 use wire::RunOutcome;

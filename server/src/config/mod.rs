@@ -2,9 +2,9 @@
 //!
 //! `settings` has one row for each setting, `reader` reads one. Here and in `cluster` and `admin`
 //! stands what settings must have in common. `variables` and `near_misses` find misspelt ones,
-//! `description` shows them to people. To add a setting, add its row, read it, and hand it on in `server/src/start.rs`.
-//! The row for docs/reference/SETTINGS.md is printed by the test that misses it. A value that comes
-//! from files is read inside `Reader::reloadable`, and then follows them.
+//! `description` shows them to people. To add a setting, add its row, read it, and hand it on in
+//! `server/src/start.rs`. The row for docs/reference/SETTINGS.md is printed by the test that misses
+//! it. A value that comes from files is read inside `Reader::reloadable`, and then follows them.
 
 mod admin;
 mod certificate;

@@ -1,8 +1,9 @@
 //! Finds a variable that was meant to turn on TLS or a secret, and that no server reads.
 //!
 //! Handles: *a server that runs unprotected in silence,* because it was given `TLS_CERT_FILE` or
-//! `AUTH_TOKENFILE`. These names have no prefix of this program, so they may also belong to another.
-//! One is refused only if it is very close, and if the protection that it names is really off.
+//! `AUTH_TOKENFILE`. These names have no prefix of this program, so they may also belong to
+//! another. One is refused only if it is very close, and if the protection that it names is really
+//! off.
 
 use std::ffi::OsStr;
 

@@ -116,7 +116,8 @@ settings! {
     PEER_TLS_CA = "peer-tls-ca", "CLUSTER_PEER_TLS_CA", Text("FILE"), "",
         "CA certificate (PEM) that signs the nodes' certificates; two during a rotation";
     CLUSTER_BOOTSTRAP = "cluster-bootstrap", "CLUSTER_BOOTSTRAP", Choice("manual|auto|never"),
-        "manual", "When empty nodes form a new cluster: after `ticketing bootstrap`, at once, or never";
+        "manual",
+        "When empty nodes form a new cluster: after `ticketing bootstrap`, at once, or never";
     CLUSTER_HEARTBEAT_MS = "cluster-heartbeat-ms", "CLUSTER_HEARTBEAT_MS",
         Number("MS", 10..=10_000), "",
         "Interval of the leader's heartbeats, in milliseconds; at least 1.5 times the round trip \

@@ -19,8 +19,9 @@ use crate::input::duration::has_calendar_unit;
 use crate::input::key::check_name;
 use crate::schedule::NamedRun;
 
-const NEEDS_REMEMBER: &str = "`id` needs `remember`, because the same id runs again once its record \
-                              has expired: add how long to keep it, such as \"remember\": \"30d\"";
+const NEEDS_REMEMBER: &str = "`id` needs `remember`, because the same id runs again once its \
+                              record has expired: add how long to keep it, such as \
+                              \"remember\": \"30d\"";
 
 /// The run that a request names with `id`, `per` or `schedule`.
 struct Naming {

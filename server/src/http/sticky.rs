@@ -39,8 +39,9 @@ const SHORT_LEASE_SECONDS: u8 = 10;
 /// another request of the same name.
 const ROUNDS_MAX: usize = 16;
 
-const NEEDS_LEASE: &str = "`holder` needs `lease`, because nothing renews such a lock: add how long \
-                           it must last, such as \"lease\": \"2h\", or \"lease\": \"forever\"";
+const NEEDS_LEASE: &str = "`holder` needs `lease`, because nothing renews such a lock: add how \
+                           long it must last, such as \"lease\": \"2h\", or \
+                           \"lease\": \"forever\"";
 
 const NOT_HELD: &str = "this holder does not hold the key: it was released, or its lease expired";
 

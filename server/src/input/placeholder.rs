@@ -1,8 +1,8 @@
 //! Recognises a secret that is only a placeholder, which anyone can read or guess.
 //!
-//! Handles: *an example that was copied from the manual,* and *a variable that nothing has expanded,*
-//! as in an env file or a systemd unit. Both are long enough to pass for a secret. A generator may
-//! produce `$` and `{` too, so only the whole form of a reference counts.
+//! Handles: *an example that was copied from the manual,* and *a variable that nothing has
+//! expanded,* as in an env file or a systemd unit. Both are long enough to pass for a secret. A
+//! generator may produce `$` and `{` too, so only the whole form of a reference counts.
 
 /// The brackets of references in shells, Kubernetes, templates and Windows. Longer ones come first.
 const BRACKETS: [(&str, &str); 6] = [

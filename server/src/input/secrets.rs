@@ -1,11 +1,11 @@
 //! Tokens and other secrets: given directly, or as the lines of a small file.
 //!
-//! Handles: *a secret that is not what its file shows,* because of a byte order mark, UTF-16, quotes
-//! or a trailing space. These are removed.
+//! Handles: *a secret that is not what its file shows,* because of a byte order mark, UTF-16,
+//! quotes or a trailing space. These are removed.
 //!
-//! Handles: *a comment that becomes a valid secret,* or a secret that is dropped as a comment. A line
-//! that could be either refuses the whole file. The client libraries have the same rules, and all run
-//! `clients/input-examples.txt`.
+//! Handles: *a comment that becomes a valid secret,* or a secret that is dropped as a comment. A
+//! line that could be either refuses the whole file. The client libraries have the same rules, and
+//! all run `clients/input-examples.txt`.
 
 use std::path::Path;
 
@@ -16,8 +16,8 @@ use super::text;
 /// Largest file with secrets, in bytes.
 pub const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-const NOT_TEXT: &str = "save the file as UTF-8, without colour codes. Replace a secret of raw bytes \
-                        by text, such as from `openssl rand -hex 16`";
+const NOT_TEXT: &str = "save the file as UTF-8, without colour codes. Replace a secret of raw \
+                        bytes by text, such as from `openssl rand -hex 16`";
 
 /// One secret as it was written down.
 #[derive(Clone, Debug, PartialEq, Eq)]

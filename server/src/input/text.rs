@@ -21,8 +21,8 @@ pub fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Decodes UTF-8, or UTF-16 if a byte order mark says so. The text has no mark, and `\n` as its only
-/// line ending. The error is the number of the first line that is not such text.
+/// Decodes UTF-8, or UTF-16 if a byte order mark says so. The text has no mark, and `\n` as its
+/// only line ending. The error is the number of the first line that is not such text.
 pub fn decode(bytes: &[u8]) -> Result<String, usize> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes).ok_or(1_usize)?,

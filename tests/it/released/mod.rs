@@ -1,9 +1,9 @@
-//! Guards for what was released: the data of every release opens, and the surface of the last one is
-//! still there.
+//! Guards for what was released: the data of every release opens, and the surface of the last one
+//! is still there.
 //!
-//! Each folder in `fixtures` is named after a released commit, and the script `add` makes one. It has
-//! a data directory and a backup that the commit's binary wrote, and in `state.json` what they hold.
-//! [`data`] opens them.
+//! Each folder in `fixtures` is named after a released commit, and the script `add` makes one. It
+//! has a data directory and a backup that the commit's binary wrote, and in `state.json` what they
+//! hold. [`data`] opens them.
 //!
 //! `fixtures/surface.txt` lists the subcommands, flags, variables, exit codes, frames, routes, JSON
 //! fields and metrics of the last release. [`surface`] guards them, and lists each difference.

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 use wire::{Claim, Key, Owner, Release, Request, Token, Withdraw, encode_request};
 
 use crate::Error;
+use crate::call::limits::Permit;
 use crate::call::request::{
-    LATE_ANSWER_TIMEOUT, Permit, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, ReleaseOutcome,
-    SentFrame,
+    LATE_ANSWER_TIMEOUT, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, ReleaseOutcome, SentFrame,
 };
 use crate::error::DisconnectReason;
 

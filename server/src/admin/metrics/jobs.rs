@@ -3,8 +3,8 @@
 //! - *A stale node that raises or clears an alert.* Only the serving leader reports them.
 //! - *A scrape without a token, which may see no key.* Jobs that are not named are summed up under
 //!   the empty key, so the alerts still fire, and each job counts in exactly one series.
-//! - *A key that would steer a terminal.* A label is the exact key, so that a rule can match it, and
-//!   the format has no escape for control characters. So such a job is not named either.
+//! - *A key that would steer a terminal.* A label is the exact key, so that a rule can match it,
+//!   and the format has no escape for control characters. So such a job is not named either.
 
 use engine::lock_table::JobState::{Failed, Interrupted, Ok, Overdue, Running};
 
