@@ -97,7 +97,7 @@ fn the_relay_works_in_both_directions_beside_an_older_format() {
     }
     with.servers.start_all();
     let old = with.servers.settle();
-    ok(with.caller(old).post("acquire", named("switched", "me")));
+    permit(&mut with.caller(old), "switched", Some("me"));
     let new = (old + 1) % 3;
     let node = &mut with.servers.nodes[new];
     node.kill();
