@@ -313,13 +313,18 @@ fn a_follower_knows_the_jobs_after_a_failover_and_not_without_a_quorum() {
 #[ignore = "needs the next version"]
 fn the_check_fails_with_an_older_format_until_the_switch() {
     let mut cluster = Cluster::prepare(gate::shared(), 1, &[]);
-    for binary in [Some(&*older_format(3)), None] {
-        cluster.nodes[0].set_binary(binary);
-        cluster.start_all();
-        run_one(&cluster);
-        expect(&cluster.nodes[0], "jobs --check", 69, "format version 4");
-        cluster.nodes[0].kill();
-    }
+    cluster.nodes[0].set_binary(Some(&older_format(3)));
+    cluster.start_all();
+    run_one(&cluster);
+    expect(&cluster.nodes[0], "jobs --check", 69, "format version 4");
+    cluster.nodes[0].kill();
+    cluster.nodes[0].set_binary(None);
+    cluster.start_all();
+    eventually("it has switched", SETTLE, || {
+        let (code, shown) = operate(&cluster.nodes[0], &["jobs", "--check"]);
+        assert_ne!(code, 0, "{shown}");
+        shown.contains("no job is known").then_some(())
+    });
 }
 
 #[test]
