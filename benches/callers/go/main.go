@@ -4,6 +4,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -25,7 +26,18 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+// blockOptions has no lease, unless the library requires one, as that of the last release does.
+func blockOptions(client *ticketing.Client, key string) ticketing.Options {
+	options := ticketing.Options{Wait: wait}
+	nothing := func(context.Context, *ticketing.Ticket) error { return nil }
+	if errors.Is(client.WithLock(context.Background(), key, options, nothing), ticketing.ErrInvalidInput) {
+		options.Lease = wait
+	}
+	return options
+}
+
 func work(client *ticketing.Client, key string) (acquires []int64) {
+	options := blockOptions(client, key)
 	for began := time.Now(); time.Since(began) < run; {
 		asked := time.Now()
 		if os.Args[1] == "block" {
@@ -33,7 +45,7 @@ func work(client *ticketing.Client, key string) (acquires []int64) {
 				acquires = append(acquires, time.Since(asked).Microseconds())
 				return nil
 			}
-			must(0, client.WithLock(context.Background(), key, ticketing.Options{Wait: wait}, note))
+			must(0, client.WithLock(context.Background(), key, options, note))
 			continue
 		}
 		ticket := must(client.Acquire(context.Background(), key, ticketing.Options{Wait: wait, Lease: wait}))
