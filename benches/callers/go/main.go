@@ -37,10 +37,14 @@ func blockOptions(client *ticketing.Client, key string) ticketing.Options {
 }
 
 func work(client *ticketing.Client, key string) (acquires []int64) {
-	options := blockOptions(client, key)
+	var options ticketing.Options
+	isBlock := os.Args[1] == "block"
+	if isBlock {
+		options = blockOptions(client, key)
+	}
 	for began := time.Now(); time.Since(began) < run; {
 		asked := time.Now()
-		if os.Args[1] == "block" {
+		if isBlock {
 			note := func(context.Context, *ticketing.Ticket) error {
 				acquires = append(acquires, time.Since(asked).Microseconds())
 				return nil
