@@ -24,7 +24,7 @@ pub(super) type Facts = BTreeSet<String>;
 /// The facts of the last release.
 const FILE: &str = "surface.txt";
 
-/// Parts of the facts that were changed on purpose. The changelog has a step for each.
+/// The beginnings of the facts that were changed on purpose. The changelog has a step for each.
 const DIFFERENCES: &[&str] = &[
     // The command needs `--` or `-c`.
     "ticketing lock bare true:",
@@ -41,8 +41,16 @@ const DIFFERENCES: &[&str] = &[
     "ticketing once --id 1 forgetful -- true:",
     r#"api POST /v1/once {"key":"forgetful","id":"1"}:"#,
     // `5M` and `EST` are ambiguous. So these two jobs do not run, and have no metrics.
-    r#"label key="months""#,
-    r#"label key="winter""#,
+    r#"metric ticketing_job_due_timestamp_seconds: label key="months""#,
+    r#"metric ticketing_job_due_timestamp_seconds: label key="winter""#,
+    r#"metric ticketing_job_failed: label key="months""#,
+    r#"metric ticketing_job_failed: label key="winter""#,
+    r#"metric ticketing_job_last_success_timestamp_seconds: label key="months""#,
+    r#"metric ticketing_job_last_success_timestamp_seconds: label key="winter""#,
+    r#"metric ticketing_job_overdue: label key="months""#,
+    r#"metric ticketing_job_overdue: label key="winter""#,
+    r#"metric ticketing_job_running_seconds: label key="months""#,
+    r#"metric ticketing_job_running_seconds: label key="winter""#,
     "ticketing once --per 1m --remember 5M months -- true:",
     "ticketing once --schedule @yearly --tz EST winter -- true:",
     r#"api POST /v1/once {"key":"months","per":60,"remember":"5M"}:"#,
@@ -195,7 +203,7 @@ fn the_surface_of_the_last_release_is_still_there() {
     let text = fs::read_to_string(fixtures().join(FILE)).expect("it is a fixture");
     let mut missing = Facts::from_iter(text.lines().map(str::to_owned));
     assert!(missing.len() > 100, "{missing:?}");
-    let is_listed = |fact: &&String| DIFFERENCES.iter().any(|it| fact.contains(it));
+    let is_listed = |fact: &&String| DIFFERENCES.iter().any(|it| fact.starts_with(it));
     for _ in 0..ATTEMPTS_MAX {
         missing = &missing - &probe(&binary_path());
         if missing.iter().all(|fact| is_listed(&fact)) {
@@ -204,7 +212,7 @@ fn the_surface_of_the_last_release_is_still_there() {
     }
     let gone = Vec::from_iter(missing.iter().filter(|fact| !is_listed(fact)));
     assert!(gone.is_empty(), "released, and gone: {gone:#?}");
-    let is_true = |listed: &str| missing.iter().any(|fact| fact.contains(listed));
+    let is_true = |listed: &str| missing.iter().any(|fact| fact.starts_with(listed));
     let unchanged = Vec::from_iter(DIFFERENCES.iter().filter(|listed| !is_true(listed)));
     assert!(unchanged.is_empty(), "no difference: {unchanged:#?}");
 }
