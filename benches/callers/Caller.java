@@ -12,14 +12,14 @@ import ticketing.Ticket;
 /** The Java client, as benches/callers/README.md describes. */
 public final class Caller {
     private static final long RUN_NANOS = 1_500_000_000L;
-    private static final int WARM_UPS = 10;
+    private static final int WARM_UPS = 20;
     private static final AcquireOptions OPTIONS = AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(30));
 
     private Caller() {}
 
-    private static List<Long> work(Client client, String key, boolean isBlock) throws Exception {
+    private static List<Long> work(Client client, String key, boolean isBlock, long nanos) throws Exception {
         List<Long> acquires = new ArrayList<>();
-        for (long began = System.nanoTime(); System.nanoTime() - began < RUN_NANOS; ) {
+        for (long began = System.nanoTime(); System.nanoTime() - began < nanos; ) {
             long asked = System.nanoTime();
             if (isBlock) {
                 client.withLock(key, OPTIONS, ticket -> acquires.add((System.nanoTime() - asked) / 1000));
@@ -32,13 +32,13 @@ public final class Caller {
         return acquires;
     }
 
-    private static String rate(Client client, int tasks, boolean isBlock) throws Exception {
+    private static String rate(Client client, int tasks, boolean isBlock, long nanos) throws Exception {
         ExecutorService threads = Executors.newFixedThreadPool(tasks);
         long began = System.nanoTime();
         List<Future<List<Long>>> results = new ArrayList<>();
         for (int task = 0; task < tasks; task++) {
             String key = "rate-" + task;
-            results.add(threads.submit(() -> work(client, key, isBlock)));
+            results.add(threads.submit(() -> work(client, key, isBlock, nanos)));
         }
         threads.shutdown();
         List<Long> acquires = new ArrayList<>();
@@ -69,8 +69,9 @@ public final class Caller {
             } else {
                 int tasks = Integer.parseInt(arguments[1]);
                 boolean isBlock = arguments[0].equals("block");
-                for (int round = 0; round < WARM_UPS; round++) rate(client, tasks, isBlock);
-                System.out.println(rate(client, tasks, isBlock));
+                for (int round = 0; round < WARM_UPS; round++) rate(client, tasks, isBlock, RUN_NANOS);
+                int length = arguments.length > 2 ? Integer.parseInt(arguments[2]) : 1;
+                System.out.println(rate(client, tasks, isBlock, length * RUN_NANOS));
             }
         }
     }
