@@ -79,8 +79,11 @@ pub(crate) struct LeaseValidity {
 impl LeaseValidity {
     /// Returns the part of the lease that is surely left.
     pub(crate) fn remaining(&self) -> Duration {
-        self.length
-            .saturating_sub(self.clock.now().since(self.since))
+        self.remaining_at(self.clock.now())
+    }
+
+    pub(crate) fn remaining_at(&self, now: ClockReading) -> Duration {
+        self.length.saturating_sub(now.since(self.since))
     }
 
     /// Returns whether this ends no earlier than `other`, also if both have expired.

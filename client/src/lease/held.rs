@@ -20,7 +20,7 @@ use wire::{Lease, Limit, Token};
 
 use crate::call::carrier::Carrier as _;
 use crate::call::request::{Grant, whole_seconds};
-use crate::clock::{LONG_TIME, LeaseValidity, sleep_until};
+use crate::clock::{ClockReading, LONG_TIME, LeaseValidity, sleep_until};
 use crate::connection::dispatcher::Dispatcher;
 use crate::connection::holdings::Holding;
 use crate::logging;
@@ -80,6 +80,9 @@ pub(crate) struct HeldLease {
 }
 
 struct LeaseState {
+    /// The time at which this state was locked. One reading serves for all that follows, because
+    /// reading the clocks is the largest cost of a short block.
+    now: ClockReading,
     validity: LeaseValidity,
     /// The caller's maximum hold.
     hold: Option<LeaseValidity>,
@@ -101,11 +104,15 @@ struct LeaseState {
 }
 
 impl LeaseState {
+    fn left(&self, span: LeaseValidity) -> Duration {
+        span.remaining_at(self.now)
+    }
+
     fn remaining(&self) -> Duration {
-        let remaining = self.validity.remaining();
+        let remaining = self.left(self.validity);
         match (self.loss, self.hold) {
             (Some(_), _) => Duration::ZERO,
-            (None, Some(hold)) => remaining.min(hold.remaining()),
+            (None, Some(hold)) => remaining.min(self.left(hold)),
             (None, None) => remaining,
         }
     }
@@ -117,23 +124,22 @@ impl LeaseState {
                 let remaining = self.remaining();
                 // At a maximum hold nothing has failed, so work within its budget may finish.
                 let budget = self.budget.filter(|_| self.is_final());
-                let budget_left = budget.map_or(Duration::ZERO, |budget| budget.remaining());
+                let budget_left = budget.map_or(Duration::ZERO, |budget| self.left(budget));
                 remaining
                     .saturating_sub(notice)
                     .max(budget_left.min(remaining))
             }
             LossPolicy::UntilRefused if self.loss.is_some() || self.is_final() => self.remaining(),
-            LossPolicy::UntilRefused => self.hold.map_or(LONG_TIME, |hold| hold.remaining()),
+            LossPolicy::UntilRefused => self.hold.map_or(LONG_TIME, |hold| self.left(hold)),
         }
     }
 
     /// Returns a time span of this `length` that begins now.
     fn starting_now(&self, length: Duration) -> LeaseValidity {
-        let clock = self.validity.clock;
         LeaseValidity {
-            since: clock.now(),
+            since: self.now,
             length,
-            clock,
+            clock: self.validity.clock,
         }
     }
 
@@ -148,6 +154,7 @@ impl HeldLease {
     pub(crate) fn new(grant: &Grant, limit: Limit, dispatcher: Arc<Dispatcher>) -> Self {
         Self {
             state: Mutex::new(LeaseState {
+                now: grant.validity.since,
                 validity: grant.validity,
                 hold: None,
                 policy: LossPolicy::Notice(Duration::ZERO),
@@ -199,7 +206,7 @@ impl HeldLease {
     }
 
     pub(crate) fn set_renewing(&self, is_renewing: bool) {
-        self.state().is_renewing = is_renewing;
+        self.lock().is_renewing = is_renewing;
     }
 
     pub(crate) fn set_running_job(&self) {
@@ -275,7 +282,7 @@ impl HeldLease {
             true => state.until_loss(),
             false => state
                 .until_loss()
-                .min(state.validity.remaining().saturating_sub(rest)),
+                .min(state.left(state.validity).saturating_sub(rest)),
         })
         .await;
         self.loss().is_none()
@@ -323,9 +330,15 @@ impl HeldLease {
         }
     }
 
+    /// Locks the state for a change that does not depend on the time.
+    fn lock(&self) -> MutexGuard<'_, LeaseState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Locks the state, and records the loss if its time has come.
     fn state(&self) -> MutexGuard<'_, LeaseState> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.lock();
+        state.now = state.validity.clock.now();
         if state.loss.is_none() && state.until_loss().is_zero() {
             let loss = match (state.policy, state.is_final()) {
                 (LossPolicy::Notice(_), false) => Loss::Expired,

@@ -111,10 +111,11 @@ impl Renewer {
     ) -> Self {
         let runtime = dispatcher.settings.runtime.clone();
         let task = runtime.spawn(async move {
+            // Boxed, because each block spawns this task, and a large one is slow to spawn.
             tokio::select! {
                 biased;
-                () = keep_renewed(&dispatcher, &grant, &held, interval) => {}
-                () = watch_for_release(&dispatcher, &grant, &held), if is_exclusive => {}
+                () = Box::pin(keep_renewed(&dispatcher, &grant, &held, interval)) => {}
+                () = Box::pin(watch_for_release(&dispatcher, &grant, &held)), if is_exclusive => {}
             }
         });
         Self(task.abort_handle())
@@ -143,10 +144,8 @@ async fn keep_renewed(
     let lease = Duration::from_nanos(grant.lease.nanos());
     let rest = lease.saturating_sub(interval);
     while held.renewal_due(rest, &dispatcher.settings.runtime).await {
-        match grant
-            .renew(dispatcher, held, held.until_loss().min(lease))
-            .await
-        {
+        // Boxed, because only a few of many tickets get this far.
+        match Box::pin(grant.renew(dispatcher, held, held.until_loss().min(lease))).await {
             Ok(_) => {}
             Err(Error::Closed) if dispatcher.is_closed() || !held.has_running_job() => return,
             Err(error) => {
