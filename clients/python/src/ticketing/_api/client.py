@@ -27,7 +27,7 @@ from .._connection.wire import DETAILS
 from .._errors import Busy, Forbidden, InsufficientLease, LockLost, LockTimeout, NoLeader
 from . import settings as _settings
 from .binding import Binding
-from .ticket import Leadership, Ticket, TicketSet, holding
+from .ticket import Holding, Leadership, Ticket, TicketSet
 from .trying import AsyncTryBlock
 
 if TYPE_CHECKING:
@@ -145,7 +145,7 @@ class Client:
         but another client may have held the lock before its end. The block may release the ticket early.
         """
         ticket = await self._acquire_for_block(Ticket, [_request.check_key(key)], wait, lease, work_budget, options)
-        async with holding(ticket):
+        async with Holding(ticket):
             yield ticket
 
     def try_lock(
@@ -166,7 +166,7 @@ class Client:
         if ticket is None:
             yield None
         else:
-            async with holding(ticket):
+            async with Holding(ticket):
                 yield ticket
 
     def _acquire_for_block(
@@ -323,7 +323,7 @@ class Client:
     ) -> AsyncIterator[TicketSet]:
         """Like :meth:`lock`, for the locks of :meth:`acquire_all`."""
         tickets = await self._acquire_for_block(TicketSet, _request.check_keys(keys), wait, lease, work_budget, options)
-        async with holding(tickets):
+        async with Holding(tickets):
             yield tickets
 
     async def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
@@ -430,7 +430,7 @@ async def _run_job(job: Job, run: OnceCall, work: Callable[[], Awaitable[Any]]) 
         ticket = await run.begin()
     except Recorded as record:
         return None if job.on_skip is None else job.on_skip(record.label)
-    async with holding(ticket):
+    async with Holding(ticket):
         outer, cancellation = _CURRENT_TICKET.set(ticket), Cancellation()
         try:
             value = await cancellation.watch(work())

@@ -9,7 +9,7 @@ import functools
 import logging
 import os
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -346,7 +346,7 @@ class Leadership(Ticket):
         return self.release()
 
     async def __aenter__(self) -> Self:
-        self._holding = holding(self)
+        self._holding = Holding(self)
         await self._holding.__aenter__()
         return self
 
@@ -383,46 +383,52 @@ async def _combine(releases: list[asyncio.Future[ReleaseOutcome]]) -> ReleaseOut
     return ReleaseOutcome.OVER if ReleaseOutcome.OVER in outcomes else ReleaseOutcome.RELEASED
 
 
-@contextlib.asynccontextmanager
-async def holding(ticket: Hold) -> AsyncIterator[None]:
-    """Cancels the block when the lock is lost, and releases the lock after it, except in a child forked meanwhile."""
-    task = asyncio.current_task()
-    assert task is not None
-    is_cancelled, process = False, os.getpid()
-    # An enclosing `once` tells its work's own cancellations from the caller's by their context.
-    context = contextvars.copy_context()
+class Holding:
+    """Cancels a block when the lock is lost, and releases the lock after it, except in a child forked meanwhile.
 
-    def cancel() -> None:
-        nonlocal is_cancelled
-        if ticket._release is None and not (ticket._is_given_up and _would_merge_cancellations(task)):
-            is_cancelled = True
-            context.run(task.cancel)
+    A context manager that is made of an asynchronous generator would cost several times as much."""
 
-    ticket._block = Block(task, cancel)
-    stop_watching = ticket._call_after(ticket._until_lost_or_released, cancel)
-    try:
-        try:
-            yield
-        finally:
-            ticket._block = None
-            stop_watching()
-            is_only_ours = is_cancelled and not _uncancel(task)
-    except BaseException as error:
-        if os.getpid() != process:
-            raise
-        ticket._release_in_background()
-        is_interrupted = is_only_ours and isinstance(error, asyncio.CancelledError)
-        if is_cancelled and not ticket._is_given_up:
-            if is_interrupted:
-                raise LockLost(ticket._explain("the lease ended before the work did")) from None
-            raise
-        if not is_interrupted:
-            if not isinstance(error, GeneratorExit):
-                # The exception may end the program, and with it a release in the background.
-                await ticket._finish()
-            raise
-    if os.getpid() == process and not await ticket._finish():
-        raise LockLost(ticket._explain("the lock was lost before the work was done"))
+    def __init__(self, ticket: Hold) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        self._ticket, self._task, self._process = ticket, task, os.getpid()
+        self._is_cancelled = False
+        # An enclosing `once` tells its work's own cancellations from the caller's by their context.
+        self._context = contextvars.copy_context()
+
+    async def __aenter__(self) -> None:
+        ticket = self._ticket
+        ticket._block = Block(self._task, self._cancel)
+        self._stop_watching = ticket._call_after(ticket._until_lost_or_released, self._cancel)
+
+    async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
+        """Returns True if the block has ended well, or by the cancellation that came with a release from outside."""
+        ticket = self._ticket
+        ticket._block = None
+        self._stop_watching()
+        is_interrupted = self._is_cancelled and not _uncancel(self._task) and isinstance(error, asyncio.CancelledError)
+        if os.getpid() != self._process:
+            return False
+        if error is not None:
+            ticket._release_in_background()
+            if self._is_cancelled and not ticket._is_given_up:
+                if is_interrupted:
+                    raise LockLost(ticket._explain("the lease ended before the work did")) from None
+                return False
+            if not is_interrupted:
+                if not isinstance(error, GeneratorExit):
+                    # The exception may end the program, and with it a release in the background.
+                    await ticket._finish()
+                return False
+        if not await ticket._finish():
+            raise LockLost(ticket._explain("the lock was lost before the work was done"))
+        return True
+
+    def _cancel(self) -> None:
+        ticket = self._ticket
+        if ticket._release is None and not (ticket._is_given_up and _would_merge_cancellations(self._task)):
+            self._is_cancelled = True
+            self._context.run(self._task.cancel)
 
 
 def _current_task() -> asyncio.Task[Any] | None:

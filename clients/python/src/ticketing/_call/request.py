@@ -85,8 +85,9 @@ def check(
     *,
     implies_renewal: bool = False,
 ) -> Request:
-    check_names(options, Options.__optional_keys__)
-    check_switches(options)
+    if options:
+        check_names(options, Options.__optional_keys__)
+        check_switches(options)
     renew = implies_renewal or options.get("renew", False)
     retry, max_hold = options.get("retry", False), options.get("max_hold")
     wait_s = _check_wait(math.inf if wait is None else wait, retry)

@@ -91,7 +91,7 @@ class Grant:
 
     def is_extendable(self) -> bool:
         """Returns whether the lease ends before any maximum hold."""
-        return not self._is_last_term and _left(self._term) < _left(self._hold)
+        return not self._is_last_term and (self._hold[1] == math.inf or _left(self._term) < _left(self._hold))
 
     def next_lease_s(self) -> int:
         """Returns the lease for a renewal. The last one is shorter, so that it ends with the maximum hold."""
