@@ -91,8 +91,9 @@ export function acquire<H extends Hold>(
         if (grants.length === 1 || hold.remainingMs() >= plan.budgetMs) return deliver(hold);
         return void hold.renew().then(() => deliver(hold), () => deliver(hold));
       }
+      // The key comes first, because V8 is slow to add a property to a copy.
+      let each: AcquireRequest = { key, ...request };
       // The earlier keys need a leader that can renew them.
-      let each: AcquireRequest = { ...request, key };
       if (key !== keys.at(-1)) each = { ...each, renews: true, plainBudgetMs: undefined };
       if (grants.length > 0) {
         const hold = new Hold([...grants], backend, time);
