@@ -125,9 +125,10 @@ class Address(unittest.TestCase):
         # It has no module of its own, and is built from the library's.
         holder = self.tree.root / "deploy/test/real-kubernetes/programs/holder.go"
         self.tree.run("env", "-C", "clients/go", "go", "vet", holder, CGO_ENABLED="0")
-        # What tests/it/cli/examples.rs demands, without building it.
+        # What tests/it/cli/examples.rs demands, without building it. As in Rust, a backslash continues a string.
+        trials = re.sub(r"\\\n\s*", "", self.tree.read("tests/it/cli/examples.rs"))
         for page in ("README.md", "docs/guide/RECIPES.md"):
-            starts = re.findall(rf'\(\s*"{page}",\s+"(.*?)",', self.tree.read("tests/it/cli/examples.rs"))
+            starts = re.findall(rf'\(\s*"{page}",\s+"(.*?)",', trials)
             matches = [[start for start in starts if block.startswith(start)] for block in self.tree.blocks(page, "sh")]
             self.assertCountEqual(matches, [[start] for start in starts])
 
