@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from servers import PATIENCE, ROOT, TARGET, Servers
+from servers import PATIENCE, ROOT, TARGET
 
 from . import callers, compare, report
 from .processes import program
