@@ -22,7 +22,7 @@ from . import report
 from .failover import Request, acquire, first_commit, put
 from .others import Etcd, etcd
 from .processes import program
-from .ticketing import Cluster
+from .ticketing import Cluster, ClusterOf
 
 ROUNDS = 5
 OUTAGE_SECONDS = [0.7, 1.4, 2.5, 9]
@@ -40,11 +40,6 @@ CLONE_NEWNET = 0x40000000
 
 # Plays an outage of so many seconds. Yields the ports of the servers that run after it.
 Outage = Callable[[Servers, float], contextlib.AbstractContextManager[list[int]]]
-
-
-class Released(Cluster):
-    def binary(self) -> Path:
-        return Path(os.environ["RELEASED_BINARY"]).resolve()
 
 
 def enter_own_network() -> None:
@@ -171,7 +166,7 @@ def run() -> None:
     etcd()
     services: dict[str, tuple[Callable[[], Servers], Request]] = {"Ticketing": (Cluster, acquire)}
     if "RELEASED_BINARY" in os.environ:
-        services["the older release"] = (Released, acquire)
+        services["the older release"] = (lambda: ClusterOf(Path(os.environ["RELEASED_BINARY"]).resolve()), acquire)
     services["etcd"] = (lambda: Etcd(3), put)
     # One at a time, because the requests to a service that recovers slowly would delay the others.
     with ThreadPoolExecutor(1) as threads:

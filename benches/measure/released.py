@@ -24,7 +24,7 @@ from servers import PATIENCE, ROOT, TARGET
 
 from . import callers, compare, report
 from .processes import program
-from .ticketing import Cluster, Single
+from .ticketing import Cluster, ClusterOf, Single
 
 RELEASE = "de87f944"
 
@@ -41,17 +41,6 @@ EXTRA_ARGUMENTS = {"Java": ["10"]}
 
 # A command and its environment.
 Caller = tuple[list[str], dict[str, str]]
-
-
-class ClusterOf(Cluster):
-    """Nodes that run this binary."""
-
-    def __init__(self, path: Path) -> None:
-        super().__init__()
-        self.path = path
-
-    def binary(self) -> Path:
-        return self.path
 
 
 def build_servers() -> tuple[Path, Path]:

@@ -4,6 +4,7 @@ import base64
 import hashlib
 import socket
 import struct
+from pathlib import Path
 
 import init_cluster
 import servers
@@ -47,6 +48,17 @@ class Cluster(servers.Cluster, Single):
         address, before = self.address(), cpu_seconds(self)
         result = figures(program("ticketing"), "bench", "--json", f"--addrs={address}", *flags)
         return {**result, "cpu": 1e6 * (cpu_seconds(self) - before) / result["operations"]}
+
+
+class ClusterOf(Cluster):
+    """Nodes that run this binary."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__()
+        self.path = path
+
+    def binary(self) -> Path:
+        return self.path
 
 
 class InitCluster(init_cluster.InitCluster, Single):
