@@ -196,7 +196,7 @@ part_proxies() {
 }
 
 part_rust_client() {
-    optional "micromamba or rustup" client/check "$server"
+    optional "micromamba or rustup" clients/rust/check "$server"
     client rust
 }
 

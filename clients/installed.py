@@ -50,7 +50,7 @@ DEBIAN_MAVEN = Path("/usr/share/maven-repo")
 
 
 def source(language: str) -> Path:
-    return ROOT / "client" if language == "rust" else CLIENTS / language
+    return CLIENTS / language
 
 
 @contextlib.contextmanager
@@ -223,7 +223,7 @@ def check_typescript(project: Project) -> None:
 
 
 def check_rust(project: Project) -> None:
-    """`client/check` builds the packages, so this uses the sources."""
+    """`clients/rust/check` builds the packages, so this uses the sources."""
     (project.folder / "Cargo.toml").write_text(f"""
         package = {{ name = "example", edition = "2024" }}
         bin = [{{ name = "example", path = "example.rs" }}]

@@ -16,7 +16,7 @@ from project import ADDRESS_FILE, ROOT, VERSION, Address, output, stored_address
 # Registries show these pages without the rest of the repository.
 LIBRARY_PAGES = [
     f"{folder}/README.md"
-    for folder in ("client", "wire", "clients/go", "clients/java", "clients/python", "clients/typescript")
+    for folder in ("clients/rust", "wire", "clients/go", "clients/java", "clients/python", "clients/typescript")
 ]
 
 # Text that must be gone when the address is set. A match is a place that has no rule yet.
@@ -64,7 +64,7 @@ def replace(files: Files, path: str, pattern: str, text: str) -> None:
 
 
 def set_metadata(files: Files, new: Address) -> None:
-    for crate in ("client", "wire"):
+    for crate in ("clients/rust", "wire"):
         replace(files, f"{crate}/Cargo.toml", r"^(license\b.*\n)(repository = .*\n)?", rf'\1repository = "{new.url}"\n')
 
     python = f'maintainers = [{{ name = "{new.name}", email = "{new.email}" }}]\n'

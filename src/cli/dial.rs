@@ -5,7 +5,7 @@
 //! are tried side by side. A request is sent only on the connection that wins, so never twice.
 
 // Shared as source, because an export would become part of the library's public API.
-#[path = "../../client/src/connection/happy_eyeballs.rs"]
+#[path = "../../clients/rust/src/connection/happy_eyeballs.rs"]
 mod happy_eyeballs;
 
 use std::io;

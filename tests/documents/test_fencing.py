@@ -214,6 +214,6 @@ class Fencing(ServerTest):
 
 class RustClient(unittest.TestCase):
     def test_its_documentation_has_the_same_sql(self):
-        text = (ROOT / "client/src/fencing.rs").read_text().replace("//! ", "").replace("//!", "")
+        text = (ROOT / "clients/rust/src/fencing.rs").read_text().replace("//! ", "").replace("//!", "")
         for heading in ("PostgreSQL", "MySQL"):
             self.assertIn(block("guide/FENCING.md", heading), text)

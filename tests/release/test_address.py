@@ -107,7 +107,7 @@ class Address(unittest.TestCase):
 
     def test_the_libraries_link_to_files_of_the_public_repository(self) -> None:
         self.set(*ADDRESS)
-        for page in [self.tree.root / "client/README.md", *self.tree.root.glob("clients/*/README.md")]:
+        for page in self.tree.root.glob("clients/*/README.md"):
             links = re.findall(r"\]\(([^)#\s]+)", re.sub(r"(?s)```.*?```|`.*?`", "", page.read_text()))
             self.assertIn(f"{URL}/blob/HEAD/clients/README.md", links)
             for link in links:

@@ -168,7 +168,7 @@ class Release(unittest.TestCase):
         self.takes_a_lock(f"npm init --yes\n{self.tree.block(page, 'sh', 'npm install')}node example.mjs")
 
     def test_rust(self) -> None:
-        page = "client/README.md"
+        page = "clients/rust/README.md"
         self.shell("cargo init --quiet --vcs none --name program")
         self.write("src/main.rs", self.tree.block(page, "rust,no_run"))
         self.takes_a_lock(f"{self.tree.block(page, 'sh', 'cargo add')}CARGO_PROFILE_DEV_DEBUG=false cargo run --quiet")

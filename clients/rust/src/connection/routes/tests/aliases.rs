@@ -43,7 +43,7 @@ fn connections_are_chosen_as_in_the_other_libraries() {
     if folder.join("Cargo.toml.orig").exists() {
         return;
     }
-    let examples = std::fs::read_to_string(folder.join("../clients/route-examples.txt"));
+    let examples = std::fs::read_to_string(folder.join("../route-examples.txt"));
     assert!(play(&examples.unwrap()).routes.is_connected());
 }
 

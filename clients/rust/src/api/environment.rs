@@ -156,7 +156,7 @@ mod tests {
         if folder.join("Cargo.toml.orig").exists() {
             return;
         }
-        let examples = std::fs::read_to_string(folder.join("../clients/input-examples.txt"));
+        let examples = std::fs::read_to_string(folder.join("../input-examples.txt"));
         let examples = examples.unwrap();
         let lines: Vec<_> = examples
             .lines()
