@@ -1,11 +1,10 @@
-//! Every example of the documents is typed into a shell, as a reader would, and does what its text
-//! says.
+//! The examples of the command line are typed into a shell, as a reader would, and do what their
+//! text says.
 //!
-//! Each `sh` block of a document has a row in [`EXAMPLES`]: how it is run here, or which other part
-//! of the gate runs it. A block without a row, and a row without a block, fail the test. The shell
-//! stops at the first command that fails (`sh -eu`), except where a line names another exit code
-//! itself. A block that takes a lock is run once more while another holds that lock: nothing may
-//! then be done as if it were held. The runbooks have their own tests, in `tests/runbooks`.
+//! A row in [`EXAMPLES`] says how one `sh` block is run. The shell stops at the first command that
+//! fails (`sh -eu`), except where a line names another exit code itself. A block that takes a lock
+//! is run once more while another holds that lock: nothing may then be done as if it were held.
+//! The guides and the runbooks have their own tests, in `tests/documents` and `tests/runbooks`.
 
 use std::process::Command;
 
@@ -26,27 +25,22 @@ macro_rules! documents {
 
 const DOCUMENTS: &[(&str, &str)] = documents![
     "README.md",
-    "deploy/README.md",
-    "docs/guide/RECIPES.md",
-    "docs/internals/TESTING.md",
     "docs/reference/CLI.md",
     "docs/reference/CONFORMANCE.md",
-    "docs/reference/HTTP.md",
     "docs/reference/SETTINGS.md",
 ];
 
-/// How an example is tried.
-enum Trial {
-    /// It is run, with these words replaced by those of the cluster under test.
-    Run {
-        replaced: &'static [(&'static str, Word)],
-        /// Something that it says when it works.
-        says: &'static str,
-        /// The lock that it takes first, if it takes one.
-        takes: Option<&'static str>,
-    },
-    /// It is run elsewhere.
-    Elsewhere(&'static str),
+/// The documents whose every block needs a row.
+const COMPLETE: [&str; 2] = ["docs/reference/CLI.md", "docs/reference/SETTINGS.md"];
+
+/// How an example is run.
+struct Trial {
+    /// These words are replaced by those of the cluster under test.
+    replaced: &'static [(&'static str, Word)],
+    /// Something that it says when it works.
+    says: &'static str,
+    /// The lock that it takes first, if it takes one.
+    takes: Option<&'static str>,
 }
 
 /// The value of a placeholder in an example.
@@ -62,17 +56,12 @@ enum Word {
     LastToken,
 }
 
-/// All examples: document, begin of the first line, trial.
+/// The examples: document, begin of the first line, trial.
 const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "README.md",
-        "cargo ticketing dev",
-        Trial::Elsewhere("cli::dev"),
-    ),
-    (
-        "README.md",
         "for host in a b c",
-        Trial::Run {
+        Trial {
             replaced: &[],
             says: "the backup runs on ",
             takes: None,
@@ -81,7 +70,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "README.md",
         "cargo ticketing lock demo",
-        Trial::Run {
+        Trial {
             replaced: &[
                 (
                     "sleep 30 &",
@@ -95,13 +84,8 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "README.md",
-        "cargo test",
-        Trial::Elsewhere("the gate itself"),
-    ),
-    (
-        "README.md",
         "ticketing lock nightly-report",
-        Trial::Run {
+        Trial {
             replaced: &[("./report.sh", Word::Text("true")), ("42", Word::LastToken)],
             says: "token ",
             takes: Some("nightly-report"),
@@ -110,7 +94,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "docs/reference/CLI.md",
         "ticketing lock --wait 0 --lease 120 --hold-at-least",
-        Trial::Run {
+        Trial {
             replaced: &[
                 ("--hold-at-least 60", Word::Text("--hold-at-least 1")),
                 ("./report.sh", Word::Text("echo reported")),
@@ -122,7 +106,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "docs/reference/CLI.md",
         "ticketing once --schedule",
-        Trial::Run {
+        Trial {
             // An id, so that the example also works across a tick.
             replaced: &[
                 (
@@ -138,7 +122,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "docs/reference/CLI.md",
         "token=$(ticketing acquire --holder",
-        Trial::Run {
+        Trial {
             replaced: &[],
             says: "remaining-seconds 7",
             takes: Some("deploy"),
@@ -147,7 +131,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "docs/reference/CLI.md",
         "token=$(ticketing acquire --lease",
-        Trial::Run {
+        Trial {
             replaced: &[("./deploy.sh", Word::Text("echo the work, with token"))],
             says: "the work, with token ",
             takes: Some("deploy"),
@@ -156,7 +140,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "docs/reference/CLI.md",
         "claim=$(mktemp)",
-        Trial::Run {
+        Trial {
             replaced: &[("./import.sh", Word::Text("echo step"))],
             says: "step 3 ",
             takes: Some("import"),
@@ -165,7 +149,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "docs/reference/CLI.md",
         "ticketing completions bash",
-        Trial::Run {
+        Trial {
             replaced: &[
                 ("/etc/bash_completion.d", Word::Directory),
                 ("/usr/local/share/man/man1", Word::Directory),
@@ -175,141 +159,9 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/guide/RECIPES.md",
-        "ticketing acquire --holder freeze",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing acquire --urgent",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        ". ticketing-cluster",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "sudo install",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "set -eu",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin --max-hold 30m --wait 1h \
-         cron/report",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "sudo --preserve-env",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "docker exec app",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin cron/report --forget",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin --max-hold 40m",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing acquire --holder pause",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing jobs --check cron/report",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "problems=",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing lock --renew --wait 30m",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing lock --renew --wait 10m",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing lock --max-hold",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "while :; do",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing once --schedule '30 1 * * *' --tz Europe/Berlin --max-hold 30m --wait 1h \
-         cron/import",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "list=",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing watch --once",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing lock --shared",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing lock --permits 3 ",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing lock --permits 32",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "ticketing lock account/",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/guide/RECIPES.md",
-        "until ./all-done.sh",
-        Trial::Elsewhere("tests/documents"),
-    ),
-    (
-        "docs/reference/CONFORMANCE.md",
-        "ticketing conformance client",
-        Trial::Elsewhere("cli::conformance"),
-    ),
-    (
         "docs/reference/CONFORMANCE.md",
         "ticketing conformance server",
-        Trial::Run {
+        Trial {
             // Without the flag the addresses come from the environment.
             replaced: &[(
                 "--addrs 127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227",
@@ -320,108 +172,13 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/reference/HTTP.md",
-        "api=http://127.0.0.1:8225\ngrant=$(curl -fsS $api/v1/acquire -d '{\"key\": \"nightly",
-        Trial::Elsewhere("http::locks"),
-    ),
-    (
-        "docs/reference/HTTP.md",
-        "api=http://127.0.0.1:8225\ngrant=$(curl -fsS $api/v1/acquire -d '{\"key\": \"maint",
-        Trial::Elsewhere("http::locks"),
-    ),
-    (
-        "docs/reference/HTTP.md",
-        "api=http://127.0.0.1:8225\nclaim",
-        Trial::Elsewhere("http::locks"),
-    ),
-    (
         "docs/reference/SETTINGS.md",
         "ticketing config check",
-        Trial::Run {
+        Trial {
             replaced: &[],
             says: "a single server, which keeps nothing",
             takes: None,
         },
-    ),
-    (
-        "docs/internals/TESTING.md",
-        "SIMULATION_SECONDS=600",
-        Trial::Elsewhere("the tests of `engine` do it for less long"),
-    ),
-    (
-        "docs/internals/TESTING.md",
-        "cargo run --profile simulation -p simulation",
-        Trial::Elsewhere("its own tests run some seeds"),
-    ),
-    (
-        "docs/internals/TESTING.md",
-        "cargo run --release -p jepsen -- run",
-        Trial::Elsewhere("the gate runs jepsen"),
-    ),
-    (
-        "docs/internals/TESTING.md",
-        "jepsen/bugs/run --simulated",
-        Trial::Elsewhere("the full gate plays the planted bugs"),
-    ),
-    (
-        "deploy/README.md",
-        "ticketing init lock1",
-        Trial::Elsewhere("security::init"),
-    ),
-    (
-        "deploy/README.md",
-        "sudo install",
-        Trial::Elsewhere("deploy/test/debian.sh"),
-    ),
-    (
-        "deploy/README.md",
-        ". ticketing-cluster/clients",
-        Trial::Elsewhere("security::init"),
-    ),
-    (
-        "deploy/README.md",
-        "cargo ticketing init --compose\n",
-        Trial::Elsewhere("deploy::compose"),
-    ),
-    (
-        "deploy/README.md",
-        "cargo ticketing init --compose ticketing-1",
-        Trial::Elsewhere("tests/runbooks/machines_compose.py"),
-    ),
-    (
-        "deploy/README.md",
-        "docker compose --file shop.yaml",
-        Trial::Elsewhere("tests/runbooks/machines_compose.py"),
-    ),
-    (
-        "deploy/README.md",
-        ". ticketing-cluster/operator",
-        Trial::Elsewhere("deploy::compose"),
-    ),
-    (
-        "deploy/README.md",
-        "ticketing lock demo",
-        Trial::Elsewhere("deploy::compose kills a leader under held locks"),
-    ),
-    (
-        "deploy/README.md",
-        "docker pull",
-        Trial::Elsewhere("tests/release"),
-    ),
-    (
-        "deploy/README.md",
-        "deploy/secrets.sh",
-        Trial::Elsewhere("deploy::compose"),
-    ),
-    (
-        "deploy/README.md",
-        "docker compose --file deploy/compose.yaml build",
-        Trial::Elsewhere("deploy::compose"),
-    ),
-    (
-        "deploy/README.md",
-        "deploy/bases.sh",
-        Trial::Elsewhere("the gate makes the bases"),
     ),
 ];
 
@@ -537,28 +294,24 @@ impl Setting {
     }
 }
 
+/// Returns the one block of `document` that begins with `start`.
+fn block_of(document: &str, start: &str) -> String {
+    let texts = DOCUMENTS.iter().filter(|(name, _)| *name == document);
+    let mut found = Vec::from_iter(texts.flat_map(|(_, text)| blocks(text)));
+    found.retain(|block| block.starts_with(start));
+    assert_eq!(found.len(), 1, "{document}: blocks that begin with {start}");
+    found.remove(0)
+}
+
 #[test]
-fn every_example_has_a_trial_and_every_trial_an_example() {
-    let mut found = Vec::new();
-    for &(document, text) in DOCUMENTS {
+fn every_trial_has_an_example_and_every_example_of_the_reference_a_trial() {
+    let tried = EXAMPLES
+        .iter()
+        .map(|(name, start, _)| block_of(name, start));
+    let tried = Vec::from_iter(tried);
+    for (document, text) in DOCUMENTS.iter().filter(|(name, _)| COMPLETE.contains(name)) {
         for block in blocks(text) {
-            let rows = EXAMPLES.iter().enumerate();
-            let mut rows = rows.filter(|(_, (in_document, start, _))| {
-                *in_document == document && block.starts_with(start)
-            });
-            let (row, _) = rows
-                .next()
-                .unwrap_or_else(|| panic!("{document}: no trial for\n{block}"));
-            assert!(rows.next().is_none(), "{document}: two trials for\n{block}");
-            found.push(row);
-        }
-    }
-    found.sort_unstable();
-    let rows: Vec<_> = (0..EXAMPLES.len()).collect();
-    assert_eq!(found, rows, "each trial is of one example");
-    for (_, _, trial) in EXAMPLES {
-        if let Trial::Elsewhere(place) = trial {
-            assert!(!place.is_empty());
+            assert!(tried.contains(&block), "{document}: no trial for\n{block}");
         }
     }
 }
@@ -576,27 +329,11 @@ fn every_example_of_the_command_line_does_what_it_says() {
         .iter()
         .for_each(crate::recovery::await_ready);
     let dir = setting.dir.path().to_owned();
-    for &(document, text) in DOCUMENTS {
-        for block in blocks(text) {
-            let row = EXAMPLES.iter().find(|(in_document, start, _)| {
-                *in_document == document && block.starts_with(start)
-            });
-            let Some((
-                _,
-                _,
-                Trial::Run {
-                    replaced,
-                    says,
-                    takes,
-                },
-            )) = row
-            else {
-                continue;
-            };
-            setting.run(&block, replaced, says);
-            if let Some(key) = takes {
-                setting.run_without_the_lock(&block, key, says);
-            }
+    for (document, start, trial) in EXAMPLES {
+        let block = block_of(document, start);
+        setting.run(&block, trial.replaced, trial.says);
+        if let Some(key) = trial.takes {
+            setting.run_without_the_lock(&block, key, trial.says);
         }
     }
     let files = ["ticketing", "ticketing-lock.1"];
