@@ -109,7 +109,7 @@ class Cluster:
     def leave_behind(self, leader, follower):
         """Commits an entry that the follower does not receive, so that it cannot win the next election."""
         nft(f"add rule ip cluster input ct mark {GROUPS[leader]} ip daddr {MEMBERS[follower]} drop")
-        run(BINARY, "acquire", f"--addrs={NAMES[leader]}:{CLIENT_PORT}", "behind", env=self.client_settings)
+        run(BINARY, "acquire", "--lease=30", f"--addrs={NAMES[leader]}:{CLIENT_PORT}", "behind", env=self.client_settings)
 
     @contextlib.contextmanager
     def silent(self, index, *other_ips):

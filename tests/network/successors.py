@@ -123,7 +123,7 @@ def quiet_watch(trial, follows, listed):
     for _ in INDEXES:
         cluster.transfer((cluster.leader() + 1) % len(INDEXES))
         time.sleep(QUIET_S)
-    run(BINARY, "acquire", "--label=the-holder", "quiet", env=cluster.client_settings)
+    run(BINARY, "acquire", "--lease=30", "--label=the-holder", "quiet", env=cluster.client_settings)
     trial.each(see_change)
     leader, began = cluster.leader(), time.monotonic()
     for index in leader, (leader + 1) % len(INDEXES):

@@ -142,7 +142,7 @@ class Proxies(unittest.TestCase):
         text = timeout.sub(lambda found: f"{found[1]} {int(found[2]) * 1000 // SPEEDUP}ms", text)
         self.start_proxy(name, text)
         handle = self.hold("k")
-        waits = [self.send(self.proxy, "/v1/acquire", {"key": "k", "wait": 120 // SPEEDUP}) for _ in range(3)]
+        waits = [self.send(self.proxy, "/v1/acquire", {"key": "k", "lease": 30, "wait": 120 // SPEEDUP}) for _ in range(3)]
         return [receive(wait)[0] for wait in waits], self.call(self.proxy, "/v1/renew", handle)[0]
 
     def leave_the_queue(self):
@@ -173,7 +173,7 @@ class Proxies(unittest.TestCase):
             if leader in self.cluster.paused:
                 self.cluster.resume(leader)
         for _ in self.ports:
-            status, body = self.call(self.proxy, "/v1/acquire", {"key": "left"})
+            status, body = self.call(self.proxy, "/v1/acquire", {"key": "left", "lease": 30})
             self.assertEqual(status, 409, body)
         self.assertEqual(self.call(self.proxy, "/v1/release", handle)[0], 200)
 
@@ -237,7 +237,7 @@ class Proxies(unittest.TestCase):
         shutil.copy(self.folder / "proxy.pem", self.authority)
         for index, (name, status) in enumerate([("nginx", 502), ("haproxy", 503)]):
             self.start_proxy(name, block("reference/HTTP.md", "Proxies", index))
-            self.assertEqual(self.call(self.proxy, "/v1/acquire", {"key": "k"})[0], status)
+            self.assertEqual(self.call(self.proxy, "/v1/acquire", {"key": "k", "lease": 30})[0], status)
 
     def test_nginx_recipe_serves_a_renewal_beside_400_waiters(self) -> None:
         # No node fails here, so the short timeouts could only catch a busy machine.
@@ -245,7 +245,7 @@ class Proxies(unittest.TestCase):
         handle = self.hold("k")
         # In groups, because a node limits the handshakes that are in progress.
         for count in range(1, 401):
-            self.send(self.proxy, "/v1/acquire", {"key": "k", "wait": 255})
+            self.send(self.proxy, "/v1/acquire", {"key": "k", "lease": 30, "wait": 255})
             if count % 20 == 0:
                 await_that(f"{count} callers wait", lambda count=count: self.waiters() == count)
         self.assertEqual(self.call(self.proxy, "/v1/renew", handle)[0], 200)
@@ -257,7 +257,7 @@ class Proxies(unittest.TestCase):
             self.hold(f"before-{node}")
         self.cluster.pause((self.cluster.leader() + 1) % 3)
         for node in self.cluster.indexes:
-            self.assertEqual(self.call(self.proxy, "/v1/acquire", {"key": f"after-{node}", "wait": 30})[0], 200)
+            self.assertEqual(self.call(self.proxy, "/v1/acquire", {"key": f"after-{node}", "lease": 30, "wait": 30})[0], 200)
 
     def test_nginx_by_default_drops_all_nodes_after_long_waits(self):
         self.assertEqual(self.long_waits(NGINX_DEFAULTS), ([504] * 3, 502))
@@ -272,7 +272,7 @@ class Proxies(unittest.TestCase):
         self.start_proxy("haproxy", HAPROXY_DEFAULTS)
         handle = self.leave_the_queue()
         # The proxy has seen the close by the time that it has answered a later wait.
-        self.assertEqual(self.call(self.proxy, "/v1/acquire", {"key": "left", "wait": 1})[0], 409)
+        self.assertEqual(self.call(self.proxy, "/v1/acquire", {"key": "left", "lease": 30, "wait": 1})[0], 409)
         self.assertEqual(self.call(self.proxy, "/v1/release", handle)[0], 200)
         await_that("the key is granted", lambda: "gone" in self.call(self.proxy, "/v1/holders?key=left")[1])
 

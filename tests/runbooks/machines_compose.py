@@ -26,7 +26,7 @@ COMPOSE_1 = """docker compose version >/dev/null 2>&1 ||
 ACQUIRE = """. ticketing-cluster/clients/env.sh
     docker run --rm --user 0 --network "${COMPOSE_PROJECT_NAME}_clients" --volume "$PWD:$PWD:ro" \\
         --env TICKETING_ADDRS --env TICKETING_CA --env TICKETING_AUTH_TOKEN_FILE \\
-        "$TICKETING_IMAGE" acquire --wait 300 --output token """
+        "$TICKETING_IMAGE" acquire --lease 30 --wait 300 --output token """
 
 
 class Compose(unittest.TestCase):

@@ -13,7 +13,7 @@ CAUSE = "no cluster exists"
 
 def acquire(wait_seconds: int) -> str:
     """Returns the token of a grant, or nothing."""
-    return ticketing("ticketing-0", "acquire", f"--wait={wait_seconds}", f"--auth-token-file={SECRETS}/auth-token", "--output=token",
+    return ticketing("ticketing-0", "acquire", "--lease=30", f"--wait={wait_seconds}", f"--auth-token-file={SECRETS}/auth-token", "--output=token",
                      f"--addrs={','.join(f'ticketing-{pod}.{page.NAMESPACE}.svc:5225' for pod in range(3))}", "--follow", "demo").stdout
 
 

@@ -29,6 +29,9 @@ use crate::input::key::check_name;
 
 const DESCRIPTION: &str = include_str!("openapi.json");
 
+const NEEDS_LEASE: &str = "`lease` is required, because the lock expires unless you renew it: add \
+                           how many seconds it must last, such as \"lease\": 120";
+
 /// A path of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
@@ -187,6 +190,9 @@ async fn acquire_with_claim(
             .unwrap_or_default(),
     });
     let request = Envelope::new(request, fields.urgency()?);
+    if !fields.has("lease") {
+        return Err(Code::BadRequest.because(NEEDS_LEASE));
+    }
     let (outcome, attributes) = gateway.call_with(caller, request, wait).await;
     let mut grant = match outcome {
         Ok(Reply::Claimed {

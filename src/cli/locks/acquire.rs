@@ -45,7 +45,7 @@ impl Format for GrantFormat {
 #[command(after_long_help = crate::cli::exit::help())]
 #[command(mut_arg("lease", |lease| lease.value_parser(parse_sticky_lease).help(
     "How long the lock is held unless it is renewed: seconds, a duration such as 2h, or `forever`. \
-     More than 250 s needs --holder [default: 30, but --holder requires it]"
+     It is required. More than 250 s needs --holder"
 )))]
 pub struct AcquireArgs {
     #[command(flatten)]
@@ -79,15 +79,22 @@ pub fn run(args: &AcquireArgs) -> Result<(), CliError> {
 
 async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
     let keys = parse_keys(&args.key, &[])?;
-    match &args.holder {
-        Some(_) if !args.request.has_lease() => {
+    match (&args.holder, args.request.has_lease()) {
+        (Some(holder), true) => check_name("--holder", holder.as_str())?,
+        (None, true) => check_short_lease(args.request.lease())?,
+        (Some(_), false) => {
             return Err(CliError::usage(
                 "--holder needs --lease, because nothing renews this lock. Add how long it must \
                  last, such as `--lease 2h` or `--lease forever`",
             ));
         }
-        Some(holder) => check_name("--holder", holder.as_str())?,
-        None => check_short_lease(args.request.lease())?,
+        (None, false) => {
+            return Err(CliError::usage(
+                "`acquire` needs --lease, because nothing renews this lock. Add how long it must \
+                 last, such as `--lease 4m`. To hold a lock for as long as a command runs, use \
+                 `ticketing lock`",
+            ));
+        }
     }
     let client = args.connect.client()?;
     let claim_file = args

@@ -115,6 +115,18 @@ fn json_holds_any_key() {
 }
 
 #[test]
+fn an_acquire_without_a_lease_is_refused_and_locks_nothing() {
+    let server = Server::single(&[]);
+    let mut command = super::detached();
+    command.args(["acquire", "--addrs", &server.address, "job"]);
+    let (exit, _, error) = super::result_of(command);
+    assert_eq!(exit, code::USAGE, "{error}");
+    assert!(error.contains("needs --lease"), "{error}");
+    let with_lease = ["--lease", "30", "--wait", "0", "job"];
+    assert_eq!(code_of(client("acquire", &server.address, &with_lease)), 0);
+}
+
+#[test]
 fn a_lock_whose_token_nobody_got_is_given_back() {
     let server = Server::single(&[]);
     let full = std::fs::File::options().write(true).open("/dev/full");

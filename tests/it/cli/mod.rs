@@ -65,9 +65,15 @@ mod code {
 }
 
 /// A subcommand for these servers, away from any terminal.
+/// A plain `acquire` gets a lease of 30 s, unless `rest` has one.
 fn client(subcommand: &str, addresses: &str, rest: &[&str]) -> Command {
     let mut command = detached();
-    command.args([subcommand, "--addrs", addresses]).args(rest);
+    command.args([subcommand, "--addrs", addresses]);
+    let has = |flag| rest.iter().any(|word| word.starts_with(flag));
+    if subcommand == "acquire" && !has("--lease") && !has("--holder") {
+        command.arg("--lease=30");
+    }
+    command.args(rest);
     command
 }
 

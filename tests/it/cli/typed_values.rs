@@ -100,14 +100,14 @@ fn the_command_line_reads_values_as_a_server_does() {
         output(command, SETTLE)
     };
     for arguments in [
-        &["acquire", "--output", "JSON", "job"][..],
+        &["acquire", "--lease", "30", "--output", "JSON", "job"][..],
         &["locks", "--output", "Text"],
     ] {
         let said = run(arguments);
         assert!(said.status.success(), "{said:?}");
     }
     for arguments in [
-        &["acquire", "--ca", "~/ca.pem", "job"][..],
+        &["acquire", "--lease", "30", "--ca", "~/ca.pem", "job"][..],
         &["locks", "--admin-token-file", "~/token"],
         &["data", "inspect", "~/data"],
         &["snapshot", "inspect", "~/backup"],
@@ -175,7 +175,7 @@ fn both_flags_for_json_give_json() {
     );
     for flag in ["--json", "--output=json"] {
         for words in [
-            "acquire --shared key",
+            "acquire --lease 30 --shared key",
             "watch --once key",
             "once --show --id 1 job",
             "once --show job",

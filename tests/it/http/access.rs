@@ -38,7 +38,7 @@ fn the_client_ports_token_and_certificate_apply() {
     };
     let basic = caller().with_field(&format!("Authorization: Basic {TOKEN}"));
     for mut stranger in [caller(), caller().with_token(&TOKEN[1..]), basic] {
-        let answer = stranger.post("acquire", json!({"key": "k"}));
+        let answer = stranger.post("acquire", json!({"key": "k", "lease": 30}));
         assert!(
             answer.head.contains("www-authenticate: Bearer"),
             "{answer:?}"
@@ -70,14 +70,14 @@ fn rights_quotas_and_revocation_apply() {
     let with = single(&["--identities-file", file.to_str().unwrap()]);
     let mut caller = with.caller(0).with_token(TOKEN);
     problem(
-        caller.post("acquire", json!({"key": "other"})),
+        caller.post("acquire", json!({"key": "other", "lease": 30})),
         403,
         "forbidden",
     );
     problem(caller.get("/v1/holders?key=pay/1"), 403, "forbidden");
     let grant = caller.hold("pay/1");
     problem(
-        caller.post("acquire", json!({"key": "pay/2"})),
+        caller.post("acquire", json!({"key": "pay/2", "lease": 30})),
         429,
         "limit",
     );
@@ -128,7 +128,7 @@ fn a_server_without_a_token_refuses_web_pages() {
         ("Authorization: Bearer", 200),
     ] {
         let mut caller = with.caller(0).with_field(field);
-        let answer = caller.post("acquire", json!({"key": "k", "limit": 1024}));
+        let answer = caller.post("acquire", json!({"key": "k", "limit": 1024, "lease": 30}));
         assert_eq!(answer.status, status, "{field}: {answer:?}");
     }
 }

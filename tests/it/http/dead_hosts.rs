@@ -171,7 +171,7 @@ fn a_connection_that_has_stopped_waiting_survives_a_long_pause() {
         let mut session = session_from_host(&with.servers.address);
         let mut caller = Caller::over(from_host(&with.apis[0]));
         session.send(acquire("k", 2, 1, 1));
-        let answer = caller.post("acquire", json!({"key": "k", "wait": 2}));
+        let answer = caller.post("acquire", json!({"key": "k", "wait": 2, "lease": 30}));
         assert_eq!(answer.status, 409);
         session.reply();
         cut_off(5);

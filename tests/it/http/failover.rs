@@ -19,7 +19,8 @@ fn a_request_waits_for_the_first_leader_and_counts_that_time() {
     patient.send("acquire", waiting("k"));
     // This takes 2 s, so the other request has waited for longer than the minimum.
     problem(
-        with.caller(0).post("acquire", json!({"key": "k"})),
+        with.caller(0)
+            .post("acquire", json!({"key": "k", "lease": 30})),
         503,
         "no_leader",
     );
@@ -49,7 +50,9 @@ fn a_dead_leader_gives_unknown_and_a_retry_resolves_it() {
     with.servers.nodes[leader].kill();
     let last = if leader == one { other } else { one };
     eventually("the last node knows that it has no leader", SETTLE, || {
-        let answer = with.caller(last).post("acquire", json!({"key": "free"}));
+        let answer = with
+            .caller(last)
+            .post("acquire", json!({"key": "free", "lease": 30}));
         assert_eq!(answer.status, 503, "{answer:?}");
         (answer.json()["code"] == "no_leader").then_some(())
     });

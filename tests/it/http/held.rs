@@ -35,7 +35,7 @@ fn names_holders_and_disagreements(caller: &mut Caller, prefix: &str) {
     let token = hold(caller, &key, "deploy #7", 1);
     hold(caller, &format!("{key}/other"), "other", 1);
     for wait in [0, 1] {
-        let refusal = refusal(caller, &json!({"key": key, "wait": wait}));
+        let refusal = refusal(caller, &json!({"key": key, "wait": wait, "lease": 30}));
         let holder =
             json!({"token": token, "label": "deploy #7", "identity": "default", "limit": 1});
         assert_eq!(refusal["holders"], json!([holder]));
@@ -49,13 +49,13 @@ fn names_holders_and_disagreements(caller: &mut Caller, prefix: &str) {
         hold(caller, &key, "worker", limit);
     }
     let disagreement = eventually("this node knows the last holder", SETTLE, || {
-        let refusal = refusal(caller, &json!({"key": key, "limit": 9}));
+        let refusal = refusal(caller, &json!({"key": key, "limit": 9, "lease": 30}));
         detail(&refusal).contains("disagree").then_some(refusal)
     });
     assert!(detail(&disagreement).contains("`limit` 9 and a holder has 6"));
     assert_eq!(disagreement["holder_count"], 6);
     assert_eq!(disagreement["holders"].as_array().map(Vec::len), Some(4));
-    let full = refusal(caller, &json!({"key": key, "limit": 6}));
+    let full = refusal(caller, &json!({"key": key, "limit": 6, "lease": 30}));
     assert!(detail(&full).ends_with("and 5 more"), "{full}");
 }
 
@@ -106,7 +106,7 @@ fn through_a_follower_of_the_released_version_and_of_this_one() {
     names_holders_and_disagreements(&mut with.caller(2), "old-leader");
     lead(&mut with.servers, 2);
     names_holders_and_disagreements(&mut with.caller(2), "new-leader");
-    let body = json!({"key": "new-leader/exclusive"});
+    let body = json!({"key": "new-leader/exclusive", "lease": 30});
     problem(with.caller(0).post("acquire", body), 409, "held");
 }
 
@@ -128,7 +128,7 @@ fn only_a_caller_that_may_read_the_key_learns_the_holders() {
             .with_token(&format!("the-token-of-the-{name}"))
     };
     hold(&mut caller("worker"), "k", "private", 1);
-    let body = json!({"key": "k"});
+    let body = json!({"key": "k", "lease": 30});
     let named = refusal(&mut caller("reader"), &body);
     assert_eq!(named["holders"][0]["identity"], "worker");
 
@@ -139,7 +139,7 @@ fn only_a_caller_that_may_read_the_key_learns_the_holders() {
         .map(caller)
         .collect();
     for caller in &mut crowd {
-        caller.send("acquire", json!({"key": "k", "wait": 1}));
+        caller.send("acquire", json!({"key": "k", "wait": 1, "lease": 30}));
     }
     for worker in crowd.iter_mut().skip(1).step_by(2) {
         let answer = worker.answer();

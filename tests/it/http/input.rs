@@ -18,6 +18,11 @@ fn an_invalid_field_is_named_and_the_connection_stays_usable() {
         ("acquire", "{}".to_owned(), "`key` is required"),
         (
             "acquire",
+            json!({"key": "k"}).to_string(),
+            "`lease` is required",
+        ),
+        (
+            "acquire",
             json!({"key": 7}).to_string(),
             "`key` must be a string",
         ),

@@ -59,7 +59,11 @@ fn a_grant_is_renewed_listed_and_released(api: &str, _: &Server, key: &str) {
     let (mut caller, mut watcher) = (Caller::connect(api), Caller::connect(api));
     let label = "<b>\"h\u{f6}st\"\t\\";
     let grant = ok(caller.post("acquire", json!({"key": key, "label": label, "lease": 200})));
-    problem(caller.post("acquire", json!({"key": key})), 409, "held");
+    problem(
+        caller.post("acquire", json!({"key": key, "lease": 30})),
+        409,
+        "held",
+    );
     assert_eq!(ok(caller.renew(&grant)), json!({"lease_ms": 250_000}));
     let listed = ok(watcher.get(&format!("/v1/holders?key={key}")));
     assert_eq!(

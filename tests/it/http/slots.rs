@@ -76,7 +76,7 @@ fn a_missing_right_is_named() {
     write_identity(&file, token, "prefixes = [\"\"]");
     let with = single(&["--identities-file", file.to_str().unwrap()]);
     let mut caller = with.caller(0).with_token(token);
-    let urgent = caller.post("acquire", json!({"key": "k", "urgent": true}));
+    let urgent = caller.post("acquire", json!({"key": "k", "urgent": true, "lease": 30}));
     assert!(problem(urgent, 403, "forbidden").contains("right `urgent`"));
     let run = caller.post(
         "once",
@@ -129,7 +129,7 @@ fn the_relay_works_in_both_directions_beside_an_older_format() {
         caller.send("acquire", waiting(key));
         await_waiters(&with.servers.nodes[leader], 1);
         for (route, body) in [
-            ("acquire", json!({"key": key, "urgent": true})),
+            ("acquire", json!({"key": key, "urgent": true, "lease": 30})),
             ("once", json!({"key": key, "per": "1d"})),
         ] {
             let detail = problem(with.caller(new).post(route, body), 501, "not_upgraded");

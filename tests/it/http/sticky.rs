@@ -120,7 +120,7 @@ fn queued_requests_of_one_name_get_one_token(api: &str, leader: &Server, key: &s
     ok(holder.release(&grant));
     assert_eq!(ok(first.answer()), ok(second.answer()));
     ok(holder.post("release", named(key, "me")));
-    ok(holder.post("acquire", json!({"key": key})));
+    ok(holder.post("acquire", json!({"key": key, "lease": 30})));
 }
 
 fn names_share_permits(api: &str, _: &Server, key: &str) {
@@ -178,7 +178,7 @@ fn a_grant_that_finds_its_caller_gone_is_not_converted() {
         ok(holder.release(&grant));
         await_waiters(&nodes[leader], 0);
         nodes[follower].resume();
-        let next = holder.post("acquire", json!({"key": key, "wait": 30}));
+        let next = holder.post("acquire", json!({"key": key, "wait": 30, "lease": 30}));
         if next.status != 200 {
             // If it was paused just before reading a keep-alive, it finds the grant first. The
             // manual allows for that, and the caller then has the lock that it asked for.
