@@ -10,8 +10,9 @@ use crate::escape;
 
 pub(super) const NANOS_PER_MS: u64 = 1_000_000;
 
-/// Stands for the lease and the remaining time of a grant without an end. It is exact in readers
-/// that keep numbers as floating point, also in milliseconds.
+/// Stands for the lease and the remaining time of a grant without an end. A script that looks
+/// for locks about to expire compares these fields, and jq sorts null below every number. The value
+/// is exact in floating point, also in milliseconds.
 const ENDLESS_SECONDS: u64 = u32::MAX as u64;
 
 impl Locks {

@@ -42,10 +42,7 @@ impl Dev {
 
     fn start_with(environment: &[(&str, &str)]) -> Self {
         let mut ports = Ports::with_default_offsets(3);
-        Self::start_on(ports.next(), ports, environment)
-    }
-
-    fn start_on(port: u16, ports: Ports, environment: &[(&str, &str)]) -> Self {
+        let port = ports.next();
         let gate = gate::shared();
         let dir = steady_directory();
         let mut command = detached();
@@ -146,14 +143,9 @@ fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
 
 #[test]
 #[ignore = "needs curl"]
-fn it_serves_http_where_the_port_is_free_and_starts_anyway() {
-    let mut ports = Ports::with_default_offsets(3);
-    let port = ports.next();
-    let _taken = TcpListener::bind(("127.0.0.1", port + 3000)).expect("it is reserved");
-    let mut dev = Dev::start_on(port, ports, &[]);
-    dev.until("without the HTTP API");
+fn it_shows_a_request_over_http_that_works() {
+    let mut dev = Dev::start();
     let shown = dev.until("curl ");
-    assert!(shown.contains(&format!(":{}/", port + 3001)), "{shown}");
     eventually("the command that it shows gets a lock", SETTLE, || {
         let mut shell = std::process::Command::new("sh");
         shell.args(["-c", &shown]).env("no_proxy", "*");
@@ -224,6 +216,7 @@ fn a_port_that_is_taken_is_named_and_nothing_is_announced() {
         (0, 0, "clients"),
         (1, 1_000, "peers"),
         (2, 2_000, "the admin endpoint"),
+        (0, 3_000, "the HTTP API"),
     ] {
         let mut ports = Ports::with_default_offsets(3);
         let port = ports.next();

@@ -11,8 +11,9 @@ const SILENCE_MIN: Duration = Duration::from_millis(450);
 /// The share of the election timeout that a leader may be silent, in percent.
 const ELECTION_TIMEOUT_PERCENT: u32 = 45;
 
-/// The share of the interval after which a heartbeat is overdue, in percent. The rest allows for
-/// a leader whose timer is late.
+/// The share of the interval after which a heartbeat is overdue, in percent. Timers, scheduling
+/// and the network delay every heartbeat a little. At 100, the followers of an idle cluster would
+/// probe a healthy leader about every other interval.
 const OVERDUE_PERCENT: u32 = 130;
 
 /// A probe gets this many times as long as the slowest recent one took.

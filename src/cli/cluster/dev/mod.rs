@@ -35,10 +35,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(12);
 const LAST_LINES: usize = 5;
 
 /// The ports of a node, counted from its client port, and their purposes.
-const PORTS: [(u16, &str); 3] = [
+const PORTS: [(u16, &str); 4] = [
     (0, "clients"),
     (PEER_PORT_OFFSET, "peers"),
     (ADMIN_PORT_OFFSET, "the admin endpoint"),
+    (HTTP_PORT_OFFSET, "the HTTP API"),
 ];
 
 /// The arguments of `dev`.
@@ -48,7 +49,7 @@ pub struct DevArgs {
     #[arg(long, default_value_t = 3)]
     nodes: u16,
     /// Client port of the first node; the others follow it; peers use client port + 1000, the admin
-    /// endpoint client port + 2000, the HTTP API client port + 3000 if that is free
+    /// endpoint client port + 2000, the HTTP API client port + 3000
     #[arg(long, default_value_t = 5225)]
     port: u16,
     /// Directory for the nodes' data [default: a temporary directory, removed on exit]
@@ -67,13 +68,13 @@ pub fn run(args: &DevArgs) -> Result<(), CliError> {
     let last = args.port.checked_add(args.nodes - 1);
     if args.port == 0
         || last
-            .and_then(|port| port.checked_add(ADMIN_PORT_OFFSET))
+            .and_then(|port| port.checked_add(HTTP_PORT_OFFSET))
             .is_none()
     {
         return Err(CliError::usage(format!(
             "--port is \"{}\": it must be 1 to {}",
             args.port,
-            u16::MAX - ADMIN_PORT_OFFSET - (args.nodes - 1)
+            u16::MAX - HTTP_PORT_OFFSET - (args.nodes - 1)
         )));
     }
     // One thread: the kernel ends the nodes when the thread that started them ends.
@@ -110,7 +111,6 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
     let (ends_in, mut ends) = mpsc::channel(16);
     let (leaders_in, mut leaders) = mpsc::channel(16);
     let mut stops = Vec::new();
-    let mut apis = Vec::new();
     let mut processes = BTreeMap::new();
     say!(
         "A cluster of {} on this machine, data in {}",
@@ -118,18 +118,13 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
         dir.display()
     );
     for (number, (port, address)) in (args.port..).zip(&addresses).enumerate() {
-        let http = free_http_address(port);
-        let child = start_node(port, http, &addresses, number, dir, &admin_token)?;
+        let child = start_node(port, &addresses, number, dir, &admin_token)?;
         let process = child.id().unwrap_or(0);
         let admin = admin_address(port).expect("that there is one was checked first");
         say!(
             "  node {}  {address}  process {process}  admin http://{admin}",
             number + 1
         );
-        match http {
-            Some(http) => apis.push(http),
-            None => say!("    without the HTTP API: its port + {HTTP_PORT_OFFSET} is not free"),
-        }
         processes.insert(address.clone(), process);
         let (stop_in, stop) = mpsc::channel(1);
         stops.push(stop_in);
@@ -148,7 +143,7 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
                 let process = processes.get(&address).filter(|_| address != leader);
                 let Some(process) = process else { continue };
                 if leader.is_empty() {
-                    introduce(args, &addresses, apis.first(), &admin_token, temporary);
+                    introduce(args, &addresses, &admin_token, temporary);
                 }
                 say!("{address} leads (process {process})");
                 leader = address;
@@ -200,31 +195,20 @@ fn check_ports(args: &DevArgs) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the address for a node's HTTP API if it is free. A node starts without the API
-/// otherwise, because most trials do not need it.
-fn free_http_address(client_port: u16) -> Option<SocketAddr> {
-    let port = client_port.checked_add(HTTP_PORT_OFFSET)?;
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    std::net::TcpListener::bind(address).ok().map(|_| address)
+fn http_address(client_port: u16) -> SocketAddr {
+    SocketAddr::from((Ipv4Addr::LOCALHOST, client_port + HTTP_PORT_OFFSET))
 }
 
 /// Prints commands to try, once there is a leader.
-fn introduce(
-    args: &DevArgs,
-    addresses: &[String],
-    http: Option<&SocketAddr>,
-    admin_token: &AdminToken,
-    temporary: bool,
-) {
+fn introduce(args: &DevArgs, addresses: &[String], admin_token: &AdminToken, temporary: bool) {
     say!("\nTake a lock from another shell:");
     say!(
         "  ticketing lock --addrs {} demo -- sh -c 'echo token $TICKETING_TOKEN'",
         addresses.join(",")
     );
-    if let Some(http) = http {
-        say!("Or over HTTP:");
-        say!(r#"  curl http://{http}/v1/acquire -d '{{"key": "demo-http", "lease": 10}}'"#);
-    }
+    let http = http_address(args.port);
+    say!("Or over HTTP:");
+    say!(r#"  curl http://{http}/v1/acquire -d '{{"key": "demo-http", "lease": 10}}'"#);
     let admins = (args.port..args.port + args.nodes).filter_map(admin_address);
     let admins: Vec<String> = admins.map(|address| address.to_string()).collect();
     say!("See the jobs, the locks and the cluster in a browser:");
@@ -243,7 +227,6 @@ fn introduce(
 
 fn start_node(
     port: u16,
-    http: Option<SocketAddr>,
     addresses: &[String],
     number: usize,
     dir: &Path,
@@ -271,7 +254,7 @@ fn start_node(
             &addresses[number],
         ])
         .arg("--cluster-bootstrap=auto")
-        .args(http.map(|address| format!("--http-bind={address}")))
+        .arg(format!("--http-bind={}", http_address(port)))
         .arg("--data-dir")
         .arg(data)
         // A process group of its own: Ctrl-C at the terminal reaches this process alone, which
