@@ -421,6 +421,7 @@ fn server_config(
             waiters_per_key_max: config.limits.waiters_per_key,
             waiters_max: config.limits.waiters,
             acquires_in_flight_max: ACQUIRES_IN_FLIGHT_MAX,
+            allows_volatile_state: config.allows_volatile_state,
         },
         clock,
         history,

@@ -132,7 +132,7 @@ class Wrappers(unittest.TestCase):
     def test_work_under_the_sudo_of_an_ordinary_user_is_reported_unless_sudo_comes_first(self) -> None:
         self.host.write("/etc/sudoers.d/report", "report ALL=(ALL) NOPASSWD: ALL\n", "440")
         self.host.write("/usr/local/bin/make-report", "#!/bin/sh\ntrap '' TERM\nexec sleep 600 >&- 2>&-\n", "755")
-        self.host.run("systemd-run ticketing serve --port 6000")
+        self.host.run("systemd-run ticketing serve --allow-volatile-state --port 6000")
         remedy = block("guide/RECIPES.md", "Other users").replace("30m", "8s")
         inside = remedy[remedy.index("ticketing once") :].replace("make-report", "sudo make-report")
         for line, survives in [(remedy, False), (inside, True)]:
@@ -156,7 +156,7 @@ class Wrappers(unittest.TestCase):
     def test_two_hosts_do_not_overlap_when_a_job_under_su_hangs(self) -> None:
         hosts = [self.host, self.network.machine("web-2", "python3")]
         token = secrets.token_hex()
-        self.host.run(f"install -m 666 /dev/null /mnt/runs; systemd-run ticketing serve --bind $(hostname -i) --auth-token {token}")
+        self.host.run(f"install -m 666 /dev/null /mnt/runs; systemd-run ticketing serve --allow-volatile-state --bind $(hostname -i) --auth-token {token}")
         settings = f"TICKETING_ADDRS=web-1:5225\nTICKETING_AUTH_TOKEN={token}"
         for host in hosts:
             host.run("useradd --create-home --shell /bin/bash postgres")

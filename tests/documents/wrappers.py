@@ -89,7 +89,7 @@ def observe(port: int, case: list[str]) -> str:
             stack.callback(process.kill)
             return process
 
-        server = start("ticketing", "serve", f"--port={port}", f"--admin-bind={admin}")
+        server = start("env", "ALLOW_VOLATILE_STATE=true", "ticketing", "serve", f"--port={port}", f"--admin-bind={admin}")
         await_that(lambda: succeeds("ticketing", "lock", address, "probe", "--", "true"))
         limit = f"--max-hold={LEASE}" if stop == "--max-hold" else f"--lease={LEASE}"
         line = f"exec ticketing once {address} --id=1 --remember=1h {limit} --kill-after=4 job {words.replace('JOB', str(folder / 'job'))}"

@@ -175,7 +175,7 @@ class Single(Servers):
         self.flags, self.admin_ports = flags, free_ports(count)
         self.http_ports = free_ports(count) if http else []
         # The caller's shell may have settings for another server.
-        self.environment = {}
+        self.environment = {"ALLOW_VOLATILE_STATE": "true"}
 
     def binary(self) -> Path:
         return BINARY

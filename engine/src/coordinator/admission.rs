@@ -31,6 +31,8 @@ pub struct Limits {
     pub waiters_max: usize,
     /// Acquires in flight.
     pub acquires_in_flight_max: usize,
+    /// Single mode accepts runs and sticky locks, although a restart forgets them.
+    pub allows_volatile_state: bool,
 }
 
 /// Closes at 90 % of its limit and opens again below 75 %.

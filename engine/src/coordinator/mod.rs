@@ -507,10 +507,14 @@ impl Coordinator {
             sessions: &mut self.sessions,
             effects,
         };
-        let options = match Options::of(&request, self.takes_extras) {
+        let options = match serving.durable || self.limits.allows_volatile_state {
+            true => Ok(()),
+            false => options::check_volatile(&request.message),
+        };
+        let options = match options.and_then(|()| Options::of(&request, self.takes_extras)) {
             Ok(options) => options,
             Err(refusal) => {
-                step.reply(id, refusal.reply_to(&request.message));
+                step.reply(id, refusal.reply_to(&request));
                 return step.effects.extend(settle(&request.message));
             }
         };

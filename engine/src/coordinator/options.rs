@@ -13,11 +13,11 @@ use std::str::FromStr;
 
 use wire::name::{
     AT, BAD_ATTRIBUTE, CAUSE, DETAILS, DUE, FOREVER, GRACE, LATE, MAX_ATTEMPTS, MESSAGE, NEXT, NOW,
-    OUTCOME, PEEK, REASON, RETRY, SCHEDULE, TICK, TZ, UNKNOWN_ATTRIBUTE, URGENT,
+    OUTCOME, PEEK, REASON, RETRY, SCHEDULE, TICK, TZ, UNKNOWN_ATTRIBUTE, URGENT, VOLATILE,
 };
 use wire::{
     ATTEMPTS_MAX, Attributes, Cause, Envelope, GRACE_SECONDS_MAX, Key, Owner, REASON_BYTES_MAX,
-    Reply, Request, RunOutcome, RunStep, TIME_MAX,
+    Reply, Request, RunOutcome, RunStep, StickForm, TIME_MAX,
 };
 
 use crate::lock_table::{RunExtras, Tick, WallTime};
@@ -28,6 +28,11 @@ const MESSAGE_BYTES_MAX: usize = 400;
 const NOT_SWITCHED: &str = "this run needs format version 5, and the cluster cannot switch to it \
     while a member is down or runs an older release. `ticketing status` names that member: start, \
     upgrade or remove it";
+
+const NOT_DURABLE: &str = "a server in single mode refuses runs and sticky locks, because a \
+    restart would forget them. Start it as a cluster of one node: `ticketing init HOST` sets one \
+    up, and `ticketing dev --nodes 1` runs one for a trial. In tests, set \
+    ALLOW_VOLATILE_STATE=true on the server";
 
 /// The flags of a request. All are false if it has no attribute.
 #[derive(Clone, Copy, Debug, Default)]
@@ -114,8 +119,12 @@ impl AttributeRefusal {
         Envelope::new(Reply::Refused { owner, cause, key }, self.0)
     }
 
-    pub(super) fn reply_to(self, request: &Request) -> Envelope<Reply> {
-        match request {
+    pub(super) fn reply_to(mut self, request: &Envelope<Request>) -> Envelope<Reply> {
+        // A client that sends no attributes may be unable to read any.
+        if request.attributes.is_empty() {
+            self.0 = Attributes::default();
+        }
+        match &request.message {
             Request::Claim(it) => self.reply(it.owner, &it.key),
             Request::Named(it) => self.reply(it.acquire.owner, &it.acquire.key),
             Request::Renew(it) => self.reply(it.owner, &it.key),
@@ -128,6 +137,25 @@ impl AttributeRefusal {
                 unreachable!("the decoder refuses attributes before these")
             }
         }
+    }
+}
+
+/// Refuses a request that would begin a run or a sticky lock, for a server that cannot store them.
+///
+/// Handles: *a restart that repeats a run, or drops a freeze.* A renewal, a look-up or a release by
+/// name creates nothing, so it gets its usual reply: the name does not hold the key.
+pub(super) fn check_volatile(request: &Request) -> Result<(), AttributeRefusal> {
+    let creates_state = match request {
+        Request::Named(_) | Request::Run(_) => true,
+        Request::Stick(stick) => matches!(
+            StickForm::of(stick.short),
+            StickForm::Acquire(_) | StickForm::Convert(..)
+        ),
+        _ => false,
+    };
+    match creates_state {
+        true => Err(AttributeRefusal::new(VOLATILE, NOT_DURABLE)),
+        false => Ok(()),
     }
 }
 

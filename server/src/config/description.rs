@@ -87,6 +87,9 @@ impl fmt::Display for Config {
             )?,
             None => write!(f, "a single server, which keeps nothing when it stops")?,
         }
+        if self.cluster.is_none() && !self.allows_volatile_state {
+            write!(f, ", and so refuses runs and sticky locks")?;
+        }
         let tls = if self.tls.is_some() { " with TLS" } else { "" };
         write!(f, "; clients at {}{tls}", self.client_address())?;
         if let Some(address) = self.peer_address() {

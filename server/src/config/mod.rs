@@ -53,8 +53,8 @@ use crate::input::{secrets, text};
 use crate::reload::WatchedFiles;
 use reader::{Reader, SECRET_BYTES_MIN, shortest};
 use settings::{
-    ALLOW_NO_AUTH, AUTH_TOKEN, AUTH_TOKEN_FILE, BIND, IDENTITIES_FILE, LOG_FORMAT, MAX_CONNECTIONS,
-    MAX_TOTAL_WAITERS, MAX_WAITERS,
+    ALLOW_NO_AUTH, ALLOW_VOLATILE_STATE, AUTH_TOKEN, AUTH_TOKEN_FILE, BIND, IDENTITIES_FILE,
+    LOG_FORMAT, MAX_CONNECTIONS, MAX_TOTAL_WAITERS, MAX_WAITERS,
 };
 
 /// A checked configuration.
@@ -70,6 +70,8 @@ pub struct Config {
     pub tls: Option<Reloadable<rustls::ServerConfig>>,
     /// Cluster mode; `None` is single mode.
     pub cluster: Option<Cluster>,
+    /// Single mode accepts runs and sticky locks, although a restart forgets them.
+    pub allows_volatile_state: bool,
     /// Limits of the lock service.
     pub limits: Limits,
     /// The HTTP API; `None` when it is off.
@@ -149,6 +151,7 @@ impl Config {
             })?,
             tls,
             cluster: cluster::cluster(&reader, bind)?,
+            allows_volatile_state: reader.switch(ALLOW_VOLATILE_STATE)?,
             limits: Limits {
                 waiters_per_key: reader.number(MAX_WAITERS)?,
                 waiters: reader.number(MAX_TOTAL_WAITERS)?,

@@ -89,6 +89,10 @@ settings! {
         "Listen beyond loopback without a token, or with one shorter than 16 bytes";
     ALLOW_READABLE_SECRETS = "allow-readable-secrets", "ALLOW_READABLE_SECRETS", Switch, "false",
         "Accept secret and key files that all users can access";
+    ALLOW_PLAIN_HTTP = "allow-plain-http", "ALLOW_PLAIN_HTTP", Switch, "false",
+        "Serve the HTTP API beyond loopback without TLS, as behind a mesh that encrypts its tokens";
+    ALLOW_VOLATILE_STATE = "allow-volatile-state", "ALLOW_VOLATILE_STATE", Switch, "false",
+        "Accept runs and sticky locks in single mode, where a restart forgets them; for tests";
     TLS_CERT = "tls-cert", "TLS_CERT", Text("FILE"), "",
         "Certificate chain (PEM) for clients; needs --tls-key";
     TLS_KEY = "tls-key", "TLS_KEY", Text("FILE"), "",

@@ -20,6 +20,7 @@ fn start_for(identities: Identities) -> (Inbox, DriverTask) {
         waiters_per_key_max: 10,
         waiters_max: 10,
         acquires_in_flight_max: 4096,
+        allows_volatile_state: true,
     };
     let clock = Arc::new(ManualClock::default());
     start(

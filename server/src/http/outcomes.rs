@@ -35,7 +35,7 @@ pub(super) fn run_problem((outcome, attributes): (Outcome, Attributes)) -> Probl
     if let Some(message) = attributes.get(name::MESSAGE) {
         let code = match attributes.get(name::CAUSE) {
             Some(name::UNKNOWN_ATTRIBUTE) => Code::NotUpgraded,
-            Some(name::SLOW_CLOCK) => Code::Forbidden,
+            Some(name::SLOW_CLOCK | name::VOLATILE) => Code::Forbidden,
             _ => Code::BadRequest,
         };
         return code.because(message.to_owned());

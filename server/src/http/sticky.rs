@@ -220,6 +220,9 @@ fn granted(
     (outcome, attributes): (Outcome, Attributes),
     delay: Duration,
 ) -> Result<Value, Problem> {
+    if let Some(message) = attributes.get(name::MESSAGE) {
+        return Err(Code::Forbidden.because(message.to_owned()));
+    }
     let Ok(Reply::Sticky {
         token,
         left_ms,

@@ -97,7 +97,8 @@ fn each_value_is_shown_with_its_origin_and_no_secret_is() {
         assert!(rows.iter().any(|shown| *shown == row), "{row:?}: {shown}");
     }
     assert!(!shown.contains("0123456789abcdef"));
-    let sentence = "a single server, which keeps nothing when it stops; clients at 0.0.0.0:7000, \
+    let sentence = "a single server, which keeps nothing when it stops, and so refuses runs and \
+                    sticky locks; clients at 0.0.0.0:7000, \
                     no admin endpoint";
     assert!(shown.contains(sentence), "{shown}");
     assert!(

@@ -74,6 +74,7 @@ impl Server {
             process: None,
             _single: Some((dir, ports, gate)),
         };
+        server.set_variable("ALLOW_VOLATILE_STATE", "true");
         server.start();
         server
     }

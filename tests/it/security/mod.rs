@@ -14,6 +14,7 @@ mod routine_logs;
 mod secrets;
 mod site;
 mod token_files;
+mod volatile_state;
 mod web_pages;
 
 use rustix::process::Signal;

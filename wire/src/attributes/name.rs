@@ -59,3 +59,5 @@ pub const UNKNOWN_ATTRIBUTE: &str = "unknown_attribute";
 pub const BAD_ATTRIBUTE: &str = "bad_attribute";
 /// A value of [`CAUSE`]: a caller whose clock is behind would repeat a forgotten run.
 pub const SLOW_CLOCK: &str = "slow_clock";
+/// A value of [`CAUSE`]: a server in single mode would forget this run or sticky lock.
+pub const VOLATILE: &str = "volatile";

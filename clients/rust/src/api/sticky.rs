@@ -278,9 +278,8 @@ async fn stick(
 ) -> Result<Option<StickyGrant>, AcquireError> {
     let (key, request) = (request.key.clone(), Request::Stick(Box::new(request)));
     let (mut request, is_exclusive) = (Envelope::from(request), limit == Some(Limit::EXCLUSIVE));
-    if !is_exclusive {
-        request.attributes = request.attributes.with(name::DETAILS, "");
-    }
+    // Also for an exclusive lock, which needs no slot: a refusal then has its explanation.
+    request.attributes = request.attributes.with(name::DETAILS, "");
     let permit = dispatcher.limits.admit_renewal()?;
     let answer = ask(dispatcher, key, request, deadline, permit).await?;
     let Reply::Sticky { token, left_ms, .. } = answer.reply else {

@@ -77,6 +77,7 @@ impl Script {
             waiters_per_key_max: limit("key_waiters", ROOMY.waiters_per_key_max)?,
             waiters_max: limit("waiters", ROOMY.waiters_max)?,
             acquires_in_flight_max: limit("acquires", ROOMY.acquires_in_flight_max)?,
+            ..ROOMY
         };
         let active_keys_max = limit("keys", 65_536)?;
         let own = match args.next_pos() {

@@ -31,6 +31,7 @@ pub(super) const ROOMY: Limits = Limits {
     waiters_per_key_max: 2_048,
     waiters_max: 16_384,
     acquires_in_flight_max: 4_096,
+    allows_volatile_state: true,
 };
 
 /// The number of nodes.

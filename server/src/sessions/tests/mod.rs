@@ -68,6 +68,7 @@ fn config(connections_max: usize, tls: Option<rustls::ServerConfig>) -> ServerCo
             waiters_per_key_max: 2048,
             waiters_max: 16_384,
             acquires_in_flight_max: 4096,
+            allows_volatile_state: true,
         },
         clock: Arc::new(TokioClock(Instant::now())),
         history: None,

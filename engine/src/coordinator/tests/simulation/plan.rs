@@ -21,6 +21,7 @@ const TIGHT: Limits = Limits {
     waiters_per_key_max: 4,
     waiters_max: 10,
     acquires_in_flight_max: 7,
+    allows_volatile_state: true,
 };
 
 /// The keys of requests.
