@@ -26,7 +26,7 @@ from . import callers, compare, report
 from .processes import program
 from .ticketing import Cluster, ClusterOf, Single
 
-RELEASE = "de87f944"
+RELEASE = "b11b5691"
 
 ERROR_WANTED = 0.03
 PAIRS_MIN, PAIRS_MAX = 7, 61

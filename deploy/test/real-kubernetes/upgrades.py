@@ -8,7 +8,7 @@ import image
 import page
 from shell import run, write
 
-RELEASE = "de87f944"
+RELEASE = "b11b5691"
 UPDATE = 'deploy/kubernetes/update.sh "$namespace"'
 
 

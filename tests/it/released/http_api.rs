@@ -8,7 +8,7 @@ use crate::harness::http::send;
 /// Requests in order: a method, a path and a body. `HANDLE` is replaced by that of the last grant.
 const REQUESTS: &[&str] = &[
     r#"POST /v1/acquire {"key":"api","lease":250,"wait":30,"label":"a b","limit":1}"#,
-    r#"POST /v1/acquire {"key":"api"}"#,
+    r#"POST /v1/acquire {"key":"api","lease":30}"#,
     r#"POST /v1/renew {"handle":"HANDLE","lease":250}"#,
     r#"POST /v1/renew {"handle":"HANDLE"}"#,
     "GET /v1/holders?key=api",
@@ -16,9 +16,15 @@ const REQUESTS: &[&str] = &[
     r#"POST /v1/release {"handle":"HANDLE"}"#,
     r#"POST /v1/release { "handle":"HANDLE"}"#,
     r#"POST /v1/renew {"handle":"HANDLE","lease":1}"#,
-    r#"POST /v1/acquire {"key":"api","claim":"0123456789abcdef0123456789abcdef"}"#,
-    r#"POST /v1/acquire {"key":"api","claim":"0123456789abcdef0123456789abcdef","attempt":1}"#,
-    r#"POST /v1/acquire {"key":"api","claim":"01234567-89ab-cdef-0123-456789abcdef","attempt":2}"#,
+    r#"POST /v1/acquire {"key":"api","lease":30,"claim":"0123456789abcdef0123456789abcdef"}"#,
+    concat!(
+        r#"POST /v1/acquire {"key":"api","lease":30,"#,
+        r#""claim":"0123456789abcdef0123456789abcdef","attempt":1}"#
+    ),
+    concat!(
+        r#"POST /v1/acquire {"key":"api","lease":30,"#,
+        r#""claim":"01234567-89ab-cdef-0123-456789abcdef","attempt":2}"#
+    ),
     r#"POST /v1/acquire {"key":"named","holder":"me","lease":"2h","limit":2,"label":"a b"}"#,
     r#"POST /v1/acquire {"key":"named","holder":"me","lease":"forever","limit":2}"#,
     r#"POST /v1/acquire {"key":"named","holder":"other","lease":30}"#,
@@ -27,7 +33,7 @@ const REQUESTS: &[&str] = &[
     r#"POST /v1/release {"key":"named","holder":"me","token":"1"}"#,
     r#"POST /v1/release {"key":"named","holder":"me"}"#,
     r#"POST /v1/release {"key":"named","holder":"other"}"#,
-    r#"POST /v1/acquire {"key":"slots","limit":2,"urgent":true}"#,
+    r#"POST /v1/acquire {"key":"slots","lease":30,"limit":2,"urgent":true}"#,
     "GET /v1/holders?key=slots",
     r#"POST /v1/once {"key":"daily","id":"1","remember":"1d","max_attempts":2}"#,
     r#"POST /v1/finish {"handle":"HANDLE","ok":false,"retry_failed":true}"#,
@@ -39,10 +45,12 @@ const REQUESTS: &[&str] = &[
     r#"POST /v1/acquire {"key":"api","lease":0}"#,
     r#"POST /v1/renew {"handle":"none"}"#,
     r#"POST /v1/acquire {"key":"lapsing","holder":"me"}"#,
-    r#"POST /v1/acquire {"key":"$(NAME)"}"#,
+    r#"POST /v1/acquire {"key":"$(NAME)","lease":30}"#,
     r#"POST /v1/once {"key":"forgetful","id":"1"}"#,
     r#"POST /v1/once {"key":"months","per":60,"remember":"5M"}"#,
     r#"POST /v1/once {"key":"winter","schedule":"@yearly","tz":"EST"}"#,
+    r#"POST /v1/acquire {"key":"unleased"}"#,
+    r#"POST /v1/once {"key":"rare","per":"400d"}"#,
     "GET /v1/acquire",
     "GET /v1/holders",
     "GET /missing",

@@ -26,43 +26,9 @@ const FILE: &str = "surface.txt";
 
 /// The beginnings of the facts that were changed on purpose. The changelog has a step for each.
 const DIFFERENCES: &[&str] = &[
-    // The command needs `--` or `-c`.
-    "ticketing lock bare true:",
-    // A `-c` line must set `pipefail` if it has a pipe, and must not end with `&`.
-    "ticketing lock piped -c false|true:",
-    "ticketing lock background -c true&:",
-    // A name must not have an unexpanded variable.
-    "ticketing lock $(NAME) -- true:",
-    r#"api POST /v1/acquire {"key":"$(NAME)"}:"#,
-    // A holder needs a lease.
-    "ticketing acquire lapsing --holder me:",
-    r#"api POST /v1/acquire {"key":"lapsing","holder":"me"}:"#,
-    // An id needs `remember`.
-    "ticketing once --id 1 forgetful -- true:",
-    r#"api POST /v1/once {"key":"forgetful","id":"1"}:"#,
-    // `5M` and `EST` are ambiguous. So these two jobs do not run, and have no metrics.
-    r#"metric ticketing_job_due_timestamp_seconds: label key="months""#,
-    r#"metric ticketing_job_due_timestamp_seconds: label key="winter""#,
-    r#"metric ticketing_job_failed: label key="months""#,
-    r#"metric ticketing_job_failed: label key="winter""#,
-    r#"metric ticketing_job_last_success_timestamp_seconds: label key="months""#,
-    r#"metric ticketing_job_last_success_timestamp_seconds: label key="winter""#,
-    r#"metric ticketing_job_overdue: label key="months""#,
-    r#"metric ticketing_job_overdue: label key="winter""#,
-    r#"metric ticketing_job_running_seconds: label key="months""#,
-    r#"metric ticketing_job_running_seconds: label key="winter""#,
-    "ticketing once --per 1m --remember 5M months -- true:",
-    "ticketing once --schedule @yearly --tz EST winter -- true:",
-    r#"api POST /v1/once {"key":"months","per":60,"remember":"5M"}:"#,
-    r#"api POST /v1/once {"key":"winter","schedule":"@yearly","tz":"EST"}:"#,
-    // Skipping a run that has failed exits 1.
-    "ticketing once --id 4 --remember 1d failed -- true:",
-    // `jobs --check` requires the exact key.
-    "ticketing jobs dail --check --admin ADMIN:",
-    // These spellings were deprecated.
-    "ticketing acquire: flag --once",
-    "ticketing lock: flag --once",
-    "ticketing locks --admin ADMIN --output table:",
+    // An acquire needs a lease.
+    "ticketing acquire unleased:",
+    r#"api POST /v1/acquire {"key":"unleased"}:"#,
 ];
 
 /// Probes before a fact counts as missing: on a busy machine a command may meet an election.
@@ -99,10 +65,10 @@ const COMMANDS: &[&str] = &[
     "--version",
     "acquire free --lease 250",
     "acquire output --lease 250 --output json",
-    "acquire held --wait 0 --conflict-exit-code 3",
-    "acquire held --wait 0",
-    "acquire free --wait 0 --addrs CLOSED",
-    "acquire free --wait 0 --auth-token-file wrong-token",
+    "acquire held --wait 0 --lease 30 --conflict-exit-code 3",
+    "acquire held --wait 0 --lease 30",
+    "acquire free --wait 0 --lease 30 --addrs CLOSED",
+    "acquire free --wait 0 --lease 30 --auth-token-file wrong-token",
     "acquire free --lease 0",
     "release held 0",
     "release mine TOKEN",
@@ -182,14 +148,11 @@ const COMMANDS: &[&str] = &[
     "once --id 4 --remember 1d failed -- true",
     "jobs dail --check --admin ADMIN",
     "locks --admin ADMIN --output table",
+    "acquire unleased",
 ];
 
 /// Flags that are in no help: the subcommand, the flag and the word after it.
-const HIDDEN_FLAGS: &[[&str; 3]] = &[
-    ["once", "--skip-code", "0"],
-    ["acquire", "--once", "key"],
-    ["lock", "--once", "key"],
-];
+const HIDDEN_FLAGS: &[[&str; 3]] = &[["once", "--skip-code", "0"]];
 
 /// Commands that need the first node stopped.
 const STOPPED_COMMANDS: &[&str] = &["data inspect node-1 --json"];
