@@ -54,7 +54,9 @@ def build_libraries(tree: Path) -> dict[str, list[str]]:
     """Builds today's callers with the libraries of the release."""
     tree.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "-x"], input=subprocess.check_output(["git", "archive", RELEASE], cwd=ROOT), cwd=tree, check=True)
-    shutil.copytree(ROOT / "benches/callers", tree / "benches/callers", dirs_exist_ok=True)
+    # The release's own manifest knows where its library is.
+    manifest = shutil.ignore_patterns("Cargo.toml")
+    shutil.copytree(ROOT / "benches/callers", tree / "benches/callers", ignore=manifest, dirs_exist_ok=True)
     subprocess.run(["cargo", "build", "--release", "--package=caller", "--target-dir", tree / "target"], cwd=tree / "benches", check=True)
     return {"Rust": [str(tree / "target/release/caller")], **callers.build(tree, tree / "target/callers")}
 

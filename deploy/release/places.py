@@ -144,8 +144,6 @@ def use_the_download(files: Files) -> None:
     replace(files, "README.md", r"^( *)(cargo (-q )?)?ticketing ", r"\1ticketing ")
     table, row = "tests/it/cli/examples.rs", r'("README.md",\n +)'
     replace(files, table, rf'{row}"(cargo )?ticketing lock demo"', r'\1"ticketing lock demo"')
-    download = r'\1"release=https://",\3Trial::Elsewhere("tests/release"),'
-    replace(files, table, rf'{row}"(cargo ticketing dev|release=https://)",(\n +).*', download)
 
 
 def with_absolute_links(page: str, text: str, old: Address | None, new: Address) -> str:

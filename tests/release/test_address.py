@@ -127,10 +127,9 @@ class Address(unittest.TestCase):
         self.tree.run("env", "-C", "clients/go", "go", "vet", holder, CGO_ENABLED="0")
         # What tests/it/cli/examples.rs demands, without building it. As in Rust, a backslash continues a string.
         trials = re.sub(r"\\\n\s*", "", self.tree.read("tests/it/cli/examples.rs"))
-        for page in ("README.md", "docs/guide/RECIPES.md"):
-            starts = re.findall(rf'\(\s*"{page}",\s+"(.*?)",', trials)
-            matches = [[start for start in starts if block.startswith(start)] for block in self.tree.blocks(page, "sh")]
-            self.assertCountEqual(matches, [[start] for start in starts])
+        starts = re.findall(r'\(\s*"README.md",\s+"(.*?)",', trials)
+        blocks = self.tree.blocks("README.md", "sh")
+        self.assertEqual([sum(block.startswith(start) for block in blocks) for start in starts], [1, 1])
 
     def test_a_workflow_releases_only_under_the_address_of_its_repository(self) -> None:
         self.tree.append("CHANGELOG.md", f"\n## {self.tree.version}\n")

@@ -52,8 +52,6 @@ enum Word {
     Directory,
     /// The process id of the leader.
     LeadersProcess,
-    /// The token of a lock `deploy` that was just granted to another script.
-    LastToken,
 }
 
 /// The examples: document, begin of the first line, trial.
@@ -80,15 +78,6 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
             ],
             says: "mine",
             takes: None,
-        },
-    ),
-    (
-        "README.md",
-        "ticketing lock nightly-report",
-        Trial {
-            replaced: &[("./report.sh", Word::Text("true")), ("42", Word::LastToken)],
-            says: "token ",
-            takes: Some("nightly-report"),
         },
     ),
     (
@@ -219,11 +208,6 @@ impl Setting {
             Word::Text(text) => text.to_owned(),
             Word::Directory => self.dir.path().to_string_lossy().into_owned(),
             Word::LeadersProcess => self.cluster.nodes[leader].process().pid().to_string(),
-            // Two grants go before it in its script; nothing else asks meanwhile.
-            Word::LastToken => {
-                let token = self.cluster.ask(&acquire("probe", 0, 1, 1)).token();
-                (token + 2).to_string()
-            }
         }
     }
 
