@@ -564,12 +564,8 @@ impl Call {
             if self.outcomes.contains(&Outcome::Granted) {
                 return Err("it sent another attempt for a call that returned a ticket".into());
             }
-            let Some((claim, attempt)) = earlier.claim else {
-                continue;
-            };
-            if !request
-                .claim
-                .is_some_and(|(new, higher)| new == claim && higher > attempt)
+            if let (Some((claim, attempt)), Some((new, higher))) = (earlier.claim, request.claim)
+                && (new != claim || higher <= attempt)
             {
                 return Err("a retry needs the same claim and a higher attempt".into());
             }

@@ -29,7 +29,7 @@ pub struct Case {
 }
 
 impl Case {
-    /// Returns the level that the client needs, which is also what the nodes offer at the start.
+    /// Returns the level that the client needs.
     pub(super) fn level(&self) -> Level {
         crate::result::level_of(self.name)
     }
@@ -206,6 +206,8 @@ pub(super) enum Step {
         node: usize,
         ms: u64,
     },
+    /// The same, but the call may fail with `old_server` instead: then the case has passed.
+    AskedUnlessOld { call: &'static str, node: usize },
     /// Awaits a hello at any node.
     Greeted,
     /// No node has refused more hellos than this.
@@ -303,10 +305,9 @@ pub(super) enum Step {
     Sticky(&'static str, Task),
     /// Awaits the call's next `s`, `x` or `u`. It must be this one, at this node.
     Sends(&'static str, Frame, usize),
-    /// Awaits the first request of a release by name. A look-up gets this answer. A client may
-    /// skip the look-up: its `x` then gets `d 0` if this answer would have ended the release, and
-    /// is otherwise left to the next steps.
-    Finds(&'static str, Verdict),
+    /// Awaits that a run is left to the next caller: by a release, or by a finish with `retry`,
+    /// which is answered.
+    LeavesRun(&'static str),
     /// Answers the request that was awaited.
     Replies(&'static str, Verdict),
     /// The call has sent no `s`, `x` or `u`, and reported nothing, that no step has awaited.

@@ -11,19 +11,17 @@ use super::{
 };
 use crate::result::name_at;
 
-/// All cases by level. Each level repeats cases of the one before it, and then has its own.
+/// All cases by level. Level 2 repeats those of level 1 with claims, against today's server.
 pub static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
-    let repeat = |level, case: &Case| Case {
-        name: name_at(level, case.name).leak(),
+    let repeat = |case: &Case| Case {
+        name: name_at(Level::Two, case.name).leak(),
         ..*case
     };
     let mut all = cases::CASES.to_vec();
     let repeated = cases::CASES.iter();
     let repeated = repeated.filter(|case| !level2::NOT_REPEATED.contains(&case.name));
-    all.extend(repeated.map(|case| repeat(Level::Two, case)));
+    all.extend(repeated.map(repeat));
     all.extend(level2::CASES.into_iter().flatten());
-    let repeated = level2::REPEATED_AT_LEVEL_3.into_iter().flatten();
-    all.extend(repeated.map(|case| repeat(Level::Three, case)));
     all.extend(level3::CASES);
     all.extend(sticky_cases::CASES);
     all.extend(level4::CASES);

@@ -53,7 +53,7 @@ fn naming() -> Vec<Case> {
                 &[LeaseIs("a", 30)],
                 &skipped("b", with!(name: Per(200))),
                 &skipped("c", with!(name: Per(200 * DAY_S))),
-                &skipped("d", with!(name: Per(400 * DAY_S))),
+                &skipped("d", with!(name: Per(366 * DAY_S))),
             ],
         ),
         case(
@@ -95,6 +95,7 @@ fn naming() -> Vec<Case> {
                 &refused("d", with!(work_budget_s: Some(31))),
                 &skipped("e", with!(lease_s: Some(1))),
                 &[LeaseIs("e", 1)],
+                &refused("f", with!(name: Per(366 * DAY_S + 1))),
             ],
         ),
     ]

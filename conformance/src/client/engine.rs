@@ -52,19 +52,19 @@ pub(super) struct Engine {
 }
 
 impl Engine {
-    /// Begins a case whose nodes have these addresses.
-    pub(super) fn new(case: &'static Case, addresses: &[String]) -> Self {
+    /// Begins a case whose nodes have these addresses. The client has the duties of `level`, or of
+    /// the case's level if that is higher.
+    pub(super) fn new(case: &'static Case, level: Level, addresses: &[String]) -> Self {
         let server = match case.level() {
             Level::One => Server::Old,
-            Level::Two => Server::Level2,
-            Level::Three => Server::Level3,
             _ => Server::Level4,
         };
+        let nodes = Nodes::new(case.nodes, server, addresses);
         Self {
             steps: case.steps,
             position: 0,
             began: None,
-            service: Service::new(Nodes::new(case.nodes, server, addresses), case.level()),
+            service: Service::new(nodes, level.max(case.level())),
             timeline: Timeline::default(),
             awaited: None,
             is_unsupported: false,
@@ -149,6 +149,9 @@ impl Engine {
                 return Ok(Progress::Unsupported);
             }
             if self.began.is_none() {
+                if let Some(until) = self.postponed(step) {
+                    return Ok(Progress::Waiting(until));
+                }
                 self.begin(*step);
                 self.began = Some(now);
             }
@@ -170,7 +173,9 @@ impl Engine {
                     }
                     _ => STEP_TIMEOUT,
                 };
-            if !self.is_done(step)? {
+            if self.has_opted_out(step) {
+                self.position = self.steps.len();
+            } else if !self.is_done(step)? {
                 if now < until {
                     return Ok(Progress::Waiting(expiry.map_or(until, |at| at.min(until))));
                 }
@@ -187,6 +192,26 @@ impl Engine {
             self.began = None;
         }
         self.end(now)
+    }
+
+    /// Returns the next second, if the step is a run for which this second has no period.
+    fn postponed(&self, step: &Step) -> Option<Duration> {
+        let Step::Sticky(_, Task::Once(options)) = step else {
+            return None;
+        };
+        let unix_time = self.out.epoch + self.out.now;
+        let is_unfit = options.resolved(unix_time).is_none();
+        is_unfit.then(|| seconds(unix_time.as_secs() + 1) - self.out.epoch)
+    }
+
+    /// Returns true, and takes the report, if the call failed as a step allows on an old server.
+    fn has_opted_out(&mut self, step: &Step) -> bool {
+        let Step::AskedUnlessOld { call, .. } = step else {
+            return false;
+        };
+        let reports = &mut self.service.calls.get_mut(call).reports;
+        let is_old = reports.front().map(|it| it.outcome) == Some(Outcome::OldServer);
+        is_old && reports.pop_front().is_some()
     }
 
     /// Has the client end, once all steps are done.
@@ -218,7 +243,9 @@ impl Engine {
         let (service, out) = (&mut self.service, &mut self.out);
         let (calls, now) = (&mut service.calls, out.now);
         if let Step::Sticky(_, Task::Once(options)) = &mut step {
-            options.resolve(out.epoch + now);
+            *options = options
+                .resolved(out.epoch + now)
+                .expect("it would be postponed");
         }
         if let Some(instruction) = step.instruction() {
             out.saw(format_args!("client < {instruction}"));
@@ -316,17 +343,19 @@ impl Engine {
         }
     }
 
-    /// Returns whether a release by name has sent its first request, and answers that if it is due.
-    fn finds(&mut self, name: &'static str, found: Verdict) -> Result<bool, Failure> {
-        let sticky = self.service.calls.get(name).sticky.as_ref();
-        let sticky = sticky.expect("it is a sticky call");
-        let verdict = match sticky.unanswered.map(|sent| sent.frame) {
-            None => return self.still_runs(name, "sent a look-up or an `x`"),
-            Some(Frame::LookUp) => found,
-            Some(_) if sticky.token_after(found).is_none() => Verdict::Unstuck(false),
-            Some(_) => return Ok(true),
-        };
-        self.service.answer_sticky(name, verdict, &mut self.out);
+    /// Returns whether a run was left to the next caller, and answers a finish that does so.
+    fn leaves_run(&mut self, name: &'static str) -> Result<bool, Failure> {
+        let call = self.service.calls.get(name);
+        if call
+            .sticky
+            .as_ref()
+            .is_none_or(|it| it.unanswered.is_none())
+        {
+            return Ok(call.releasing_at.is_some());
+        }
+        check_attributes(&self.service.carried, &[(name::RETRY, "")])?;
+        self.service
+            .answer_sticky(name, Verdict::NoRecord, &mut self.out);
         Ok(true)
     }
 
@@ -340,13 +369,15 @@ impl Engine {
             ..
         } = &mut self.service;
         let is_done = match *step {
-            Step::Asked { call, node } | Step::MayAsk { call, node, .. } => {
+            Step::Asked { call, node }
+            | Step::AskedUnlessOld { call, node }
+            | Step::MayAsk { call, node, .. } => {
                 let request = calls.get(call).requests.last();
                 let is_asked = request.is_some_and(|sent| sent.node == node && sent.is_queued());
                 is_asked || self.still_runs(call, &format!("asked node {node}"))?
             }
             Step::Sends(call, frame, node) => return self.sends(call, frame, node),
-            Step::Finds(call, verdict) => return self.finds(call, verdict),
+            Step::LeavesRun(call) => return self.leaves_run(call),
             Step::Idle(call) => {
                 let call = calls.get(call);
                 check_silent(call, "it did not wait for the answer", now)?;

@@ -6,17 +6,15 @@
 use wire::Cause;
 
 use super::case::Answer::{Grant, Refuse};
-use super::case::Outcome::{Busy, Granted, Indeterminate, Lost, NotCurrent, Released};
+use super::case::Outcome::{Busy, Granted, Lost, NotCurrent, Released};
 use super::case::Role::{Dead, Follows, Leads, Silent, Single};
-use super::case::Server::{Level2, Level4, Old};
+use super::case::Server::{Level2, Old};
 use super::case::Step::{
     Answer, AnswerHeld, Become, Elect, EndGrant, Every, Freeze, Hold, Mark, NoPing, NotReleased,
     Release, Runs, WaitLeft, Within,
 };
 use super::case::{Case, Op, Sign};
-use super::level2::words::{
-    RENEW, acquire, acquire_with, asked, pause, releasing, renewing, retry_for, says,
-};
+use super::level2::words::{RENEW, acquire, acquire_with, asked, pause, renewing, retry_for, says};
 
 pub(super) const CASES: &[Case] = &[
     Case {
@@ -44,7 +42,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "3/no-ping-below-level-3",
-        duty: "A node of level 2 gets no `p`, even if the leader before it offered level 3.",
+        duty: "A node of level 2 gets no `p`, even if the leader before it offered more.",
         nodes: &[Leads, Follows(1)],
         steps: &[
             Runs(2, Level2),
@@ -54,18 +52,6 @@ pub(super) const CASES: &[Case] = &[
             Elect(2),
             asked("a", 2),
             pause(1200),
-            Answer(&[Grant("a", 7)]),
-            says("a", &[Granted]),
-        ],
-    },
-    Case {
-        name: "3/higher-level",
-        duty: "An `H` above 3 offers level 3 as well.",
-        nodes: &[Single],
-        steps: &[
-            Runs(1, Level4),
-            acquire("a", 60, 30),
-            asked("a", 1),
             Answer(&[Grant("a", 7)]),
             says("a", &[Granted]),
         ],
@@ -109,7 +95,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "3/release-by-claim",
-        duty: "A ticket is released by `w` with its token and claim, also on a node of level 2.",
+        duty: "A node of level 2 serves plain locks. A ticket with a claim is released by `w`.",
         nodes: &[Single],
         steps: &[
             Runs(1, Level2),
@@ -135,24 +121,6 @@ pub(super) const CASES: &[Case] = &[
             Become(1, Single),
             Release("a"),
             says("a", &[NotCurrent]),
-        ],
-    },
-    Case {
-        name: "3/release-after-a-failover",
-        duty: "A `w` without an answer may be repeated, and is not reported as done.",
-        nodes: &[Leads, Follows(1), Follows(1)],
-        steps: &[
-            acquire("a", 60, 30),
-            asked("a", 1),
-            Answer(&[Grant("a", 7)]),
-            says("a", &[Granted]),
-            Hold(Op::Release),
-            Release("a"),
-            releasing("a", 1),
-            Become(1, Dead),
-            AnswerHeld,
-            Elect(2),
-            says("a", &[NotCurrent, Indeterminate]),
         ],
     },
     Case {

@@ -4,14 +4,15 @@
 use wire::Cause;
 
 use super::case::Answer::{Grant, Refuse};
-use super::case::Outcome::{Failed, Granted, OldServer, Refused, Working};
+use super::case::Outcome::{Failed, Granted, OldServer, Ran, Refused, Released, Working};
 use super::case::Role::{Dead, Follows, Leads, Single};
-use super::case::Server::{Future, Level3};
+use super::case::Server::{Future, Level2, Level3, Level4};
 use super::case::Step::{
-    Answer, Attach, Become, Carried, Elect, Reason, Replies, Runs, Sends, Slot, Sticky,
+    Answer, AskedUnlessOld, Attach, Become, Carried, Elect, Reason, Release, Replies, Runs, Sends,
+    Slot, Sticky,
 };
 use super::case::{Case, Options};
-use super::level2::words::{RETRY, acquire, acquire_with, asked, says};
+use super::level2::words::{RETRY, acquire, acquire_with, asked, retry_for, says};
 use super::sticky_cases::{holds, once};
 use super::sticky_words::Frame::{Begin, ByName, Finish};
 use super::sticky_words::{Task, Verdict};
@@ -50,7 +51,7 @@ pub(super) const CASES: &[Case] = &[
         nodes: &[Leads, Follows(1)],
         steps: &[
             Runs(2, Level3),
-            acquire_with("a", 30, PERMIT),
+            retry_for("a", None),
             asked("a", 1),
             Become(1, Dead),
             Elect(2),
@@ -58,11 +59,43 @@ pub(super) const CASES: &[Case] = &[
             Answer(&[Grant("a", 7)]),
             says("a", &[Granted]),
             Slot(None),
-            acquire("b", 60, 30),
-            asked("b", 2),
+            acquire_with("b", 30, PERMIT),
+            AskedUnlessOld { call: "b", node: 2 },
             Answer(&[Grant("b", 8)]),
             says("b", &[Granted]),
             Slot(None),
+        ],
+    },
+    Case {
+        name: "4/level-rises",
+        duty: "With old data, plain locks work at once, and all other calls after `H 4`.",
+        nodes: &[Leads],
+        steps: &[
+            Runs(1, Level2),
+            acquire("a", 60, 30),
+            asked("a", 1),
+            Runs(1, Level3),
+            // Behind the `H`, so the outcome shows that the client has read it.
+            Answer(&[Grant("a", 7)]),
+            says("a", &[Granted]),
+            acquire("b", 60, 30),
+            asked("b", 1),
+            Runs(1, Level4),
+            Answer(&[Grant("b", 8)]),
+            says("b", &[Granted]),
+            Sticky("c", once(false, false, false)),
+            asked("c", 1),
+            Answer(&[Grant("c", 9)]),
+            Sends("c", Begin, 1),
+            Replies("c", Verdict::NoRecord),
+            says("c", &[Working]),
+            Sends("c", Finish, 1),
+            Replies("c", Verdict::Recorded),
+            says("c", &[Ran]),
+            Release("a"),
+            says("a", &[Released]),
+            Release("b"),
+            says("b", &[Released]),
         ],
     },
     Case {
@@ -83,7 +116,6 @@ pub(super) const CASES: &[Case] = &[
         duty: "Every step has an attribute. A failure is reported even if it is to be retried.",
         nodes: &[Single],
         steps: &[
-            Attach(&[("attempt", "1")]),
             Sticky("a", once(false, true, true)),
             asked("a", 1),
             Answer(&[Grant("a", 7)]),

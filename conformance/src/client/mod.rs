@@ -5,6 +5,10 @@
 //! depends on chance. So the client under test talks to scripted nodes, which bring about one such
 //! moment in each case.
 //!
+//! The nodes of a level-1 case speak only that level. All others offer level 4, as today's server
+//! does, and the client uses as much of it as it knows. Where a case has a node offer 2 or 3, a
+//! client may treat that as level 1.
+//!
 //! `cases`, `level2` to `level4` and `sticky_cases` are the cases, as data. `engine` plays one of
 //! them: plain data, events in and actions out. `service` answers requests for the nodes. `calls`,
 //! `sticky_call` and `outcomes` check what holds in every case, whatever the steps say: no request

@@ -6,12 +6,12 @@ use std::time::Duration;
 use wire::envelope::{decode_request, encode_reply};
 use wire::{
     Attributes, AuthToken, Decode, Envelope, Level, Nonce, Owner, Reason, Reply, Request,
-    decode_line, verify,
+    decode_line, name, verify,
 };
 
 use super::case::{Role, Server, UNLISTED_LEADER};
 use super::event::{Action, Output, SessionId};
-use crate::frames::{owner_of, shown};
+use crate::frames::{attributes, owner_of, shown};
 
 /// The auth token of every case. Not all of its characters are ASCII.
 pub(super) const AUTH_TOKEN: &str = "tøken of the conformance kit";
@@ -29,7 +29,7 @@ pub(super) struct Nodes {
     sessions: BTreeMap<SessionId, Session>,
     /// The unanswered requests that had attributes.
     pub(super) attributed: Vec<(SessionId, Owner)>,
-    /// The attributes of the replies to them.
+    /// The attributes of the replies to them, in place of the usual ones.
     pub(super) attached: Attributes,
 }
 
@@ -138,7 +138,10 @@ impl Nodes {
         let asked = self
             .attributed
             .extract_if(.., |it| (it.0, Some(it.1)) == (id, owner));
-        let attributes = asked.last().map(|_| self.attached.clone());
+        let attributes = asked.last().map(|_| match self.attached.is_empty() {
+            true => usual_attributes(&reply),
+            false => self.attached.clone(),
+        });
         Envelope::new(reply, attributes.unwrap_or_default())
     }
 
@@ -428,6 +431,17 @@ impl Nodes {
             out.actions.push(Action::Close(id));
         }
     }
+}
+
+/// Returns the attributes that a server gives a reply of this kind.
+fn usual_attributes(reply: &Reply) -> Attributes {
+    attributes(match reply {
+        Reply::Claimed { .. } | Reply::Sticky { .. } => &[(name::SLOT, "0")],
+        // As the label of every record says.
+        Reply::Run { recorded: true, .. } => &[(name::OUTCOME, "failed")],
+        Reply::Run { .. } => &[(name::ATTEMPT, "1")],
+        _ => &[],
+    })
 }
 
 fn send(session: SessionId, node: usize, reply: impl Into<Envelope<Reply>>, out: &mut Output) {

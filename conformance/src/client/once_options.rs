@@ -20,8 +20,8 @@ pub(super) enum RunName {
     Id,
     /// A period of this many seconds.
     Per(u64),
-    /// A period of decades, whose first boundary is at most this many seconds away, and more than
-    /// one second less. So a case needs neither a fake clock nor a wait for a boundary.
+    /// A period whose next boundary is at most this many seconds away, and more than one second
+    /// less. So a case needs neither a fake clock nor a wait for a boundary.
     BoundaryIn(u64),
 }
 
@@ -62,11 +62,16 @@ pub(super) const BY_ID: OnceOptions = OnceOptions {
 };
 
 impl OnceOptions {
-    /// Fixes a period that depends on the time of the call.
-    pub(super) fn resolve(&mut self, unix_time: Duration) {
+    /// Fixes a period that depends on the time of the call. Returns `None` if no valid period has a
+    /// boundary at that second, as for about one second in four.
+    pub(super) fn resolved(mut self, unix_time: Duration) -> Option<Self> {
         if let RunName::BoundaryIn(seconds) = self.name {
-            self.name = RunName::Per(unix_time.as_secs() + seconds);
+            let boundary = unix_time.as_secs() + seconds;
+            let fewest = boundary.div_ceil(STICKY_SECONDS_MAX.into());
+            let count = (fewest..=boundary.isqrt()).find(|it| boundary.is_multiple_of(*it))?;
+            self.name = RunName::Per(boundary / count);
         }
+        Some(self)
     }
 
     fn per_s(&self) -> Option<u64> {

@@ -29,6 +29,8 @@ const TRIES: usize = 5;
 /// The state that the cases of one run share.
 struct Run {
     command: Vec<OsString>,
+    /// The level whose duties the client has.
+    level: Level,
     places: Semaphore,
     /// One permit for each core. Starting a process is most of the work of a case, and a dozen that
     /// start together would delay the timers of those that run.
@@ -39,18 +41,21 @@ struct Run {
     claims: Mutex<BTreeSet<Claim>>,
 }
 
-/// Runs `cases` against the client that `command` starts. `done` gets their results, in order.
+/// Runs `cases` against the client that `command` starts. It has the duties of `level` in all
+/// of them. `done` gets their results, in order.
 ///
 /// # Errors
 ///
 /// The client's process or the sockets of the nodes could not be made.
 pub async fn run_cases(
     cases: Vec<&'static Case>,
+    level: Level,
     command: Vec<OsString>,
     mut done: impl FnMut(&CaseResult),
 ) -> io::Result<()> {
     let run = Arc::new(Run {
         command,
+        level,
         places: Semaphore::new(CASES_AT_ONCE),
         starts: Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)),
         is_level_1: OnceCell::new(),
@@ -137,7 +142,7 @@ async fn play(case: &'static Case, run: &Run) -> io::Result<(Result<Progress, Fa
     let addresses = network::listen(case.nodes.len(), &sender, &mut tasks).await?;
     let mut client = process::start(&run.command, &addresses, sender, &mut tasks)?;
     let mut writers: BTreeMap<SessionId, Writer> = BTreeMap::new();
-    let mut engine = Engine::new(case, &addresses);
+    let mut engine = Engine::new(case, run.level, &addresses);
     // A connection whose input has ended still gets the answers that this event brings about.
     let mut disconnected = None;
     let started;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use wire::envelope::encode_reply;
 use wire::{
     Attributes, Cause, Envelope, HELLO_KEY, Key, Level, Owner, Reply, Request, Token, Withdraw,
+    name,
 };
 
 use super::calls::{self, Calls, RequestState};
@@ -41,7 +42,7 @@ pub(super) struct Service {
     pub(super) hellos_refused: BTreeMap<usize, usize>,
     /// The number of requests by the level of their op.
     requests: BTreeMap<Level, usize>,
-    /// The level of the case, whatever its nodes offer. It decides the duties of the client.
+    /// The level whose duties the client has, whatever the nodes offer.
     level: Level,
 }
 
@@ -184,7 +185,9 @@ impl Service {
     ///
     /// The client's fault, unless a write was split between the two frames.
     pub(super) fn check_pinged(&self, session: SessionId) -> Result<(), Failure> {
-        let is_waiting = self.calls.queued().any(|sent| sent.session == session);
+        // An `A` may have been sent before the level rose, or by a client that skips level 3.
+        let mut queued = self.calls.queued();
+        let is_waiting = queued.any(|sent| sent.session == session && sent.claim.is_some());
         match self.level >= Level::Three && is_waiting && self.nodes.lacks_ping(session) {
             true => Err(Failure::late("it sent no `p` with its first acquire")),
             false => Ok(()),
@@ -276,6 +279,9 @@ impl Service {
             // The call began after its instruction and before its first acquire.
             let asked_at = call.requests.first().map_or(out.now, |first| first.at);
             options.check(run, out.epoch + call.told_at..=out.epoch + asked_at)?;
+            if self.carried.get(name::RETRY).is_some() && !options.retry_failed {
+                return Err("it sent Finish with `retry`, which the caller did not ask for".into());
+            }
         }
         if sticky.received(request, held, origin, out.now)? == Frame::ByName {
             call.start_over();
@@ -328,8 +334,8 @@ impl Service {
         }
         match claimed {
             Some(_) => self.supersede(name, node, 1, out),
-            None if self.nodes.level(node) >= Level::Two => {
-                return Err("it sent `A` to a leader at level 2, so it cannot withdraw it".into());
+            None if self.nodes.level(node) == Level::Four => {
+                return Err("it sent `A` to a leader at level 4, so it cannot withdraw it".into());
             }
             None => {}
         }

@@ -20,7 +20,7 @@ pub(super) struct StickyCall {
     pub(super) unanswered: Option<Sent>,
     /// The newest answer, and the request that it was for.
     answered: Option<(Sent, Verdict)>,
-    /// The answer to the look-up of a release, if it sent one.
+    /// The answer to the look-up of a release.
     found: Option<Verdict>,
     /// True once a begin was answered with "no record".
     is_due: bool,
@@ -100,7 +100,7 @@ impl StickyCall {
                 // No call has a label, so a request by name must leave the holder's as it is.
                 let keeps_label = stick.label.is_none();
                 let frame = match StickForm::of(stick.short) {
-                    StickForm::Renew if keeps_label => Frame::ByName,
+                    StickForm::Renew if keeps_label && !is_acquire => Frame::ByName,
                     StickForm::Acquire(Limit::EXCLUSIVE) if keeps_label && is_acquire => {
                         Frame::ByName
                     }
@@ -112,14 +112,17 @@ impl StickyCall {
             }
             (Request::Stick(stick), Task::Release { .. }) => {
                 let is_right = StickForm::of(stick.short) == StickForm::LookUp
-                    && (stick.holder.as_str(), stick.lease) == (HOLDER, Some(sticky_lease(1)))
+                    && stick.holder.as_str() == HOLDER
                     && stick.label.is_none();
                 is_right.then_some((Frame::LookUp, stick.owner))
             }
             (Request::Unstick(unstick), Task::Release { token }) => {
-                let expected = self.found.map_or(Some(token), |it| self.token_after(it))?;
+                let Verdict::Holds { token: found, .. } = self.found? else {
+                    return None;
+                };
                 let sent = (unstick.holder.as_str(), unstick.token.map(Token::get));
-                (sent == (HOLDER, expected)).then_some((Frame::Unstick, unstick.owner))
+                let is_right = sent == (HOLDER, Some(found)) && token.is_none_or(|it| it == found);
+                is_right.then_some((Frame::Unstick, unstick.owner))
             }
             (Request::Run(run), Task::Once(OnceOptions { fails, .. })) => {
                 let (frame, outcome) = match run.step {
@@ -131,18 +134,6 @@ impl StickyCall {
                     && outcome.is_none_or(|end| run.label.as_str() == format!("{RUNNER} {end}"));
                 is_right.then_some((frame, run.owner))
             }
-            _ => None,
-        }
-    }
-
-    /// Returns the token field of the `x` that follows this answer to a look-up, or `None` if the
-    /// answer ends the release.
-    pub(super) fn token_after(&self, found: Verdict) -> Option<Option<u64>> {
-        let Task::Release { token: given } = self.task else {
-            unreachable!("only a release looks a token up");
-        };
-        match found {
-            Verdict::Holds { token, .. } if given.is_none_or(|it| it == token) => Some(Some(token)),
             _ => None,
         }
     }

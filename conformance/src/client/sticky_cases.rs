@@ -10,12 +10,14 @@ use super::case::Outcome::{
 use super::case::Role::{Dead, Follows, Leads, Single};
 use super::case::Server::Level2;
 use super::case::Step::{
-    Answer, AnswerHeld, Become, Cancel, Elect, Finds, Hold, Idle, Replies, Runs, Sends, Sticky,
+    Answer, AnswerHeld, Become, Cancel, Elect, Hold, Idle, LeavesRun, Replies, Runs, Sends, Sticky,
 };
 use super::case::{Case, Op, Step};
 use super::level2::words::{asked, pause, releasing, says, withdrawing};
 use super::once_options::{BY_ID, OnceOptions};
-use super::sticky_words::Frame::{Begin, BeginAtMostOnce, ByName, Convert, Finish, Unstick};
+use super::sticky_words::Frame::{
+    Begin, BeginAtMostOnce, ByName, Convert, Finish, LookUp, Unstick,
+};
 use super::sticky_words::Verdict::{Denied, Holds, NoRecord, Recorded, Unstuck};
 use super::sticky_words::{Task, Verdict, WAIT_S};
 
@@ -174,12 +176,14 @@ pub(super) const CASES: &[Case] = &[
             Replies("b", Denied(Ended)),
             says("b", &[Lost]),
             Sticky("c", Task::Release { token: None }),
-            Finds("c", holds(7)),
+            Sends("c", LookUp, 1),
+            Replies("c", holds(7)),
             Sends("c", Unstick, 1),
             Replies("c", Unstuck(true)),
             says("c", &[Released]),
             Sticky("d", Task::Release { token: Some(7) }),
-            Finds("d", holds(7)),
+            Sends("d", LookUp, 1),
+            Replies("d", holds(7)),
             Sends("d", Unstick, 1),
             Replies("d", Unstuck(false)),
             says("d", &[NotCurrent]),
@@ -191,13 +195,16 @@ pub(super) const CASES: &[Case] = &[
         nodes: &[Single],
         steps: &[
             Sticky("a", Task::Release { token: None }),
-            Finds("a", Denied(Ended)),
+            Sends("a", LookUp, 1),
+            Replies("a", Denied(Ended)),
             says("a", &[NotCurrent]),
             Sticky("b", Task::Release { token: Some(7) }),
-            Finds("b", holds(9)),
+            Sends("b", LookUp, 1),
+            Replies("b", holds(9)),
             says("b", &[NotCurrent]),
             Sticky("c", Task::Release { token: None }),
-            Finds("c", Denied(HeldByName)),
+            Sends("c", LookUp, 1),
+            Replies("c", Denied(HeldByName)),
             says("c", &[NotCurrent]),
         ],
     },
@@ -207,7 +214,8 @@ pub(super) const CASES: &[Case] = &[
         nodes: &[Single],
         steps: &[
             Sticky("a", Task::Release { token: Some(7) }),
-            Finds("a", holds(7)),
+            Sends("a", LookUp, 1),
+            Replies("a", holds(7)),
             Sends("a", Unstick, 1),
             Replies("a", Denied(Cause::Forbidden)),
             says("a", &[Forbidden]),
@@ -313,7 +321,7 @@ pub(super) const CASES: &[Case] = &[
             Sends("b", Begin, 1),
             Replies("b", NoRecord),
             says("b", &[Working]),
-            releasing("b", 1),
+            LeavesRun("b"),
             says("b", &[Failed]),
             Idle("b"),
         ],

@@ -37,7 +37,7 @@ pub(super) enum Task {
 /// A request that only these calls send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// `s` as a renewal, or in the acquire form. An acquire may begin with either.
+    /// `s` as a renewal, or for an acquire in the acquire form.
     ByName,
     /// `s` with the token and the claim of a short grant.
     Convert,

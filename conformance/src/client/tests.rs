@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use wire::{
-    Acquire, AuthToken, Claim, Decode, Label, Lease, Limit, Owner, Release, Request, Token, Wait,
-    decode_challenge, digest, encode_request,
+    Acquire, AuthToken, Claim, Decode, Label, Lease, Level, Limit, Owner, Release, Request, Token,
+    Wait, decode_challenge, digest, encode_request,
 };
 
 use super::case::{Role, Step};
 use super::engine::{Engine, Progress, STEP_TIMEOUT};
 use super::event::{Action, Event, Failure, SessionId};
 use super::nodes::AUTH_TOKEN;
+use super::once_options::{BY_ID, OnceOptions, RunName};
 use super::{CASES, DEFAULTS, run_cases};
 use crate::result::{CaseResult, Verdict};
 
@@ -30,7 +31,7 @@ impl Client {
             .map(|node| format!("n{node}:5225"))
             .collect();
         Self {
-            engine: Engine::new(case, &addresses),
+            engine: Engine::new(case, Level::One, &addresses),
             now: Duration::ZERO,
         }
     }
@@ -361,6 +362,22 @@ fn a_client_can_say_that_it_does_not_support_a_case() {
 }
 
 #[test]
+fn a_period_is_found_for_a_boundary_in_most_seconds() {
+    let options = OnceOptions {
+        name: RunName::BoundaryIn(5),
+        ..BY_ID
+    };
+    let found = (1_800_000_000..1_800_000_100).filter_map(|now| {
+        let RunName::Per(per_s) = options.resolved(Duration::from_secs(now))?.name else {
+            panic!("it is resolved");
+        };
+        assert!((3600..=366 * 86_400).contains(&per_s) && (now + 5).is_multiple_of(per_s));
+        Some(per_s)
+    });
+    assert!(found.count() > 60);
+}
+
+#[test]
 fn the_cases_are_sound() {
     let all = [&CASES[..], &DEFAULTS].concat();
     let names: BTreeSet<_> = all.iter().map(|case| case.name).collect();
@@ -412,7 +429,7 @@ async fn two_processes_must_not_draw_the_same_claim() {
     let command = ["python3", "-c", ADAPTER_WITH_ONE_CLAIM].map(Into::into);
     let mut verdicts = Vec::new();
     let done = |result: &CaseResult| verdicts.push(result.verdict.clone());
-    run_cases(vec![case; 2], command.to_vec(), done)
+    run_cases(vec![case; 2], Level::Two, command.to_vec(), done)
         .await
         .unwrap();
     verdicts.retain(|verdict| *verdict != Verdict::Passed);

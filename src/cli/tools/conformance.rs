@@ -4,6 +4,7 @@
 use std::ffi::OsString;
 
 use serde_json::json;
+use wire::Level;
 
 use crate::cli::connect::ConnectArgs;
 use crate::cli::error::{CliError, exit_with};
@@ -111,7 +112,8 @@ fn check_client(args: &ClientArgs) -> Result<(), CliError> {
     };
     block_on(async {
         let mut results = Results::new(&args.selection);
-        client::run_cases(cases, args.command.clone(), |result| results.print(result)).await?;
+        let (level, command) = (args.selection.level(), args.command.clone());
+        client::run_cases(cases, level, command, |result| results.print(result)).await?;
         results.end()
     })
 }
@@ -137,6 +139,15 @@ fn check_server(args: &ServerArgs) -> Result<(), CliError> {
 }
 
 impl Selection {
+    fn level(&self) -> Level {
+        match self.level {
+            1 => Level::One,
+            2 => Level::Two,
+            3 => Level::Three,
+            _ => Level::Four,
+        }
+    }
+
     /// Returns the chosen ones of `all` cases, which stand before their names and duties. Returns
     /// nothing if they were to be listed, which is done then.
     fn pick<C>(
@@ -149,7 +160,7 @@ impl Selection {
             }
         }
         let is_chosen = |name: &str| match self.cases.is_empty() {
-            true => level_of(name) as u8 <= self.level,
+            true => level_of(name) <= self.level(),
             false => self.cases.iter().any(|chosen| chosen == name),
         };
         let chosen = all.filter(|(_, name, _)| is_chosen(name));

@@ -21,9 +21,6 @@ pub(super) const CASES: [&[Case]; 5] = [
     keys::CASES,
 ];
 
-/// The cases that are run again at level 3: their acquires wait, on several sessions.
-pub(super) const REPEATED_AT_LEVEL_3: [&[Case]; 2] = [claims::CASES, keys::CASES];
-
 /// The cases of level 1 that are not run again at level 2: they are about probes or the handshake.
 pub(super) const NOT_REPEATED: [&str; 3] = [
     "lease-from-before-the-request",

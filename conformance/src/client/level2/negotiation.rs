@@ -4,7 +4,7 @@ use super::words::{RENEW, acquire, acquire_with, asked, label, limit, pause, say
 use crate::client::case::Answer::Grant;
 use crate::client::case::Outcome::{Granted, NotRenewed, OldServer, Refused, Released};
 use crate::client::case::Role::{Dead, Follows, Inactive, Leaderless, Leads, Silent, Single};
-use crate::client::case::Server::{Level2, Level3, Old, Upgrading};
+use crate::client::case::Server::{Level4, Old, Upgrading};
 use crate::client::case::Step::{
     Answer, AnswerHeld, Become, Elect, Greeted, HellosRefusedAtMost, Hold, Release, Renew, Runs,
     Watch,
@@ -22,18 +22,6 @@ pub(super) const CASES: &[Case] = &[
             Greeted,
             pause(300),
             AnswerHeld,
-            asked("a", 1),
-            Answer(&[Grant("a", 7)]),
-            says("a", &[Granted]),
-        ],
-    },
-    Case {
-        name: "2/higher-level",
-        duty: "An `H` above 2 offers level 2 as well.",
-        nodes: &[Single],
-        steps: &[
-            Runs(1, Level3),
-            acquire_with("a", 30, RENEW),
             asked("a", 1),
             Answer(&[Grant("a", 7)]),
             says("a", &[Granted]),
@@ -98,7 +86,7 @@ pub(super) const CASES: &[Case] = &[
             pause(200),
             Become(2, Dead),
             Become(1, Dead),
-            Runs(2, Level2),
+            Runs(2, Level4),
             Elect(2),
             acquire_with("b", 30, RENEW),
             asked("b", 2),
@@ -116,7 +104,7 @@ pub(super) const CASES: &[Case] = &[
             says("a", &[OldServer]),
             acquire_with("b", 30, label("b")),
             asked("b", 1),
-            Runs(1, Level2),
+            Runs(1, Level4),
             // Behind the `H`, so the outcome shows that the client has read it.
             Answer(&[Grant("b", 7)]),
             says("b", &[Granted]),

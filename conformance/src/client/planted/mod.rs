@@ -22,7 +22,7 @@ use std::time::Duration;
 use wire::Level;
 
 use self::bug::Bug;
-use self::model::{Forms, Model};
+use self::model::Model;
 use super::case::Case;
 use super::engine::{Engine, Progress};
 use super::{
@@ -37,7 +37,7 @@ const TICK: Duration = Duration::from_millis(2);
 const PLANTED: &[(&str, Bug, &str)] = &[
     ("2/slow-hello", Bug::SendsBeforeLevel, "bad_op at level 1"),
     ("2/slow-hello", Bug::NeverClaims, "cannot withdraw"),
-    ("2/higher-level", Bug::WantsExactlyLevel2, "OldServer"),
+    ("2/renewal", Bug::WantsExactlyLevel2, "cannot withdraw"),
     ("2/old-leader", Bug::IgnoresMissingLevel, "needs level 2"),
     ("2/old-followers", Bug::GreetsFollowersInALoop, "a loop"),
     ("2/upgraded-follower", Bug::KeepsFirstLevel, "OldServer"),
@@ -97,7 +97,7 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/pings", Bug::PingsOnce, "without a Request"),
     ("3/pings", Bug::PingsWhileIdle, "idle session"),
     ("3/no-ping-below-level-3", Bug::PingsAtLevel2, "bad_op at level 2"),
-    ("3/higher-level", Bug::WantsExactlyLevel3, "no `p`"),
+    ("3/pings", Bug::WantsExactlyLevel3, "no `p`"),
     ("3/silent", Bug::SilentAsBusy, "no server said so"),
     ("3/silent", Bug::PausesAfterSilent, "1000 ms are allowed"),
     ("3/silent", Bug::RepeatsAttempt, "higher attempt"),
@@ -107,7 +107,7 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/release-by-claim", Bug::ReleasesByClaimAlone, "returned a ticket"),
     ("3/release-after-a-restart", Bug::ReleasesByToken, "without its claim"),
     ("3/release-after-a-restart", Bug::IgnoresReleaseAnswer, "said Released"),
-    ("3/release-after-a-failover", Bug::IgnoresReleaseAnswer, "said Released"),
+    ("2/leader-dies-after-the-release", Bug::IgnoresReleaseAnswer, "said Released"),
     ("3/release-after-a-loss", Bug::HidesLoss, "said Released"),
     ("3/release-after-a-loss-at-level-1", Bug::ReleasesLostToken, "another holder's"),
     ("3/silent-leader", Bug::IgnoresOtherNodes, "1500 ms are allowed"),
@@ -121,8 +121,9 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/sticky-cancelled", Bug::ConvertsAfterCancel, "should not have sent Convert"),
     ("3/sticky-after-a-failover", Bug::SendsOnce, "ended before it sent Convert"),
     ("3/sticky-repeated", Bug::AcquiresAsShared, "do not match"),
+    ("3/sticky-repeated", Bug::AcquiresByRenewal, "do not match"),
+    ("3/sticky-renewal-and-release", Bug::SkipsLookUp, "do not match"),
     ("3/sticky-renewal-and-release", Bug::RenewsInAcquireForm, "do not match"),
-    ("3/sticky-renewal-and-release", Bug::LookUpExtends, "do not match"),
     ("3/sticky-renewal-and-release", Bug::IgnoresFoundToken, "after its look-up"),
     ("3/sticky-release-finds-nothing", Bug::DropsToken, "do not match"),
     ("3/sticky-release-finds-nothing", Bug::ReleasesAfterEnded, "after its look-up"),
@@ -135,13 +136,14 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/once-begin-refused", Bug::NeverWithdraws, "Releasing"),
     ("3/once-after-a-failover", Bug::SendsOnce, "ended before it sent Finish"),
     ("3/once-after-a-failover", Bug::IgnoresAtMostOnce, "instead of BeginAtMostOnce"),
-    ("3/once-fails", Bug::NeverRecordsFailures, "ended before it sent Finish"),
-    ("3/once-fails", Bug::IgnoresRetryFailed, "Releasing"),
+    ("3/once-fails", Bug::NeverRecordsFailures, "it sent Finish"),
+    ("3/once-fails", Bug::IgnoresRetryFailed, "is missing"),
     ("3/once-not-recorded", Bug::IgnoresRefusal, "said Ran"),
     ("4/slots", Bug::SendsNoAttributes, "the slot Some(2)"),
     ("4/slots", Bug::ReadsOnlyFirstAttribute, "the slot Some(2)"),
     ("4/below-level-4", Bug::AttributesAtLevel3, "bad_op at level 3"),
     ("4/below-level-4", Bug::SlotZeroIfAbsent, "the slot None"),
+    ("4/level-rises", Bug::KeepsFirstLevel, "no `p`"),
     ("4/cause", Bug::IgnoresCause, "Says"),
     ("4/once-reports-a-failure", Bug::SendsNoAttributes, "due time"),
     ("4/once-reports-a-failure", Bug::IgnoresRetryFailed, "is missing"),
@@ -175,12 +177,14 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("4/begin-with-an-unknown-attribute", Bug::RepeatsRefusedBegin, "Says"),
 ];
 
-/// The bugs that only a client with look-ups can have.
-const IN_LOOK_UPS: [Bug; 3] = [
-    Bug::LookUpExtends,
-    Bug::IgnoresFoundToken,
-    Bug::ReleasesAfterEnded,
-];
+/// The levels of a client that speaks every one.
+const ALL: &[Level] = &[Level::One, Level::Two, Level::Three, Level::Four];
+
+/// The levels of the official clients.
+const FIRST_AND_LAST: &[Level] = &[Level::One, Level::Four];
+
+/// The clients that the kit must judge: those that end at level 2, 3 or 4, and the official ones.
+const CLIENTS: [&[Level]; 4] = [ALL.split_at(2).0, ALL.split_at(3).0, ALL, FIRST_AND_LAST];
 
 /// Returns the cases of `--defaults` that the model can play: it derives no defaults for `once`.
 fn recommended() -> impl Iterator<Item = &'static Case> {
@@ -204,11 +208,24 @@ fn own_cases() -> impl Iterator<Item = &'static Case> {
         .chain(recommended())
 }
 
-/// Plays a case to the model. Returns why it failed, with all that happened.
-fn play(case: &'static Case, bug: Option<Bug>, forms: Forms) -> Result<(), (String, String)> {
+fn find(name: &str) -> &'static Case {
+    let found = CASES.iter().chain(recommended()).find(|it| it.name == name);
+    found.expect("there is such a case")
+}
+
+fn highest(levels: &[Level]) -> Level {
+    *levels.last().unwrap()
+}
+
+/// Plays a case to a model that speaks `levels`. Returns why it failed, with all that happened.
+fn play(
+    case: &'static Case,
+    bug: Option<Bug>,
+    levels: &'static [Level],
+) -> Result<(), (String, String)> {
     let addresses: Vec<_> = (1..=case.nodes.len()).map(|n| format!("n:{n}")).collect();
-    let mut engine = Engine::new(case, &addresses);
-    let mut model = Model::new(bug, forms, addresses.len());
+    let mut engine = Engine::new(case, highest(levels), &addresses);
+    let mut model = Model::new(bug, levels, addresses.len());
     let ended = (|| {
         while let Progress::Waiting(_) = engine.advance(model.now)? {
             model.now += TICK;
@@ -223,62 +240,58 @@ fn play(case: &'static Case, bug: Option<Bug>, forms: Forms) -> Result<(), (Stri
 }
 
 #[test]
-fn the_model_passes_every_case() {
-    let higher = CASES.iter().filter(|case| case.level() >= Level::Three);
-    let higher = higher.chain(recommended());
-    for case in level2::CASES.into_iter().flatten().chain(higher) {
-        if let Err((why, seen)) = play(case, None, Forms::All) {
-            panic!("{}: {why}\n{seen}", case.name);
+fn the_model_passes_every_case_of_its_levels() {
+    for levels in CLIENTS {
+        for case in own_cases().filter(|case| case.level() <= highest(levels)) {
+            if let Err((why, seen)) = play(case, None, levels) {
+                panic!("{} with {levels:?}: {why}\n{seen}", case.name);
+            }
         }
     }
 }
 
 #[test]
-fn the_duties_of_level_3_do_not_apply_to_the_cases_of_level_2() {
-    for bug in [
-        Bug::NeverPings,
-        Bug::ReleasesByToken,
-        Bug::IgnoresOtherNodes,
+fn the_duties_of_level_3_hold_in_the_cases_of_level_2_only_for_a_client_that_has_them() {
+    for (bug, words) in [
+        (Bug::NeverPings, "no `p`"),
+        (Bug::ReleasesByToken, "without its claim"),
     ] {
         for case in level2::CASES.into_iter().flatten() {
-            assert_eq!(
-                play(case, Some(bug), Forms::All),
-                Ok(()),
-                "{}, {bug:?}",
-                case.name
-            );
+            let played = play(case, Some(bug), CLIENTS[0]);
+            assert_eq!(played, Ok(()), "{}, {bug:?}", case.name);
         }
+        let (why, _) = play(find("2/several-keys"), Some(bug), ALL).unwrap_err();
+        assert!(why.contains(words), "{bug:?}: {why}");
     }
 }
 
 #[test]
 fn every_case_finds_its_planted_bugs() {
-    let mut missed = Vec::new();
-    let mut tried = 0;
     for case in own_cases() {
-        let mut planted = PLANTED.iter().filter(|row| row.0 == case.name).peekable();
-        assert!(planted.peek().is_some(), "{} has no bug", case.name);
-        for (name, bug, words) in planted {
-            tried += 1;
-            match play(case, Some(*bug), Forms::All) {
+        let has_bug = PLANTED.iter().any(|row| row.0 == case.name);
+        assert!(has_bug, "{} has no bug", case.name);
+    }
+    let mut missed = Vec::new();
+    for (name, bug, words) in PLANTED {
+        // A client that ends at the case's level is judged as strictly as one that speaks all.
+        let case = find(name);
+        for levels in [&ALL[..case.level() as usize], ALL] {
+            match play(case, Some(*bug), levels) {
                 Err((why, _)) if why.contains(words) => {}
-                other => missed.push((name, bug, other.map_err(|(why, _)| why))),
+                other => missed.push((name, bug, levels, other.map_err(|(why, _)| why))),
             }
         }
     }
     assert!(missed.is_empty(), "{missed:#?}");
-    assert_eq!(tried, PLANTED.len());
 }
 
 #[test]
-fn a_client_without_the_newer_forms_passes_unless_it_has_a_bug() {
-    for case in sticky_cases::CASES {
-        let play = |bug| play(case, bug, Forms::RenewAndConvert).map_err(|(why, _)| why);
-        assert_eq!(play(None), Ok(()), "{}", case.name);
-        let planted = PLANTED.iter().filter(|row| row.0 == case.name);
-        for (name, bug, words) in planted.filter(|row| !IN_LOOK_UPS.contains(&row.1)) {
-            let why = play(Some(*bug)).err().unwrap_or_default();
-            assert!(why.contains(words), "{name}, {bug:?}: {why:?}");
-        }
-    }
+fn a_client_that_skips_levels_2_and_3_must_notice_the_switch() {
+    let played = play(
+        find("4/level-rises"),
+        Some(Bug::KeepsFirstLevel),
+        FIRST_AND_LAST,
+    );
+    let (why, _) = played.unwrap_err();
+    assert!(why.contains("OldServer"), "{why}");
 }

@@ -16,15 +16,6 @@ use super::job::Job;
 use super::sent::Sent;
 use crate::client::event::{Event, SessionId};
 
-/// The forms of `s` that the model sends. Both kinds of client conform.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Forms {
-    #[default]
-    All,
-    /// An acquire begins with a renewal, and a release with its `x`.
-    RenewAndConvert,
-}
-
 /// The pause before a retry or a new connection.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
@@ -34,7 +25,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct Model {
     pub(super) bug: Option<Bug>,
-    pub(super) forms: Forms,
+    /// The levels that it speaks, in rising order.
+    pub(super) levels: &'static [Level],
     pub(super) now: Duration,
     node_count: usize,
     /// The source of all numbers: of sessions, owners and claims.
@@ -135,10 +127,10 @@ impl Call {
 }
 
 impl Model {
-    pub(super) fn new(bug: Option<Bug>, forms: Forms, node_count: usize) -> Self {
+    pub(super) fn new(bug: Option<Bug>, levels: &'static [Level], node_count: usize) -> Self {
         Self {
             bug,
-            forms,
+            levels,
             node_count,
             node: 1,
             ..Self::default()
@@ -374,7 +366,9 @@ impl Model {
         let mut request = Envelope::from(request(owner));
         let is_offered = self.level() == Some(Level::Four) || self.has(Bug::AttributesAtLevel3);
         let needs_details = match &request.message {
-            Request::Claim(acquire) => acquire.limit != Limit::EXCLUSIVE,
+            Request::Claim(acquire) => {
+                self.has(Bug::AttributesAtLevel3) || acquire.limit != Limit::EXCLUSIVE
+            }
             other => matches!(other, Request::Stick(_) | Request::Run(_)),
         };
         if is_offered && needs_details && !self.has(Bug::SendsNoAttributes) {

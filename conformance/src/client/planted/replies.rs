@@ -45,7 +45,7 @@ impl Model {
 
     fn read(&mut self, session: SessionId, bytes: &[u8]) {
         let bytes = match (self.bug, bytes) {
-            (Some(Bug::WantsExactlyLevel2), b"H\x03\n") => b"H\x01\n",
+            (Some(Bug::WantsExactlyLevel2), b"H\x04\n") => b"H\x01\n",
             (Some(Bug::WantsExactlyLevel3), b"H\x04\n") => b"H\x02\n",
             _ => bytes,
         };
@@ -113,7 +113,8 @@ impl Model {
         }
     }
 
-    fn offered(&mut self, session: SessionId, level: Level) {
+    fn offered(&mut self, session: SessionId, offered: Level) {
+        let level = *self.levels.iter().rfind(|it| **it <= offered).unwrap();
         self.links.get_mut(&session).unwrap().level = Some(level);
         self.first_level.get_or_insert(level);
     }

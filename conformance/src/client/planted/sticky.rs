@@ -9,7 +9,7 @@ use wire::{
 
 use super::bug::Bug;
 use super::job::{Job, Phase};
-use super::model::{Forms, Model};
+use super::model::Model;
 use super::sent::Sent;
 use crate::client::calls::seconds;
 
@@ -19,8 +19,8 @@ impl Model {
         let phase = match told["do"].as_str().unwrap() {
             "acquire_sticky" if self.has(Bug::SkipsByName) => Phase::Acquire,
             "acquire_sticky" | "renew_sticky" => Phase::ByName,
-            "release_sticky" if self.forms == Forms::All => Phase::LookUp,
-            "release_sticky" => Phase::Unstick,
+            "release_sticky" if self.has(Bug::SkipsLookUp) => Phase::Unstick,
+            "release_sticky" => Phase::LookUp,
             "once" => Phase::Acquire,
             "close" => {
                 self.close_client();
@@ -59,13 +59,12 @@ impl Model {
         }
         if phase == Phase::LookUp {
             (job.form, job.told["lease_s"]) = (StickForm::LookUp, 1.into());
-        } else if job.is("acquire_sticky") && self.forms == Forms::All {
+        } else if job.is("acquire_sticky") && !self.has(Bug::AcquiresByRenewal) {
             job.form = StickForm::Acquire(Limit::EXCLUSIVE);
         }
         match self.bug {
             Some(Bug::AcquiresAsShared) => job.form = StickForm::Acquire(Limit::SHARED),
             Some(Bug::RenewsInAcquireForm) => job.form = StickForm::Acquire(Limit::EXCLUSIVE),
-            Some(Bug::LookUpExtends) if phase == Phase::LookUp => job.told["lease_s"] = 10.into(),
             Some(Bug::DropsToken) => job.told["token"] = Value::Null,
             Some(Bug::IgnoresAtMostOnce) => job.told["at_most_once"] = false.into(),
             Some(Bug::IgnoresRetryFailed) => job.told["retry_failed"] = false.into(),
