@@ -16,7 +16,7 @@ CERTIFICATE = Path(__file__).with_name("cert.pem")
 
 class Server:
     """Use it with ``async with``. ``lost`` are the keys whose grants are over before they are released. With
-    ``leader`` it is a follower of the node at that address. At ``level`` 2 it also renews, withdraws and watches."""
+    ``leader`` it is a follower of the node at that address. At ``level`` 4 it also renews, withdraws and watches."""
 
     def __init__(self, lost=(), tls=False, leader=None, level=1):
         self.level = level
@@ -28,9 +28,9 @@ class Server:
         self.ops = []
         self.attributes = []
         self.writers = []
-        #: The key and the claim of each request of level 2, by its op.
+        #: The key and the claim of each request of level 4, by its op.
         self.claimed = {op: [] for op in "arw"}
-        #: The grants of level 2: the token of each key.
+        #: The grants of level 4: the token of each key.
         self.held = {}
         #: The polls that wait: their writers, owners and keys.
         self.polls = []
@@ -90,7 +90,7 @@ class Server:
                 elif self.level >= 2 and (op, key) == (ord("R"), b"\0level2\n"):
                     writer.write(b"H%c\n" % self.level)
                 elif chr(op).islower():
-                    self._level_2(writer, chr(op), header, key.split()[0])
+                    self._level_4(writer, chr(op), header, key.split()[0])
                 elif op == ord("A"):
                     self.asked.append(key.strip().decode())
                     self._grants.add(asyncio.ensure_future(self._grant(writer, header[2:], key)))
@@ -105,7 +105,7 @@ class Server:
         self._token += 1
         writer.write(b"A" + self._token.to_bytes(8, "big") + owner + key)
 
-    def _level_2(self, writer, op, header, key):
+    def _level_4(self, writer, op, header, key):
         name, line = key.decode(), key + b"\n"
         if op == "a":
             self.asked.append(name)

@@ -1,4 +1,4 @@
-"""What a run sends at levels 3 and 4, and what the client makes of each reply."""
+"""What a run sends, and what the client makes of each reply."""
 
 import unittest
 from unittest import mock
@@ -8,7 +8,7 @@ import ticketing
 from .server import Server
 from .test_once import fail, succeed
 
-#: Replies: the attributes and the op, and the header after the owner.
+#: Replies: the attributes and the op, the header after the owner, and any text after the key.
 DONE = b"+new 1\nU", b"\0\1"
 NAMED = b"+id x\n+remember 300\n+due 60\n+tick 0\n+next 5\n+late 7\nU", b"\0\1"
 WARNED = b"+warning why\nU", b"\0\1"
@@ -20,11 +20,11 @@ UNKNOWN = b"+cause new\n+message why\nb", b"\4"
 class ScriptedServer(Server):
     """Answers each ``u`` with the next of its replies, or with nothing for None."""
 
-    def _level_2(self, writer, op, header, key):
+    def _level_4(self, writer, op, header, key):
         if op != "u":
-            super()._level_2(writer, op, header, key)
+            super()._level_4(writer, op, header, key)
         elif reply := self.replies.pop(0):
-            writer.write(reply[0] + header[5:13] + reply[1] + key + b"\n")
+            writer.write(reply[0] + header[5:13] + reply[1] + key + b"".join(reply[2:]) + b"\n")
 
 
 class Runs(unittest.IsolatedAsyncioTestCase):
@@ -36,23 +36,21 @@ class Runs(unittest.IsolatedAsyncioTestCase):
         ticked = [*naming, "due 5", "tick 0", "next 5", "late 7", "now 7"]
         backlog, later = {"per": 2, "at": 3}, ["due 6", "tick 2", "next 4", "now 7"]
         capped = ["due 253402300799", "tick 253402300740", "next 253402300799"]
-        for level, options, replies, error, ops, attributes in (
-            (3, retried, [(b"U", b"\0\1")], KeyError, "auw", []),
-            (3, daily, [], ticketing.Unsupported, "", []),
-            (4, retried, [DONE, ENDED], KeyError, "auu", [*begin, failed, "retry"]),
-            (4, retried, [DONE, UNKNOWN], KeyError, "auuw", [*begin, failed, "retry"]),
-            (4, {"per": 10**12}, [DONE, DONE], KeyError, "auu", ["details", failed]),
-            (4, daily, [BUSY, NAMED, DONE, DONE], KeyError, "uuauu", [*naming, *ticked, failed]),
-            (4, daily, [NAMED, DONE, DONE], KeyError, "uauu", [*ticked, failed]),
-            (4, backlog, [FORMAT_4], ticketing.Unsupported, "auw", later),
-            (4, backlog, [UNKNOWN], ticketing.Unsupported, "auw", later),
-            (4, {"per": 60, "at": 253_402_300_799}, [DONE, DONE], KeyError, "auu", [*capped, "now 7", failed]),
-            (4, {**daily, "wait": 0}, [BUSY], ticketing.Busy, "u", naming),
-            (4, {**daily, "wait": 1}, [None], ticketing.NoLeader, "u", naming),
-            (4, daily, [UNKNOWN], ticketing.Unsupported, "u", naming),
-            (4, daily, [DONE], ticketing.ProtocolError, "u", naming),
+        for options, replies, error, ops, attributes in (
+            (retried, [DONE, ENDED], KeyError, "auu", [*begin, failed, "retry"]),
+            (retried, [DONE, UNKNOWN], KeyError, "auuw", [*begin, failed, "retry"]),
+            ({"id": "1", "remember": 60}, [DONE, DONE], KeyError, "auu", ["details", failed]),
+            (daily, [BUSY, NAMED, DONE, DONE], KeyError, "uuauu", [*naming, *ticked, failed]),
+            (daily, [NAMED, DONE, DONE], KeyError, "uauu", [*ticked, failed]),
+            (backlog, [FORMAT_4], ticketing.Unsupported, "auw", later),
+            (backlog, [UNKNOWN], ticketing.Unsupported, "auw", later),
+            ({"per": 60, "at": 253_402_300_799}, [DONE, DONE], KeyError, "auu", [*capped, "now 7", failed]),
+            ({**daily, "wait": 0}, [BUSY], ticketing.Busy, "u", naming),
+            ({**daily, "wait": 1}, [None], ticketing.NoLeader, "u", naming),
+            (daily, [UNKNOWN], ticketing.Unsupported, "u", naming),
+            (daily, [DONE], ticketing.ProtocolError, "u", naming),
         ):
-            async with ScriptedServer(level=level) as server, ticketing.Client([server.address]) as client:
+            async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
                 server.replies = replies
                 await client.wait_ready(60)
                 with self.assertRaises(error):
@@ -77,7 +75,17 @@ class Runs(unittest.IsolatedAsyncioTestCase):
         warned = [each.args for each in log.records if "what was meant" in each.msg]
         self.assertEqual(warned, [(f"job@{run}", "why") for run in (*range(65), 0)])
 
-    async def test_level_3_has_no_slots(self):
-        async with Server(level=3) as server, ticketing.Client([server.address]) as client:
-            slots = [(await client.acquire("a", wait=60, permits=permits)).slot for permits in (1, 2)]
-            self.assertEqual((slots, server.attributes), ([None, None], []))
+    async def test_the_outcome_of_a_skipped_run_is_not_read_from_its_label(self):
+        async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
+            job = client.once("job", id="1", remember=3600)(fail)
+            server.replies = [(b"+outcome ok\nU", b"\1\1", b" me"), (b"U", b"\1\1", b" me ok")]
+            self.assertIsNone(await job())
+            with self.assertRaises(ticketing.RunFailed):
+                await job()
+
+    async def test_the_message_of_a_forbidden_run_is_shown(self):
+        async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
+            for options in ({"per": 60, "at": 0}, {"schedule": "@daily", "tz": "UTC"}):
+                server.replies = [(b"+message set ALLOW_VOLATILE_STATE\nb", b"\4")]
+                with self.assertRaisesRegex(ticketing.Forbidden, "set ALLOW_VOLATILE_STATE$"):
+                    await client.once("job", **options)(fail)()

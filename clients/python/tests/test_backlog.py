@@ -31,7 +31,7 @@ class Backlog(unittest.IsolatedAsyncioTestCase):
         stack = contextlib.AsyncExitStack()
         self.addAsyncCleanup(stack.aclose)
         self.log = stack.enter_context(self.assertLogs("ticketing", "WARNING")).output
-        self.server = await stack.enter_async_context(Server(level=3))
+        self.server = await stack.enter_async_context(Server(level=4))
         self.client = await stack.enter_async_context(ticketing.Client([self.server.address]))
 
     def logged(self, words):

@@ -21,7 +21,7 @@ from .test_runtime import PATIENCE, in_thread
 
 class Renewal(unittest.IsolatedAsyncioTestCase):
     async def test_every_kind_of_block_renews(self) -> None:
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
 
             @client.locked("locked", wait=60)
             async def work() -> None:
@@ -39,7 +39,7 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
             with client.lock("a", wait=60), client.try_lock("b") as _, client.lock_all(["c", "d"]):
                 client.locked("locked")(lambda: done.wait(PATIENCE))()
 
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             client, done = ticketing.blocking.Client([server.address]), threading.Event()
             self.addCleanup(client.close)
             self.addCleanup(done.set)
@@ -84,7 +84,7 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
                     await block.__aenter__()
 
     async def test_a_renewed_ticket_needs_no_reference(self) -> None:
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             await client.wait_ready(60)
             with clock_at(0.0) as now:
                 self.assertTrue(await client.try_acquire("a", lease=3, renew=True))
@@ -233,7 +233,7 @@ class Tries(unittest.IsolatedAsyncioTestCase):
 
 class SingleServers(unittest.IsolatedAsyncioTestCase):
     async def test_one_in_a_list_is_refused_and_gets_its_grant_back(self) -> None:
-        for level in (1, 2):
+        for level in (1, 4):
             async with Server(level=level) as one, Server(level=level) as other:
                 async with ticketing.Client([one.address, other.address]) as client:
                     with self.assertRaisesRegex(ValueError, r"^127.0.0.1:\d+ is a single server") as refusal:
@@ -244,7 +244,7 @@ class SingleServers(unittest.IsolatedAsyncioTestCase):
                 self.assertEqual((one.released, other.released), (one.asked, other.asked))
 
     async def test_a_leader_a_repeated_address_and_the_default_list_are_not(self) -> None:
-        async with Server(level=2) as one, Server(level=2) as other:
+        async with Server(level=4) as one, Server(level=4) as other:
             both = [one.address, other.address]
             async with ticketing.Client([one.address, one.address]) as client:
                 await client.acquire("repeated", wait=60)

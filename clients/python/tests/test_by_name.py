@@ -31,11 +31,11 @@ class ScriptedServer(_server.Server):
     """Answers each ``s`` and ``x`` with the next of its replies."""
 
     def __init__(self, replies):
-        super().__init__(level=3)
+        super().__init__(level=4)
         self.replies = list(replies)
         self.requests = []
 
-    def _level_2(self, writer, op, header, key):
+    def _level_4(self, writer, op, header, key):
         if op == "s":
             seconds, owner, token, claim = struct.unpack(">I8sQ16s", header)
             self.requests.append((op, seconds, token, int.from_bytes(claim, "big"), key))
@@ -64,6 +64,12 @@ class Acquires(unittest.IsolatedAsyncioTestCase):
                     await client.acquire_sticky("a", "me", 60, wait=60, permits=2)
                 self.assertTrue(caught.exception.is_definitive)
                 self.assertEqual(server.requests, [("s", 60, ALL_ONES, 2, b"a")])
+
+    async def test_the_message_of_a_refusal_is_asked_for_and_shown(self):
+        async with scripted((b"+message set ALLOW_VOLATILE_STATE\nb", b"\4")) as (server, client):
+            with self.assertRaisesRegex(ticketing.Forbidden, "set ALLOW_VOLATILE_STATE$"):
+                await client.acquire_sticky("a", "me", 60, wait=60)
+            self.assertEqual(server.attributes, ["details"])
 
 
 class Releases(unittest.IsolatedAsyncioTestCase):

@@ -10,7 +10,7 @@ from unittest import mock
 import ticketing
 import ticketing.blocking
 from ticketing import _eager
-from ticketing._connection import timers
+from ticketing._connection import heartbeat, timers
 
 from .server import CERTIFICATE, Server, until
 from .test_runtime import finish, start
@@ -48,16 +48,17 @@ async def count_asyncio(address):
 
 class Cost(unittest.IsolatedAsyncioTestCase):
     @mock.patch.object(timers, "COLLECT_FOR", 4)
+    # The number of pings would depend on the machine's speed.
+    @mock.patch.object(heartbeat, "TICK", 600)
     async def test_a_lock_takes_four_turns_and_no_task_or_timer(self):
-        # Level 2 has no pings, whose number depends on the machine's speed.
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             for count in (count_blocking, lambda address: asyncio.run(count_asyncio(address))):
                 turns, *others = await asyncio.to_thread(count, server.address)
                 self.assertLessEqual(turns, 4)
                 self.assertEqual(others, [0, 0])
 
     async def test_a_short_block_sets_no_timer_and_leaves_nothing_for_the_standby_thread(self):
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             await client.wait_ready(60)
             loop = asyncio.get_running_loop()
             # With a stopped clock, every block is short on any machine.
@@ -78,13 +79,13 @@ class Cost(unittest.IsolatedAsyncioTestCase):
             _, peak = tracemalloc.get_traced_memory()
             assert peak < 128 * 1024, peak
         """
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             self.assertEqual(await finish(await start(program, server)), (0, ""))
 
     async def test_replies_may_be_longer_than_the_read_buffer(self):
         for tls in (None, ssl.create_default_context(cafile=CERTIFICATE)):
             with mock.patch("ticketing._connection.session.READ_BYTES_MAX", 50):
-                async with Server(level=2, tls=tls) as server, ticketing.Client([server.address], tls=tls) as client:
+                async with Server(level=4, tls=tls) as server, ticketing.Client([server.address], tls=tls) as client:
                     keys = ["k" * length for length in range(1, 129)]
                     tickets = await asyncio.gather(*(client.acquire(key, wait=60) for key in keys))
                     self.assertEqual({ticket.key: ticket.token for ticket in tickets}, server.held)
@@ -113,7 +114,7 @@ class Cost(unittest.IsolatedAsyncioTestCase):
             self.assertEqual(await end(True, events), await end(False, events), events)
 
     async def test_a_release_is_sent_after_the_ticket_has_ended_and_outlasts_its_caller(self):
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             ticket, left = await client.acquire("a", wait=60), []
             (session,) = client._binding.backend()._connections._sessions
             with mock.patch.object(session, "write", lambda _: left.append(ticket.remaining())):

@@ -29,7 +29,7 @@ HEAD = """
 class Finalizers(unittest.IsolatedAsyncioTestCase):
     async def run_program(self, program, code=0):
         """Returns the server and the program's standard error."""
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             found, errors = await finish(await start(HEAD + program.replace("\n        ", "\n"), server))
         self.assertEqual(found, code, errors)
         return server, errors

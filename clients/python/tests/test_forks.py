@@ -36,7 +36,7 @@ def in_child():
 
 class ForksWithoutHooks(unittest.IsolatedAsyncioTestCase):
     async def released_by(self, program: str, prelude: str = PRELUDE) -> list[str]:
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             self.assertEqual(await finish(await start(prelude + textwrap.dedent(program), server)), (0, ""))
             return server.released
 
@@ -166,7 +166,7 @@ class ForksWithoutHooks(unittest.IsolatedAsyncioTestCase):
                 sys.stdin.read()
             os._exit(0)
         """
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             process = await start(PRELUDE + textwrap.dedent(program), server)
             try:
                 await until(lambda: server.asked and server.connections == 0)

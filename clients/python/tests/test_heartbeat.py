@@ -16,8 +16,8 @@ from .server import Server, until
 class Probes(unittest.IsolatedAsyncioTestCase):
     async def test_a_standby_replaces_its_dead_connections_and_logs_one_line(self):
         async with (
-            Server(level=3) as leader,
-            Server(level=3) as follower,
+            Server(level=4) as leader,
+            Server(level=4) as follower,
             ticketing.Client([leader.address, follower.address]) as client,
         ):
             await until(lambda: leader.writers and follower.writers)
@@ -35,7 +35,7 @@ class Probes(unittest.IsolatedAsyncioTestCase):
         self.assertIn(f"no reply to a probe for 5 s, reconnecting to {leader.address}", log.output[0])
 
     async def test_a_pause_of_the_client_counts_as_one_tick(self):
-        async with Server(level=3) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             server.granting.clear()
             call = asyncio.ensure_future(client.acquire("a", wait=200))
             await until(lambda: server.asked)
@@ -54,7 +54,7 @@ class Probes(unittest.IsolatedAsyncioTestCase):
 
 class Remedies(unittest.IsolatedAsyncioTestCase):
     async def test_a_lost_acquire_names_retry(self):
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             server.granting.clear()
             call = asyncio.ensure_future(client.acquire("a", wait=60))
             await until(lambda: server.asked)

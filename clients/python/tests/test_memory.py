@@ -19,7 +19,7 @@ import ticketing.blocking
 from ticketing.testing import BlockingMemoryClient, MemoryClient
 
 from .proxy import DelayingProxy
-from .server import Server, until
+from .server import until
 
 RELEASED = ticketing.ReleaseOutcome.RELEASED
 
@@ -395,6 +395,7 @@ class Cases:
                 ({"id": "1", "grace": 1}, "grace needs"),
                 ({"per": 1, "grace": -1}, "grace must"),
                 ({"per": 1.5}, "per must"),
+                ({"per": 366 * 86_400 + 1}, "per must.*366 days"),
                 ({"per": 1, "remember": math.inf}, "remember must"),
                 ({"per": 1, "at_most_once": True, "retry_failed": True}, "exclude"),
                 ({"per": 1, "at": datetime.fromisoformat("2027-01-01")}, "at needs a time zone"),
@@ -408,6 +409,7 @@ class Cases:
                 with self.assertRaisesRegex((ValueError, TypeError), words):
                     await client.once("job", **{"remember": 60, **options})(succeed)()
             self.assertEqual(await client.once("job", id="é" * 62, remember=3600)(succeed)(), "done")
+            self.assertEqual(await client.once("yearly", per=366 * 86_400, at=0)(succeed)(), "done")
             for holder, lease in (("", 1), ("a b", 1), ("é" * 33, 1), ("me", 0), ("me", None), ("me", 367 * 86_400)):
                 with self.assertRaisesRegex(ValueError, "lease" if holder == "me" else "a holder"):
                     await client.acquire_sticky("a", holder, lease)
@@ -432,21 +434,6 @@ async def succeed():
     return "done"
 
 
-class AtAnOldServer(unittest.IsolatedAsyncioTestCase):
-    async def test_sticky_locks_and_runs_are_unsupported_and_not_sent(self):
-        for level in (1, 2):
-            async with Server(level=level) as server, ticketing.Client([server.address]) as client:
-                for call in (
-                    client.acquire_sticky("a", "me", 60, wait=60),
-                    client.renew_sticky("a", "me"),
-                    client.release_sticky("a", "me"),
-                    client.once("a", id="1", remember=3600)(succeed)(),
-                ):
-                    with self.assertRaisesRegex(ticketing.Unsupported, "level 3"):
-                        await call
-                self.assertEqual(set(server.ops), {"R"})
-
-
 @unittest.skipUnless("SERVER_BINARY" in os.environ, "clients/test names the server")
 class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
     async def client(self, **settings):
@@ -455,7 +442,8 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
             port = str(unused.getsockname()[1])
         command = [os.environ["SERVER_BINARY"], "serve", "--port", port, "--admin-bind", "off"]
         quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-        self.server = await asyncio.create_subprocess_exec(*command, env={"AUTH_TOKEN": "secret", **settings}, **quiet)
+        environment = {"AUTH_TOKEN": "secret", "ALLOW_VOLATILE_STATE": "true", **settings}
+        self.server = await asyncio.create_subprocess_exec(*command, env=environment, **quiet)
         self.addAsyncCleanup(self.kill)
         self.port = int(port)
         client = ticketing.Client([f"127.0.0.1:{port}"], auth_token="secret")

@@ -125,7 +125,6 @@ class Runs(InMemory):
             (fail, {"id": "2"}, "WARNING.*skipped 'job@2'.*'me failed'"),
             (fail, {"id": "3", "retry_failed": True}, "WARNING.*'job@3'.*may be repeated"),
             (lose, {"id": "4", "at_most_once": True}, "WARNING.*'job@4' stays recorded as started.*--forget"),
-            (succeed, {"id": None, "per": 367 * 86_400}, "WARNING.*ends before its period"),
         ):
             with self.assertLogs("ticketing", "INFO") as log:
                 for _ in range(2):
@@ -135,7 +134,7 @@ class Runs(InMemory):
 
     @mock.patch.object(once, "LEADER_CHECK_PAUSE", 0.01)
     async def test_a_wait_for_a_leader_is_logged_and_a_wait_for_a_holder_is_not(self):
-        async with Server(level=3) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             server.granting.clear()
             with self.assertLogs("ticketing", "WARNING") as log:
                 call = asyncio.ensure_future(client.once("job", id="1", remember=3600)(succeed)())

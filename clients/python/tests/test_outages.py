@@ -18,23 +18,22 @@ from .test_runtime import in_thread
 
 
 class Waiters(unittest.IsolatedAsyncioTestCase):
-    async def test_a_waiter_pings_only_at_level_3_and_only_while_it_waits(self):
+    async def test_a_waiter_pings_only_while_it_waits(self):
         with mock.patch.object(heartbeat, "TICK", 0.01), mock.patch.object(heartbeat, "ANSWER_TICKS", 6000):
-            for level in (2, 3):
-                async with Server(level=level) as server, ticketing.Client([server.address]) as client:
-                    server.granting.clear()
-                    call = asyncio.ensure_future(client.acquire("a", wait=60))
-                    await until(lambda: server.asked and (level == 2 or server.ops.count("p") > 3))  # noqa: B023
-                    self.assertEqual(server.ops[1], "p" if level == 3 else "a")
-                    call.cancel()
-                    await until(lambda: server.claimed["w"])
-                    await client.holders("a", timeout=60)
-                    await asyncio.sleep(0.1)
-                    await client.holders("a", timeout=60)
-                    self.assertEqual(server.ops[-2:], ["o", "o"])
+            async with Server(level=4) as server, ticketing.Client([server.address]) as client:
+                server.granting.clear()
+                call = asyncio.ensure_future(client.acquire("a", wait=60))
+                await until(lambda: server.asked and server.ops.count("p") > 3)
+                self.assertEqual(server.ops[1], "p")
+                call.cancel()
+                await until(lambda: server.claimed["w"])
+                await client.holders("a", timeout=60)
+                await asyncio.sleep(0.1)
+                await client.holders("a", timeout=60)
+                self.assertEqual(server.ops[-2:], ["o", "o"])
 
     async def test_a_waiter_that_was_dropped_as_silent_queues_again_without_retry(self):
-        async with Server(level=3) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             server.granting.clear()
             call = asyncio.ensure_future(client.acquire("a", wait=60))
             await until(lambda: server.asked)
@@ -46,7 +45,7 @@ class Waiters(unittest.IsolatedAsyncioTestCase):
 
 class Leaders(unittest.IsolatedAsyncioTestCase):
     async def test_an_outdated_announcement_of_a_silent_node_does_not_keep_a_waiter_there(self):
-        async with Server(level=2) as leader, Server(level=2) as silent, Server(level=2) as follower:
+        async with Server(level=4) as leader, Server(level=4) as silent, Server(level=4) as follower:
             client = ticketing.Client([leader.address, silent.address, follower.address])
             async with client:
                 await until(lambda: leader.writers and silent.writers and follower.writers)
@@ -66,7 +65,7 @@ class Leaders(unittest.IsolatedAsyncioTestCase):
         def watch(client):
             return next(client.watch("a", on_contact=contact.append))
 
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             server.is_silent = True
             client = ticketing.blocking.Client([server.address])
             self.addCleanup(client.close)
@@ -78,7 +77,7 @@ class Leaders(unittest.IsolatedAsyncioTestCase):
             self.assertEqual((await first, contact), ([], [False, True]))
 
     async def test_a_watch_gets_a_list_that_is_always_late(self):
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             answer, loop = server._answer_poll, asyncio.get_running_loop()
             server._answer_poll = lambda *poll: loop.call_later(0.3, answer, *poll)
             with mock.patch("ticketing._api.client.CONTACT_TIMEOUT", 0.1):
@@ -94,7 +93,7 @@ class Dials(unittest.IsolatedAsyncioTestCase):
             await (connector.dial_now.wait() if seconds > 0.2 else asyncio.sleep(0))
 
         with mock.patch.object(connections._Connector, "rest", rest):
-            async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+            async with Server(level=4) as server, ticketing.Client([server.address]) as client:
                 ticket = await client.acquire("a", wait=60, lease=250)
                 server.auth_token = b"other"
                 server.send(b"Enot_active\n")
@@ -130,7 +129,7 @@ class Rotation(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_renewal_and_a_lasting_wait_outlast_the_rotation_of_the_token(self):
         self.file.write_text("old")
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             environment = {"TICKETING_ADDRS": server.address, "TICKETING_AUTH_TOKEN_FILE": str(self.file)}
             async with ticketing.Client.from_env(environment) as client:
                 ticket = await client.acquire("a", wait=60, lease=250)
@@ -148,7 +147,7 @@ class Rotation(unittest.IsolatedAsyncioTestCase):
                 await (await waiting).release()
 
     async def test_a_refused_token_is_named_by_the_wait_and_the_loss_that_it_causes(self):
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             with clock_at(0.0) as now:
                 ticket = await client.acquire("a", wait=60, lease=250)
                 await ticket.renew()
@@ -162,7 +161,7 @@ class Rotation(unittest.IsolatedAsyncioTestCase):
                     await ticket.renew()
 
     async def test_a_client_that_was_never_accepted_fails_at_once(self):
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             server.auth_token = b"other"
             with self.assertRaises(ticketing.AuthRefused):
                 await asyncio.wait_for(client.elect("a", "me"), 60)
@@ -184,7 +183,7 @@ class Rotation(unittest.IsolatedAsyncioTestCase):
 
 class Releases(unittest.IsolatedAsyncioTestCase):
     async def test_a_ticket_does_not_release_a_successor_that_has_its_token(self):
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             former = await client.acquire("a", wait=60)
             # As after the restart of a single server.
             server._token, server.claimed["a"] = 0, []

@@ -181,7 +181,7 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
                     pass
                 return ticket.loss
 
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             self.assertIsNone(await in_thread(work))
             self.assertEqual((set(server.claimed["r"]), server.released), (set(server.claimed["a"]), ["a"]))
 
@@ -193,7 +193,7 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
                     threading.Event().wait(0.01)
             return ticket.loss
 
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             self.assertIsNone(await in_thread(lambda: asyncio.run(work())))
             await until(lambda: server.connections == 0)
 
@@ -220,12 +220,12 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
             client._runner.run(lambda: asyncio.sleep(0))
             threading.Thread(target=work).start()
         """
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             self.assertEqual(await finish(await start(program, server)), (0, ""))
             self.assertEqual(server.released, ["a"])
 
     async def test_it_stops_at_its_maximum_hold(self):
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             limited = await client.acquire("limited", wait=60, lease=3, renew=True, max_hold=0.1)
             kept = await client.acquire("kept", wait=60, lease=4, renew=True)
             self.assertIs(await limited.lost(), ticketing.Loss.MAX_HOLD)
@@ -233,7 +233,7 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
             self.assertEqual({key for key, _ in server.claimed["r"]}, {kept.key})
 
     async def test_a_forced_release_is_noticed_before_the_next_renewal(self):
-        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             ticket = await client.acquire("a", wait=60, lease=250, renew=True)
             await until(lambda: server.polls)
             with self.assertLogs("ticketing", "WARNING") as log:
@@ -253,7 +253,7 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
                 ticket._renewals[0]._start_renewal()
             return tickets
 
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             threads = set(threading.enumerate())
             client = ticketing.blocking.Client([server.address])
             self.addCleanup(client.close)
@@ -274,24 +274,8 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
             ticket = ticketing.blocking.Client(ADDRESSES).elect("b", "me", lease=250)
             asyncio.run(main())
         """
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             self.assertEqual(await finish(await start(program, server)), (0, ""))
-
-    async def test_an_older_leader_gets_no_call_that_needs_level_2(self):
-        async with Server() as server, ticketing.Client([server.address]) as client:
-            for call in (
-                client.acquire("a", wait=60, renew=True),
-                client.acquire("a", wait=60, shared=True),
-                client.acquire_all(["a", "b"], wait=60),
-                client.elect("a", "me"),
-                client.holders("a", timeout=60),
-            ):
-                with self.assertRaises(ticketing.Unsupported):
-                    await call
-            self.assertEqual(server.asked, [])
-            ticket = await client.acquire("a", wait=None, retry=True, label="dropped")
-            with self.assertRaises(ticketing.Unsupported):
-                await ticket.renew()
 
 
 class Forks(unittest.IsolatedAsyncioTestCase):
@@ -316,7 +300,7 @@ class Forks(unittest.IsolatedAsyncioTestCase):
             assert ticket.wait_lost() is ticketing.Loss.EXPIRED
             client.close()
         """
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             process = await start(program, server)
             await until(lambda: server.held)
             server.granting.clear()
@@ -352,7 +336,7 @@ class Withdrawal(unittest.IsolatedAsyncioTestCase):
         """
         # A stalled thread learns of the interrupt and of the exit in one turn, and its next turn is late too.
         for stall in (b"0", b"0.5"):
-            async with Server(level=2) as server:
+            async with Server(level=4) as server:
                 server.granting.clear()
                 process = await start(program, server)
                 await until(lambda: server.asked)
@@ -369,19 +353,19 @@ class Withdrawal(unittest.IsolatedAsyncioTestCase):
                 await asyncio.get_running_loop().run_in_executor(None, sys.stdin.readline)
             asyncio.run(main())
         """
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             server.granting.clear()
             process = await start(program, server)
             await until(lambda: server.asked)
             # The withdrawal gets no answer in time.
-            with mock.patch.object(server, "_level_2") as request:
+            with mock.patch.object(server, "_level_4") as request:
                 process.stdin.write(b"\n")
                 self.assertEqual(await finish(process), (0, ""))
                 await until(lambda: request.called)
             self.assertEqual(request.call_args.args[1], "w")
 
     async def test_closing_withdraws_every_key_of_a_call_that_waits(self):
-        async with Server(level=2) as server:
+        async with Server(level=4) as server:
             client = ticketing.Client([server.address])
             with mock.patch.object(server.granting, "is_set", side_effect=[True, False]):
                 call = asyncio.ensure_future(client.acquire_all(["a", "b"], wait=60))

@@ -1,4 +1,4 @@
-"""The adapter for servers that offer only protocol level 1. The rest of the client is written for claims.
+"""The adapter for protocol level 1, which serves any node below level 4. The rest of the client is written for claims.
 
 It sends an acquire as ``A``, and translates the replies ``A`` and ``B`` to ``g`` and ``b``. Such a server stores no
 claim, so a grant is given back and released by its token alone, and nothing can be renewed, shared or watched.
@@ -75,14 +75,14 @@ class Adapter:
         self, claim: Claim, request: Request, wait_s: int, owner: int, now: clock.Reading
     ) -> tuple[Claim, bytes]:
         """Returns the claim and the frame for an attempt. Its label is dropped."""
-        if (request.renew and request.plain_budget is None) or request.limit > 1:
+        if (request.renew and request.plain_budget is None) or request.limit > 1 or request.holder:
             raise unsupported()
         self._sent_at[owner] = now
         self._timer = self._timer or asyncio.get_running_loop().call_later(PROBE_INTERVAL, self._probe)
         return _Unclaimed(claim, self._release), encode_acquire(wait_s, request.lease_s, owner, claim.key)
 
     def translate(self, reply: wire.Reply) -> wire.Reply:
-        """Returns the reply in its form of level 2."""
+        """Returns the reply in its form of level 4."""
         op, numbers, key = reply.op, reply.numbers, reply.body
         if op not in "ABT":
             return reply
@@ -112,4 +112,4 @@ def must_not_release(grant: Grant) -> bool:
 
 
 def unsupported() -> Unsupported:
-    return Unsupported("the leader does not offer protocol level 2: finish upgrading the servers")
+    return Unsupported("the leader does not offer protocol level 4: finish upgrading the servers")

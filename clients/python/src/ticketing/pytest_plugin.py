@@ -42,9 +42,10 @@ def ticketing_server(request: pytest.FixtureRequest, tmp_path_factory: pytest.Te
     server = Server([f"127.0.0.1:{port}"], secrets.token_hex(16))
     log = tmp_path_factory.mktemp("ticketing") / "server.log"
     command = [binary, "serve", "--port", str(port), "--admin-bind", "off"]
+    # No other variable is passed, because the server reads its settings from the environment.
+    environment = {"AUTH_TOKEN": server.auth_token, "ALLOW_VOLATILE_STATE": "true"}
     with log.open("wb") as output:
-        # No other variable is passed, because the server reads its settings from the environment.
-        process = subprocess.Popen(command, env={"AUTH_TOKEN": server.auth_token}, stdout=output, stderr=output)
+        process = subprocess.Popen(command, env=environment, stdout=output, stderr=output)
     try:
         if not _has_started(process, server):
             pytest.fail(f"the server did not start:\n{log.read_text(errors='replace')}", pytrace=False)

@@ -242,7 +242,9 @@ class _Table:
         if record is None and self._holders(key):
             raise refusal(Cause.LIMIT)
         if record and command.step != Step.FINISH:
-            return record.request.label.decode(), {}
+            label = record.request.label.decode()
+            # The client ends each label with the outcome, so the table need not store that.
+            return label, {"outcome": label.rpartition(" ")[2]}
         if "peek" in command.attributes:
             return None, {}
         attempt = 1

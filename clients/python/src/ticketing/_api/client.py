@@ -23,7 +23,6 @@ from .._call.job import Job, OnceOptions
 from .._call.once import OnceCall, Recorded
 from .._call.remote import Remote
 from .._call.request import Options
-from .._connection.wire import DETAILS
 from .._errors import Busy, Forbidden, InsufficientLease, LockLost, LockTimeout, NoLeader
 from . import settings as _settings
 from .binding import Binding
@@ -278,8 +277,7 @@ class Client:
         """Extends the lock of the name ``holder`` to ``lease`` from now, or to its own lease. It never shortens it.
         It is tried for 5 s. :class:`LockLost` is raised if the name does not hold the lock."""
         deadline = asyncio.get_running_loop().time() + _request.TRY_TIMEOUT
-        command = _sticky.by_name("s", key, holder, lease)._replace(attributes=DETAILS)
-        return await self._binding.backend().stick(command, deadline)
+        return await self._binding.backend().stick(_sticky.by_name("s", key, holder, lease), deadline)
 
     async def release_sticky(self, key: str, holder: str, token: int | None = None) -> ReleaseOutcome:
         """Releases the lock of the name ``holder``; with ``token``, only that grant. It looks the name's token up

@@ -59,8 +59,8 @@ class OnceOptions(TypedDict, total=False):
     tz: str
     #: Seconds by which the next tick's or period's run may be late before the job is overdue: five minutes.
     grace: float
-    #: The job runs in each period of this many whole seconds, counted from 1970 in UTC. A call up to 5 s early, and
-    #: at most a tenth of the period, belongs to the next one, and sleeps until that begins.
+    #: The job runs in each period of this many whole seconds, up to 366 days, counted from 1970 in UTC. A call up to
+    #: 5 s early, and at most a tenth of the period, belongs to the next one, and sleeps until that begins.
     per: int
     #: The time that the task was scheduled for, as Unix seconds or a ``datetime`` with a zone, or a function of the
     #: call's arguments. It chooses the tick or the period. Make ``remember`` cover the longest backlog.
@@ -124,8 +124,9 @@ class Job:
             raise ValueError("grace needs schedule or per: a job with an id is never due")
         if self.grace is not None and not 0 <= _request.check_seconds("grace", self.grace) <= wire.STICKY_SECONDS_MAX:
             raise ValueError(f"grace must be 0 to {wire.STICKY_SECONDS_MAX} seconds, not {self.grace}")
-        if per is not None and not (_request.check_seconds("per", per) >= 1 and per % 1 == 0):
-            raise ValueError(f"per must be a whole number of seconds, at least 1, not {per}")
+        if per is not None and not (1 <= _request.check_seconds("per", per) <= wire.STICKY_SECONDS_MAX and per % 1 == 0):
+            limit = f"1 to {wire.STICKY_SECONDS_MAX} (366 days, the longest that a run is remembered)"
+            raise ValueError(f"per must be a whole number of seconds, {limit}, not {per}")
         self.at_most_once, self.retry_failed = options.get("at_most_once", False), options.get("retry_failed", False)
         if self.at_most_once and self.retry_failed:
             raise ValueError("at_most_once and retry_failed exclude each other")
@@ -144,9 +145,7 @@ class Job:
         held["max_hold"] = options.get("max_hold")
         wait = options.get("wait", NAMING_WAIT if schedule else per)
         #: Its deadline counts from 0.
-        self.request = _request.check(0, wait, lease, budget, held)
-        if per and per > wire.STICKY_SECONDS_MAX:
-            _log.warning("the record of %r ends before its period does, after 366 days at most: it may run again", key)
+        self.request = _request.check(0, wait, lease, budget, held)._replace(is_run=True)
         self._key, self._options = key, options
         self.on_skip = options.get("on_skip")
 
@@ -179,12 +178,11 @@ class Job:
             due = (current + 2) * int(per)
             own = current if at is None else int(at // per)
             early = max(0, current * per - now) if at is None else 0
-            plan = Plan(_with_id(command, str(own)), wait, early=early)
-            return plan._replace(due=due, ticks=_period_ticks(own, int(per))) if due <= wire.TIME_MAX else plan
+            return Plan(_with_id(command, str(own)), wait, due, _period_ticks(own, int(per)), early=early)
         attributes = {**self._schedule, "now": str(int(now))}
         if at is not None:
             attributes["at"] = str(int(at))
-        naming = wire.Command("u", key, b"-", 1, claim=os.urandom(wire.CLAIM_BYTES), attributes=attributes, level=4)
+        naming = wire.Command("u", key, b"-", 1, claim=os.urandom(wire.CLAIM_BYTES), attributes=attributes)
         return Plan(_with_id(command, "-"), wait, naming=naming, called_at=now)
 
     def named(self, plan: Plan, reply: wire.Attributes) -> Plan:

@@ -135,7 +135,7 @@ class OnceCall:
             raise
 
     def _skipped(self, label: str, reply: wire.Attributes) -> Recorded | RunFailed:
-        is_ok = reply["outcome"] == "ok" if "outcome" in reply else label.endswith((" ok", " exit 0"))
+        is_ok = reply.get("outcome") == "ok"
         message = f"skipped {self._record_key!r}, recorded as {label!r}; {self._how_to_repeat()}"
         if is_ok or self._job.on_skip is not None:
             _log.log(logging.INFO if is_ok else logging.WARNING, "%s", message)
@@ -214,7 +214,7 @@ class OnceCall:
 
     def _request(self, started: float) -> Request:
         now, deadline = asyncio.get_running_loop().time(), started + self._plan.wait
-        request = self._job.request._replace(deadline=deadline, label=self._plan.command.label or b"", level=3)
+        request = self._job.request._replace(deadline=deadline, label=self._plan.command.label or b"")
         # A call that has spent its wait on the name of its run still gets one try.
         is_try = request.is_immediate or now >= deadline
         return request._replace(is_immediate=True, deadline=now + TRY_TIMEOUT) if is_try else request
@@ -258,8 +258,7 @@ async def _step(ticket: Ticket, command: wire.Command, timeout: float) -> tuple[
 async def _report_retry(ticket: Ticket, finish: wire.Command) -> ReleaseOutcome:
     """Reports a failure, and leaves the run to the next caller. No error may replace that of the work."""
     try:
-        # Without its attributes this step would write a record, so a leader at level 3 gets a release instead.
-        await _step(ticket, finish._replace(attributes={**finish.attributes, "retry": ""}, level=4), TRY_TIMEOUT)
+        await _step(ticket, finish._replace(attributes={**finish.attributes, "retry": ""}), TRY_TIMEOUT)
     except LockLost:
         pass  # An earlier try of this step may have ended the grant.
     except Error:

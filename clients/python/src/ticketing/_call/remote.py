@@ -36,7 +36,6 @@ from .._errors import (
     NoLeader,
     NotConnected,
     UnknownReason,
-    Unsupported,
 )
 from .._lease import clock
 from .._lease.grant import Grant
@@ -116,8 +115,7 @@ class Remote:
 
     async def acquire(self, key: bytes, request: Request) -> Grant:
         call = _Call(Claim(key, self._withdraw_in_background))
-        # Only sticky locks and runs ask for a level.
-        call.claim.has_backlog = request.retry and not request.level
+        call.claim.has_backlog = request.retry and not (request.holder or request.is_run)
         with self.acquiring():
             try:
                 return await self._acquire(call, request)
@@ -132,9 +130,6 @@ class Remote:
         pause = BUSY_PAUSE_FIRST
         while True:
             session = await self._connections.route(request.deadline, is_lasting=request.retry)
-            if session.level < request.level:
-                await self._refuse_if_leading(session, request.level, request.deadline)
-                continue
             outlasts_frame = request.deadline - self._loop.time() > wire.WAIT_SECONDS_MAX
             try:
                 answer = await session.acquire(call.claim, request)
@@ -168,14 +163,6 @@ class Remote:
         if self._left(request.deadline) <= 0:
             raise error
         return min(2 * pause, BUSY_PAUSE_MAX)
-
-    async def _refuse_if_leading(self, session: Session, level: int, deadline: float) -> None:
-        """Handles a node below ``level``. Only the leader's level counts, as a follower may lag behind it."""
-        if session.has_served:
-            raise Unsupported(f"the leader does not offer protocol level {level}: finish upgrading the servers")
-        if self._left(deadline) <= 0:
-            raise self._connections.no_leader()
-        await self._release_at(session, LEADER_CHECK_KEY, 0, None, deadline)
 
     def _left(self, deadline: float) -> float:
         return deadline - self._loop.time()
@@ -306,7 +293,6 @@ class Remote:
         deadline: float,
         patience: float = math.inf,
         due: float = 0,
-        level: int = 0,
         **kind: bool,
     ) -> wire.Reply:
         """Sends a query to one leader after another, until it is answered. It gives up early if no leader has had the
@@ -316,9 +302,6 @@ class Remote:
             search_until = self._loop.time() + patience
             while True:
                 session = await self._connections.route(deadline, search_until, **kind)
-                if session.level < level:
-                    await self._refuse_if_leading(session, level, deadline)
-                    continue
                 if session.level1.is_needed:
                     raise _level1.unsupported()
                 overdue = min(deadline, self._loop.time() + due + patience)
@@ -347,10 +330,10 @@ class Remote:
     # Sticky grants and runs.
 
     async def stick(self, command: wire.Command, deadline: float) -> StickyGrant:
-        reply, sent_at, _, level = await self._command(command, deadline)
+        reply, sent_at, _ = await self._command(command, deadline)
         _, token, left_ms, _ = reply.numbers
         grant = StickyGrant(token, None if left_ms == wire.NO_END else max(0, left_ms / 1000 - clock.passed(sent_at)))
-        grant.slot = wire.slot(reply, level, is_exclusive=not command.attributes)
+        grant.slot = wire.number(reply.attributes, "slot")
         return grant
 
     async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
@@ -362,7 +345,7 @@ class Remote:
         raise refusal(reply.numbers[1])
 
     async def unstick(self, command: wire.Command, deadline: float) -> ReleaseOutcome:
-        reply, _, was_sent, _ = await self._command(command, deadline)
+        reply, _, was_sent = await self._command(command, deadline)
         if reply.numbers[1]:
             return ReleaseOutcome.RELEASED
         return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
@@ -384,15 +367,12 @@ class Remote:
     async def _read(self, command: wire.Command, deadline: float) -> wire.Reply:
         """Sends a command that changes nothing, so that its outcome is never unknown."""
         try:
-            return await self._ask(
-                lambda at: at.queries.command(command), deadline, level=command.level, is_lasting=True
-            )
+            return await self._ask(lambda at: at.queries.command(command), deadline, is_lasting=True)
         except Indeterminate:
             raise self._connections.no_leader() from None
 
-    async def _command(self, command: wire.Command, deadline: float) -> tuple[wire.Reply, clock.Reading, bool, int]:
-        """Returns the reply, the time before its request was sent, whether an earlier try may have had effect, and the
-        connection's level."""
+    async def _command(self, command: wire.Command, deadline: float) -> tuple[wire.Reply, clock.Reading, bool]:
+        """Returns the reply, the time before its request was sent, and whether an earlier try may have had effect."""
         session: Session | None = None
         sent_at, was_sent = clock.now(), False
 
@@ -406,7 +386,7 @@ class Remote:
 
         try:
             is_finish = command.step is wire.Step.FINISH
-            reply = await self._ask(send, deadline, level=command.level, is_lasting=True, is_cleanup=is_finish)
+            reply = await self._ask(send, deadline, is_lasting=True, is_cleanup=is_finish)
         except Error as error:
             if error.is_definitive and may_be_done():
                 raise Indeterminate(f"there was no answer, and then: {error}") from error
@@ -417,14 +397,11 @@ class Remote:
             cause = reply.numbers[1]
             if cause == wire.Cause.ENDED:
                 raise LockLost("the lock is no longer held")
-            if cause == wire.Cause.FORBIDDEN and command.seconds > wire.LEASE_SECONDS_MAX:
-                raise Forbidden(f"{refusal(cause)}; more than {wire.LEASE_SECONDS_MAX} s needs the right `sticky`")
-            raise refusal(cause)
+            raise _forbidden(command) if cause == wire.Cause.FORBIDDEN else refusal(cause)
         if reply.op != "d" and not reply.numbers[-1] and self._is_durable:
             self._is_durable = False
             _log.warning("a single server forgets sticky locks and runs when it restarts: use a one-node cluster")
-        assert session is not None
-        return reply, sent_at, was_sent, session.level
+        return reply, sent_at, was_sent
 
     # Closing.
 
@@ -462,3 +439,14 @@ class Remote:
 
     def abandon(self) -> None:
         self._connections.abandon()
+
+
+def _forbidden(command: wire.Command) -> Forbidden:
+    """Returns the error for a refusal without a message. It lists the possible causes."""
+    causes = [str(refusal(wire.Cause.FORBIDDEN))]
+    if command.seconds > wire.LEASE_SECONDS_MAX:
+        causes.append(f"more than {wire.LEASE_SECONDS_MAX} s needs the right `sticky`")
+    if command.token == wire.BY_NAME_TOKEN:
+        hold = "the identity's maximum hold, which counts from the name's grant"
+        causes.append(f"or the name holds the key, and the lease would outlast {hold}")
+    return Forbidden("; ".join(causes))

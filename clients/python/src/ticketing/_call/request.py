@@ -56,8 +56,8 @@ class Request(NamedTuple):
     retry: bool
     #: The name for which a sticky grant is to follow.
     holder: bytes = b""
-    #: The protocol level that the rest of the call needs.
-    level: int = 0
+    #: True for the lock of a job.
+    is_run: bool = False
     #: If nobody asked for the renewal: the work budget of the plain lease that replaces it at level 1.
     plain_budget: float | None = None
 
@@ -110,7 +110,7 @@ def check(
     if work_budget is None:
         work_budget = min(lease_s / 3, max_hold / 2) if renew else 0.0
     return Request(
-        deadline, is_immediate, lease_s, work_budget, label, limit, renew, max_hold, retry, b"", 0, plain_budget
+        deadline, is_immediate, lease_s, work_budget, label, limit, renew, max_hold, retry, b"", False, plain_budget
     )
 
 

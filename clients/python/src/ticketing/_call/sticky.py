@@ -34,17 +34,17 @@ def by_name(op: str, key: str, holder: str, lease: float | None = None) -> wire.
         raise ValueError(f"a holder has 1 to {wire.HOLDER_BYTES_MAX} bytes and no space or newline: {holder!r}")
     if lease is not None and lease != math.inf and not 0 < check_seconds("lease", lease) <= wire.STICKY_SECONDS_MAX:
         raise ValueError(f"lease must be 1 to {wire.STICKY_SECONDS_MAX} seconds, or math.inf, not {lease}")
-    return wire.Command(op, check_key(key), name, wire.FOREVER if lease == math.inf else math.ceil(lease or 0))
+    seconds = wire.FOREVER if lease == math.inf else math.ceil(lease or 0)
+    # Only a request with an attribute gets its slot, or the message of a refusal.
+    return wire.Command(op, check_key(key), name, seconds, attributes=wire.DETAILS if op == "s" else {})
 
 
 async def acquire(backend: Backend, command: wire.Command, request: Request) -> StickyGrant:
     if not command.seconds:
         raise ValueError("a sticky lock needs a lease: math.inf has no end")
-    if request.limit > 1:
-        command = command._replace(attributes=wire.DETAILS)
     with backend.acquiring():
         try:
-            return await _acquire(backend, command, request._replace(holder=command.name, level=3))
+            return await _acquire(backend, command, request._replace(holder=command.name))
         except Indeterminate as error:
             raise Indeterminate(f"{error}: repeat the call, or release by name") from error
 
@@ -78,9 +78,6 @@ async def _reacquire(backend: Backend, command: wire.Command, deadline: float) -
         name, key = command.name.decode(), command.key.decode()
         mode = "a less strict mode (shared, or with more permits)"
         raise Forbidden(f"{name!r} already holds {key!r} in {mode}: release it first") from None
-    except Forbidden as error:
-        hold = "the identity's maximum hold, which counts from the name's grant"
-        raise Forbidden(f"{error}; or the name holds the key, and the lease would outlast {hold}") from None
 
 
 async def release(backend: Backend, command: wire.Command) -> ReleaseOutcome:

@@ -4,7 +4,7 @@ Handles:
 
 - A frozen client, whose acquires would each block their key for a lease. It pings, so the server can drop them.
 - A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a quiet
-  connection repeats its hello as a probe. Every server from level 2 on answers that at once, without a commit and
+  connection repeats its hello as a probe. The server answers that at once, without a commit and
   whatever the identity's rights.
 - A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server with a
   backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
@@ -67,14 +67,14 @@ class Heartbeat:
         self._is_silent = False
 
     def before_acquire(self) -> None:
-        if not self._is_pinging and self._connection.level >= 3:
+        if not self._is_pinging and self._connection.level == wire.LEVEL:
             self._is_pinging = True
             self._connection.write(wire.PING)
         self.start()
 
     def start(self) -> None:
         """Notes a request whose reply may take long."""
-        if self._timer is None and self._connection.level >= 2:
+        if self._timer is None and self._connection.level == wire.LEVEL:
             self._quiet_ticks = PROBE_AFTER_TICKS - FIRST_PROBE_AFTER_TICKS
             self._timer = asyncio.get_running_loop().call_later(TICK, self._tick)
 
@@ -110,7 +110,7 @@ class Heartbeat:
     def _tick(self) -> None:
         connection = self._connection
         self._timer = None
-        self._is_pinging = connection.level >= 3 and connection.has_acquires()
+        self._is_pinging = connection.has_acquires()
         if not (connection.has_acquires() or connection.has_watches()):
             return
         self._quiet_ticks += 1

@@ -35,7 +35,6 @@ class Connection(Protocol):
 
     #: The number of replies so far.
     replies: int
-    level: int
     heartbeat: Heartbeat
 
     def new_owner(self) -> int: ...
@@ -110,7 +109,7 @@ class Queries:
 
     def command(self, command: wire.Command) -> Answer:
         owner, op = self._connection.new_owner(), "d" if command.op == "x" else command.op.upper()
-        frame = wire.encode_attributes(command.attributes, self._connection.level) + command.encode(owner)
+        frame = wire.encode_attributes(command.attributes) + command.encode(owner)
         return self._send(owner, command.key, frame, op, lambda _: None).answer
 
     def _send(
@@ -155,12 +154,12 @@ class Queries:
 
 
 def named_refusal(reply: wire.Reply) -> Error | None:
-    """Returns the error for a ``b`` whose cause is an attribute. That cause replaces the number."""
-    cause = reply.attributes.get("cause")
-    if cause is None or reply.op != "b":
+    """Returns the error for a ``b`` whose attributes explain it. A cause among them replaces the number."""
+    cause, message = reply.attributes.get("cause"), reply.attributes.get("message")
+    if reply.op != "b" or (cause is None and (message is None or reply.numbers[1] != wire.Cause.FORBIDDEN)):
         return None
-    kind = InvalidArgument if cause == "bad_attribute" else Unsupported
-    return kind(f"the server refused the request: {reply.attributes.get('message', cause)}")
+    kind = {None: Forbidden, "bad_attribute": InvalidArgument}.get(cause, Unsupported)
+    return kind(f"the server refused the request: {message or cause}")
 
 
 def refusal(cause: int) -> Error:

@@ -180,7 +180,7 @@ class Session(asyncio.BufferedProtocol):
         self.detail = ""
         #: True once the lock table answered.
         self.has_served = False
-        #: The protocol level; 0 while it is unknown.
+        #: The protocol level: 1 or ``wire.LEVEL``, and 0 while it is unknown. Only a node that has served gets 1.
         self.level = 0
         self.replies = 0
         self._timers = Timers()
@@ -209,7 +209,7 @@ class Session(asyncio.BufferedProtocol):
         #: The answers in the bytes that are being read.
         self._delivered: deque[_eager.Future[Any]] = deque()
         self._has_sent_hello = False
-        self._was_offered_level_1 = False
+        self._was_offered_less = False
         self._has_announced = False
         self._may_have_led = False
 
@@ -278,7 +278,7 @@ class Session(asyncio.BufferedProtocol):
             reply, start = wire.decode(self._input, start)
             if reply is None:
                 break
-            if self.level < 2 and reply.op.islower():
+            if self.level < wire.LEVEL and reply.op.islower():
                 raise wire.MalformedFrame("a frame of a level that was not offered")
             self._take_reply(self.level1.translate(reply))
         del self._input[:start]
@@ -347,11 +347,13 @@ class Session(asyncio.BufferedProtocol):
             raise wire.MalformedFrame("an answer to no hello")
         if (0, wire.HELLO_KEY) in self._releases:
             self._take_release(0, wire.HELLO_KEY, ReleaseAnswer.NOT_CURRENT)
-        if level >= 2 or self.has_served:
-            self._set_level(level)
+        if level >= wire.LEVEL:
+            self._set_level(wire.LEVEL)
+        elif self.has_served:
+            self._set_level(1)
         else:
             # A follower may lag behind the leader, whose level alone counts and which alone answers a release.
-            self._was_offered_level_1 = True
+            self._was_offered_less = True
             self.check_leader()
 
     def _set_level(self, level: int) -> None:
@@ -377,7 +379,9 @@ class Session(asyncio.BufferedProtocol):
             return _fail(call.answer, Indeterminate("the grant came after the end of the wait"))
         waited = min(waited_ms / 1000, clock.passed(call.sent_at)) if waited_ms else 0
         grant = Grant(call.claim, token, call.request.lease_s, call.sent_at, waited)
-        grant.slot = wire.slot(reply, self.level, is_exclusive=call.request.limit == 1)
+        if call.claim.is_stored:
+            # An exclusive request does not ask for its slot.
+            grant.slot = 0 if call.request.limit == 1 else wire.number(reply.attributes, "slot")
         self.deliver(call.answer, grant)
 
     def _single_server_error(self) -> Error | None:
@@ -399,7 +403,7 @@ class Session(asyncio.BufferedProtocol):
         sent_at = self._take_release(token, key, answer)
         self.answered = sent_at if self.answered is None else max(self.answered, sent_at)
         # A leader that knows only level 1 answers the hello like any release.
-        if self._was_offered_level_1 or (token, key) == (0, wire.HELLO_KEY):
+        if self._was_offered_less or (token, key) == (0, wire.HELLO_KEY):
             self._set_level(1)
 
     def _take_release(self, token: int, key: bytes, answer: ReleaseAnswer) -> clock.Reading:
@@ -437,7 +441,7 @@ class Session(asyncio.BufferedProtocol):
             fields = request.lease_s, owner, request.limit, claim.secret, claim.attempt, claim.key, request.label
             frame = wire.encode_claimed(wait_s, *fields, request.holder)
             if request.limit > 1:
-                frame = wire.encode_attributes(wire.DETAILS, self.level) + frame
+                frame = wire.encode_attributes(wire.DETAILS) + frame
         call = self._acquires[owner] = _Acquire(claim, request, sent_at, now + wait_s, _eager.Future(loop=self._loop))
         self.heartbeat.before_acquire()
         self.write(frame)

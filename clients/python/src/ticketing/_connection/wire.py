@@ -27,7 +27,10 @@ ATTRIBUTES_BYTES_MAX = 1024
 #: The last second of the year 9999.
 TIME_MAX = 253_402_300_799
 
-#: The names and values that accompany a frame from level 4 on. A flag has the empty value.
+#: The protocol level that this client speaks. A server that offers less is treated as one of level 1.
+LEVEL = 4
+
+#: The names and values that accompany a frame. A flag has the empty value.
 Attributes = Mapping[str, str]
 
 #: Asks for the attributes of the reply.
@@ -103,8 +106,6 @@ class Command(NamedTuple):
     claim: bytes = bytes(CLAIM_BYTES)
     step: Step = Step.BEGIN
     attributes: Attributes = MappingProxyType({})
-    #: The protocol level that it needs. At level 3 it is sent without its attributes.
-    level: int = 3
 
     def as_acquire(self, limit: int) -> Command:
         """Returns this ``s`` in the form that the server refuses unless the name's grant satisfies the acquire."""
@@ -142,19 +143,14 @@ def number(attributes: Attributes, name: str) -> int | None:
     return int(value) if value.isdecimal() else None
 
 
-def slot(reply: Reply, level: int, *, is_exclusive: bool) -> int | None:
-    """Returns the slot of a grant. An exclusive request does not ask for it."""
-    return 0 if is_exclusive and level >= 4 else number(reply.attributes, "slot")
-
-
 def look_up(key: bytes, name: bytes) -> Command:
     """Returns the ``s`` that asks for the token of a name's grant."""
     return Command("s", key, name, seconds=1, token=BY_NAME_TOKEN, claim=b"\xff" * CLAIM_BYTES)
 
 
-def encode_attributes(attributes: Attributes, level: int) -> bytes:
+def encode_attributes(attributes: Attributes) -> bytes:
     frames = (f"+{name} {value}\n" if value else f"+{name}\n" for name, value in attributes.items())
-    return "".join(frames).encode() if level >= 4 else b""
+    return "".join(frames).encode()
 
 
 def encode_release(token: int, key: bytes) -> bytes:
