@@ -23,13 +23,21 @@ from servers import BINARY, ROOT, await_that, free_port, read_metric, running
 CLIENTS = ROOT / "clients"
 LICENCES = ("LICENSE-APACHE", "LICENSE-MIT")
 
-#: The commit of the last release, 0.5.7.
-RELEASED = "de87f944"
+#: The commit of the last release, 0.6.0.
+RELEASED = "b11b5691"
+
+#: The folders that had another name in it.
+RELEASED_FOLDERS = {"rust": "client"}
 
 #: The text in its examples that no longer works, and its replacement. Each has an upgrade step in the changelog.
 DIFFERENCES = {
-    # The record of an id expired after a day, and the job then ran again. So an id now requires `remember`.
-    'OnceOptions.id("2027-03")': 'OnceOptions.id("2027-03").withRemember(java.time.Duration.ofDays(62))',
+    # A lock that nothing renews has to state how long it is needed.
+    "java": {'acquire("cleanup")': 'acquire("cleanup", AcquireOptions.DEFAULT.withLease(Duration.ofSeconds(30)))'},
+    "python": {
+        'try_acquire("order-1")': 'try_acquire("order-1", lease=30)',
+        # The block of a `try_lock` could run without the lock.
+        'try_lock("report")': 'lock("report", wait=0)',
+    },
 }
 
 #: Seconds that a command, or one test of a suite, may take: the machine may be busy.
@@ -105,8 +113,11 @@ class Project:
     def examples(self, fence: str) -> list[str]:
         """Returns the examples of the README, and those of the last release that differ from them."""
         readme = source(self.language) / "README.md"
-        released = subprocess.check_output(["git", "show", f"{RELEASED}:./README.md"], cwd=readme.parent, text=True)
-        for old, new in DIFFERENCES.items():
+        folder = RELEASED_FOLDERS.get(self.language, f"clients/{self.language}")
+        released = subprocess.check_output(["git", "show", f"{RELEASED}:{folder}/README.md"], cwd=ROOT, text=True)
+        for old, new in DIFFERENCES.get(self.language, {}).items():
+            if old not in released:
+                sys.exit(f"DIFFERENCES has {old!r}, which the last release's README lacks")
             released = released.replace(old, new)
         blocks = re.findall(r"(?ms)^```(\S*)\n(.*?)^```", readme.read_text() + released)
         if {name for name, _ in blocks} - {"sh"} != {fence}:
