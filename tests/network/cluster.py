@@ -78,7 +78,7 @@ class Cluster:
         return await_that("a node leads", lambda: [i for i in among if "\nticketing_active 1" in self.get(i, "/metrics")])[0]
 
     def transfer(self, successor):
-        admins = ",".join(f"{member}:{ADMIN_PORT}" for member in MEMBERS)
+        admins = ",".join(f"http://{member}:{ADMIN_PORT}" for member in MEMBERS)
         settings = {**TOKENS, "TICKETING_ADMIN_ADDRS": admins}
         run(BINARY, "leader", "transfer", "--yes", f"--to={NAMES[successor]}:{CLIENT_PORT}", env=settings)
 

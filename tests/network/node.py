@@ -11,6 +11,9 @@ from servers import BINARY, PATIENCE, await_that
 
 TOKENS = {"TICKETING_AUTH_TOKEN": "the-token-of-the-clients", "TICKETING_ADMIN_TOKEN": "the-token-of-the-operator"}
 
+# Rows run jobs on a single server, and dial an HTTP port without TLS.
+ALLOWANCES = {"ALLOW_VOLATILE_STATE": "true", "ALLOW_PLAIN_HTTP": "true"}
+
 AUTHORITY = "basicConstraints=critical,CA:TRUE"
 SIGNS = "keyUsage=critical,keyCertSign"
 
@@ -61,7 +64,7 @@ class Node:
         admin = with_port(ip, ADMIN_PORT)
         command = [BINARY, "serve", f"--bind={ip}", f"--admin-bind={admin}", *self.flags]
         with open("node.log", "a") as log:
-            self.process = subprocess.Popen(command, env=TOKENS, stdout=log, stderr=log)
+            self.process = subprocess.Popen(command, env=TOKENS | ALLOWANCES, stdout=log, stderr=log)
 
         def is_ready():
             assert self.process.poll() is None, Path("node.log").read_text()
