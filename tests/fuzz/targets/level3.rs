@@ -1,4 +1,4 @@
-//! The decoders of level 3 against a second reader, written from section 11 of the protocol, and
+//! The decoders of level 3 against a second reader, written from section 10 of the protocol, and
 //! against the encoders.
 
 use wire::{Decode, Level};

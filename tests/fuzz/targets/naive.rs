@@ -15,7 +15,7 @@ pub const REPLIES: &[(u8, usize)] = &[
     (b'E', 0),
 ];
 
-/// The reasons of sections 4, 10 and 11.
+/// The reasons of sections 4 and 10.
 const REASONS: [&str; 12] = [
     "bad_op",
     "bad_request",

@@ -1,4 +1,4 @@
-//! Section 10, beyond what the conformance kit checks: renewals at the limits, and sessions of both
+//! Level 2, beyond what the conformance kit checks: renewals at the limits, and sessions of both
 //! levels beside each other.
 
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! Section 12 in bytes. The coordinator's scripts have the rules of each attribute.
+//! Level 4 in bytes. The coordinator's scripts have the rules of each attribute.
 
 use std::time::UNIX_EPOCH;
 

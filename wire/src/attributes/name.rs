@@ -1,4 +1,4 @@
-//! The names of attributes. `docs/reference/PROTOCOL.md`, section 12, has their values.
+//! The names of attributes. `docs/reference/PROTOCOL.md` has their values.
 
 /// On any request: asks for the attributes of the reply, as every other attribute does too.
 pub const DETAILS: &str = "details";
