@@ -59,8 +59,8 @@ pub struct Activation {
     /// Cluster time of the table.
     pub now: Stamp,
     /// This process's monotonic clock, in nanoseconds, when it applied the last entry with the
-    /// stamp `now`. Cluster time of the new leader is `now` plus what has passed since then: never
-    /// ahead of real time, so no lease ends early.
+    /// stamp `now`. Cluster time of the new leader is at most `now` plus what has passed since
+    /// then: never ahead of real time, so no lease ends early.
     pub moved_at: u64,
     /// The stamp before which nothing is granted.
     pub quarantine_end: Stamp,

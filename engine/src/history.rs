@@ -43,6 +43,8 @@ pub enum Timing {
 pub struct AppliedBatch<'a> {
     /// When this node applied it.
     pub timing: Timing,
+    /// True if a run was in progress before it, so that its leader may have left time out.
+    pub had_runner: bool,
     /// The batch.
     pub batch: &'a Batch,
     /// Its outcomes, and the leases that expired before its first command.

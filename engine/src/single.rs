@@ -29,6 +29,8 @@ pub struct SingleNode {
     table: LockTable,
     /// Cluster time 0, on the process's monotonic clock in nanoseconds.
     began_at: u64,
+    /// When the owner's current round began. Its batches are stamped after that.
+    round_at: u64,
     feed: VecDeque<Feed>,
     status: Option<Status>,
     history: Option<Arc<dyn Recorder>>,
@@ -55,6 +57,7 @@ impl SingleNode {
         Self {
             table,
             began_at: now,
+            round_at: now,
             feed: VecDeque::from([
                 Feed::FormatVersion(VERSION_MAX),
                 Feed::Activated(activation),
@@ -77,10 +80,15 @@ impl SingleNode {
 
 impl Consensus for SingleNode {
     fn propose(&mut self, epoch: LeaderEpoch, batch: Batch) {
+        // The coordinator may have left time out, after this process was paused during a run.
+        let began_at = self.round_at.saturating_sub(batch.stamp.0);
+        self.began_at = self.began_at.max(began_at);
+        let had_runner = self.table.has_runner();
         let applied = self.table.apply(&batch);
         if let Some(history) = &self.history {
             let recorded = AppliedBatch {
                 timing: Timing::Own,
+                had_runner,
                 batch: &batch,
                 applied: &applied,
                 endings: self.table.endings(),
@@ -90,7 +98,9 @@ impl Consensus for SingleNode {
         self.feed.push_back(Feed::Applied { epoch, applied });
     }
 
-    fn expire(&mut self, _now: u64) {}
+    fn expire(&mut self, now: u64) {
+        self.round_at = now;
+    }
 
     fn feed(&mut self) -> Option<Feed> {
         self.feed.pop_front()
@@ -178,5 +188,16 @@ mod tests {
         assert_eq!((epoch, applied.sequence), (EPOCH, 1));
         assert_eq!(node.summary(150).now, Stamp(50));
         assert_eq!((node.feed().is_none(), node.status()), (true, None));
+
+        // A stamp of 8 at 1,000 has left time out.
+        node.expire(1_000);
+        let batch = Batch {
+            origin: ORIGIN,
+            sequence: 2,
+            stamp: Stamp(8),
+            commands: Vec::new(),
+        };
+        node.propose(EPOCH, batch);
+        assert_eq!(node.summary(1_050).now, Stamp(58));
     }
 }

@@ -205,10 +205,12 @@ impl StateMachine {
             EntryContent::Batch(batch) => {
                 let version = EntryContent::version(payload).map_err(|error| failed(&error))?;
                 let now = self.clock.now();
+                let had_runner = self.applier.table().has_runner();
                 let (applied, epoch) = self.applier.apply(now, term, version, &batch);
                 if let Some(recording) = &self.recording {
                     let recorded = AppliedBatch {
                         timing: recording.timing(log_id, epoch.is_some()),
+                        had_runner,
                         batch: &batch,
                         applied: &applied,
                         endings: self.applier.table().endings(),

@@ -12,6 +12,20 @@
 //!
 //! Sticky grants last for days, so while there are no others, a stamp a minute is enough. Without
 //! it, each restart would forget all the idle time before it.
+//!
+//! # Outages
+//!
+//! Handles: *a job that ends during an outage, and runs again.* If all of the outage counted, the
+//! first stamp after it would end the runner's grant before its finish could arrive. So the last
+//! [`FINISH_NANOS`] of a runner's lease pass only while batches commit: within them, no stamp is
+//! more than [`COMMIT_STEP_NANOS`] after the newest one that this epoch has applied. That covers a
+//! lost quorum, a paused process and a stalled disk alike, without telling them apart.
+//!
+//! The time beyond that limit is left out for good, since the grants made meanwhile count from
+//! their stamps. Cluster time may always stand still, and only the leader's stamps change, so nodes
+//! of any release apply them alike. The price is that a dead runner keeps its key for those last
+//! seconds, and that all other leases last longer by the time left out. Without a run in progress
+//! there is no limit.
 
 use crate::lock_table::Stamp;
 
@@ -26,6 +40,14 @@ pub(super) const IDLE_STAMP_NANOS_MAX: u64 = 59_000_000_000;
 /// nanoseconds.
 const STAMP_NANOS_MIN: u64 = 5_000_000;
 
+/// How much of its lease an outage leaves to a runner, in nanoseconds. A client needs up to 8 s to
+/// give up a silent connection.
+const FINISH_NANOS: u64 = 10_000_000_000;
+
+/// How far each commit lets time advance within that part, in nanoseconds. It exceeds
+/// [`STAMP_NANOS_MAX`], so a cluster that works leaves nothing out.
+const COMMIT_STEP_NANOS: u64 = 1_000_000_000;
+
 /// Cluster time of one epoch.
 #[derive(Clone, Debug)]
 pub(super) struct ClusterClock {
@@ -35,28 +57,50 @@ pub(super) struct ClusterClock {
     base_at: u64,
     /// The newest stamp given, or known from before.
     last: Stamp,
+    /// Time stands still here until the next commit.
+    limit: Stamp,
 }
 
 impl ClusterClock {
-    /// Goes on from `base`, which the table had at the monotonic time `base_at`.
-    pub(super) fn new(base: Stamp, base_at: u64) -> Self {
+    /// Goes on from `base`, which the table had at the monotonic time `base_at`. `runner_end` is the
+    /// first deadline of a run in progress.
+    pub(super) fn new(base: Stamp, base_at: u64, runner_end: Option<Stamp>) -> Self {
         Self {
             base,
             base_at,
             last: base,
+            limit: limit(base, runner_end),
         }
+    }
+
+    /// Moves the limit after the batch with the stamp `applied`.
+    pub(super) fn committed(&mut self, now: u64, applied: Stamp, runner_end: Option<Stamp>) {
+        self.leave_out_excess(now);
+        let step = Stamp(applied.0.saturating_add(COMMIT_STEP_NANOS));
+        self.limit = limit(step, runner_end);
     }
 
     /// The stamp of a batch that is handed over at `now`.
     pub(super) fn stamp(&mut self, now: u64) -> Stamp {
+        self.leave_out_excess(now);
         self.last = self.at(now);
         self.last
     }
 
     /// Returns what [`stamp`](Self::stamp) would, without giving it.
     pub(super) fn at(&self, now: u64) -> Stamp {
+        self.last.max(self.unlimited(now).min(self.limit))
+    }
+
+    fn unlimited(&self, now: u64) -> Stamp {
         let passed = now.saturating_sub(self.base_at);
-        self.last.max(Stamp(self.base.0.saturating_add(passed)))
+        Stamp(self.base.0.saturating_add(passed))
+    }
+
+    fn leave_out_excess(&mut self, now: u64) {
+        if self.unlimited(now) > self.at(now) {
+            (self.base, self.base_at) = (self.at(now), now);
+        }
     }
 
     /// The newest stamp given.
@@ -70,8 +114,14 @@ impl ClusterClock {
         let latest = self.last.0.saturating_add(nanos_max);
         let wanted = end.map_or(latest, |end| end.0.min(latest));
         let due = wanted.max(self.last.0.saturating_add(STAMP_NANOS_MIN));
-        self.base_at.saturating_add(due - self.base.0)
+        self.base_at.saturating_add(due.saturating_sub(self.base.0))
     }
+}
+
+/// Returns how far time may advance without a commit, which is at least to `floor`.
+fn limit(floor: Stamp, runner_end: Option<Stamp>) -> Stamp {
+    let kept = |end: Stamp| floor.max(Stamp(end.0.saturating_sub(FINISH_NANOS)));
+    runner_end.map_or(Stamp(u64::MAX), kept)
 }
 
 #[cfg(test)]
@@ -80,7 +130,7 @@ mod tests {
 
     #[test]
     fn stamps_count_from_when_the_table_last_moved_and_never_go_back() {
-        let mut clock = ClusterClock::new(Stamp(1_000), 50);
+        let mut clock = ClusterClock::new(Stamp(1_000), 50, None);
         assert_eq!(clock.stamp(40), Stamp(1_000));
         assert_eq!(clock.stamp(60), Stamp(1_010));
         assert_eq!(clock.stamp(55), Stamp(1_010));
@@ -88,7 +138,7 @@ mod tests {
 
     #[test]
     fn the_next_stamp_comes_with_the_next_end_but_not_too_soon_or_too_late() {
-        let mut clock = ClusterClock::new(Stamp(0), 0);
+        let mut clock = ClusterClock::new(Stamp(0), 0, None);
         clock.stamp(1_000_000_000);
         let due_at = |end| clock.due_at(Some(Stamp(end)), STAMP_NANOS_MAX);
         assert_eq!(due_at(1_200_000_000), 1_200_000_000);
@@ -99,7 +149,7 @@ mod tests {
 
     #[test]
     fn the_end_of_time_does_not_wrap() {
-        let mut clock = ClusterClock::new(Stamp(u64::MAX - 1), 7);
+        let mut clock = ClusterClock::new(Stamp(u64::MAX - 1), 7, None);
         assert_eq!(clock.stamp(u64::MAX), Stamp(u64::MAX));
         assert!(clock.due_at(Some(Stamp(u64::MAX)), STAMP_NANOS_MAX) >= 7);
     }

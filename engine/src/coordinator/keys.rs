@@ -9,8 +9,8 @@
 //! active keys: so a key that may come to be held is counted before it is. Shared grants and the
 //! acquires for them take one place each, the first of which is the record's.
 
-use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wire::{Claim, HolderName, Key, Limit, Token};
@@ -69,6 +69,14 @@ impl MirroredGrant {
 
     pub(super) fn sticky(&self) -> Option<&Sticky> {
         self.tenure.as_ref()?.sticky()
+    }
+
+    /// Returns its deadline and token if it has begun a run that can still finish. A restored grant
+    /// has no claim, so it cannot.
+    fn runner_end(&self) -> Option<(Stamp, Token)> {
+        let is_runner = matches!(self.tenure.as_deref(), Some(Tenure::Reserving(_)));
+        (is_runner && self.applicant.claim.is_some())
+            .then_some((self.grant.deadline, self.grant.token))
     }
 
     /// Returns true if it is the sticky grant of `holder` within `identity`.
@@ -224,6 +232,8 @@ pub(super) struct Keys {
     /// Looked up, never walked.
     states: KeyMap<KeyState>,
     ends: Ends,
+    /// The ends of the grants that have a run in progress.
+    runner_ends: BTreeSet<(Stamp, Token)>,
     /// The gate for new keys and shared grants.
     gate: Gate,
 }
@@ -234,6 +244,7 @@ impl Keys {
         Self {
             states: KeyMap::default(),
             ends: Ends::default(),
+            runner_ends: BTreeSet::new(),
             gate: Gate::new(active_keys_max),
         }
     }
@@ -290,6 +301,7 @@ impl Keys {
     pub(super) fn hold(&mut self, key: &Key, held: MirroredGrant) {
         self.ends
             .insert(held.grant, key.clone(), held.tenure.is_some());
+        self.runner_ends.extend(held.runner_end());
         self.enter(key, held.limit()).grants.push(held);
     }
 
@@ -308,9 +320,14 @@ impl Keys {
         change: impl FnOnce(&mut MirroredGrant),
     ) {
         if let Some(held) = self.grant_mut(key, token) {
-            let before = held.grant;
+            let (before, ran) = (held.grant, held.runner_end());
             change(held);
             let (after, has_tenure) = (held.grant, held.tenure.is_some());
+            let runs = held.runner_end();
+            if let Some(end) = ran {
+                self.runner_ends.remove(&end);
+            }
+            self.runner_ends.extend(runs);
             self.ends.remove(before);
             self.ends.insert(after, key.clone(), has_tenure);
         }
@@ -326,6 +343,9 @@ impl Keys {
         let held = state.grants.remove(is_named)?;
         state.leave(held.limit(), &mut self.gate);
         self.ends.remove(held.grant);
+        if let Some(end) = held.runner_end() {
+            self.runner_ends.remove(&end);
+        }
         Some(held)
     }
 
@@ -362,6 +382,11 @@ impl Keys {
     /// Returns the end of the first lease that ends after `stamp`.
     pub(super) fn first_end_after(&self, stamp: Stamp) -> Option<Stamp> {
         self.ends.first_after(stamp)
+    }
+
+    /// Returns the first deadline of a grant that has a run in progress.
+    pub(super) fn first_runner_end(&self) -> Option<Stamp> {
+        self.runner_ends.first().map(|(deadline, _)| *deadline)
     }
 
     /// The number of grants.

@@ -85,6 +85,8 @@ impl Serving {
             }
             self.confirm(batch.next_waiter, step);
         }
+        let runner_end = self.keys.first_runner_end();
+        self.clock.committed(step.now, applied.now, runner_end);
         self.answer_watches(step);
     }
 

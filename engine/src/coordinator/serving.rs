@@ -253,7 +253,7 @@ impl Serving {
             sticky: StickyCounts::default(),
             acquired_for: BTreeMap::new(),
             durable,
-            clock: ClusterClock::new(activation.now, activation.moved_at),
+            clock: ClusterClock::new(activation.now, activation.moved_at, None),
             quarantine_end: activation.quarantine_end,
             pending: VecDeque::new(),
             in_flight: VecDeque::new(),
@@ -265,6 +265,8 @@ impl Serving {
         for lock in activation.held {
             serving.hold(&lock.key.clone(), MirroredGrant::of(lock));
         }
+        let runner_end = serving.keys.first_runner_end();
+        serving.clock = ClusterClock::new(activation.now, activation.moved_at, runner_end);
         serving
     }
 

@@ -19,6 +19,8 @@ pub(super) struct Grants {
     tenures: usize,
     /// The number of records among them.
     records: usize,
+    /// The number of reservations among them.
+    runners: usize,
     fingerprint: Fingerprint,
 }
 
@@ -34,6 +36,10 @@ impl Grants {
 
     pub(super) fn records(&self) -> usize {
         self.records
+    }
+
+    pub(super) fn runners(&self) -> usize {
+        self.runners
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {
@@ -68,6 +74,7 @@ impl Grants {
     pub(super) fn insert(&mut self, key: &Key, held: Held) {
         self.tenures += usize::from(held.tenure.is_some());
         self.records += usize::from(held.is_record());
+        self.runners += usize::from(held.is_runner());
         self.fingerprint.add(key, &held);
         self.ends
             .insert(held.grant, key.clone(), held.tenure.is_some());
@@ -79,6 +86,7 @@ impl Grants {
         let held = self.keys.remove(key, is_named)?;
         self.tenures -= usize::from(held.tenure.is_some());
         self.records -= usize::from(held.is_record());
+        self.runners -= usize::from(held.is_runner());
         self.fingerprint.remove(key, &held);
         self.ends.remove(held.grant);
         Some(held)
@@ -96,6 +104,7 @@ impl Grants {
         self.fingerprint.remove(key, held);
         self.tenures -= usize::from(held.tenure.is_some());
         self.records -= usize::from(held.is_record());
+        self.runners -= usize::from(held.is_runner());
         let noted = self.ends.remove(held.grant);
         let result = change(held);
         // The key of the command would be one more allocation for each renewed grant.
@@ -103,6 +112,7 @@ impl Grants {
         self.ends.insert(held.grant, noted, held.tenure.is_some());
         self.tenures += usize::from(held.tenure.is_some());
         self.records += usize::from(held.is_record());
+        self.runners += usize::from(held.is_runner());
         self.fingerprint.add(key, held);
         Some(result)
     }

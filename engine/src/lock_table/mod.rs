@@ -222,6 +222,11 @@ impl LockTable {
         self.grants.len()
     }
 
+    /// Returns true if any run is in progress.
+    pub fn has_runner(&self) -> bool {
+        self.grants.runners() > 0
+    }
+
     /// The cap on active keys; `None` before it is set, when nothing is granted.
     pub fn active_keys_max(&self) -> Option<u32> {
         self.active_keys_max

@@ -33,6 +33,10 @@ impl Held {
         self.sticky().is_some_and(Sticky::is_record)
     }
 
+    pub(super) fn is_runner(&self) -> bool {
+        matches!(self.tenure.as_deref(), Some(Tenure::Reserving(_)))
+    }
+
     pub(super) fn is_claimed(&self, (token, claim): (Token, Claim), identity: &str) -> bool {
         self.grant.token == token && self.applicant.is_claimed_by(claim, identity)
     }

@@ -217,7 +217,7 @@ impl History {
         let now = batch.applied.now;
         let is_replayed = batch.timing == Timing::Replayed;
         let timeline = &mut state.timeline;
-        timeline.observe(reading, now, batch.batch.origin, batch.timing);
+        timeline.observe(reading, &batch);
         for (token, hold_end) in batch.capped() {
             state.note(token).hold_end = hold_end;
         }

@@ -49,6 +49,7 @@ impl Node {
             stamp: Stamp(seconds * SECOND),
             commands: commands.into_iter().collect(),
         };
+        let had_runner = self.table.has_runner();
         let applied = self.table.apply(&batch);
         let now = batch.stamp.0 + self.lag;
         let reading = Reading {
@@ -57,6 +58,7 @@ impl Node {
         };
         let recorded = AppliedBatch {
             timing: self.timing,
+            had_runner,
             batch: &batch,
             applied: &applied,
             endings: self.table.endings(),
@@ -330,6 +332,17 @@ fn times_survive_a_standstill_and_a_wall_clock_that_is_set() {
     node.hold("job", 40);
     let expected = [10, 520, 4130, 540].map(|seconds| (seconds, true));
     assert_eq!(node.starts("job"), expected);
+}
+
+#[test]
+fn times_survive_an_outage_that_the_same_leader_leaves_out_for_a_run() {
+    let mut node = Node::new();
+    node.timing = Timing::Own;
+    node.apply(10, [acquire("job", 1), step(RunStep::Begin, 1, "started")]);
+    node.lag = 500 * SECOND;
+    node.apply(11, [finish()]);
+    node.hold("job", 20);
+    assert_eq!(node.starts("job"), [(10, true), (520, true)]);
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! Handles:
 //!
 //! - *A new leader.* Cluster time may have stood still, so it starts a new anchor.
+//! - *An outage during a run.* The same leader may leave it out, so a late batch is treated alike.
 //! - *Replayed entries, a catch-up and snapshots.* An anchor is exact only if a fresh batch of its
 //!   leader was seen. Other times are reported as "at or before". Cluster time never runs ahead of
 //!   real time, so later offsets are upper bounds too, and the smallest is used.
@@ -16,7 +17,7 @@
 
 use std::collections::VecDeque;
 
-use engine::history::Timing;
+use engine::history::{AppliedBatch, Timing};
 use engine::lock_table::Stamp;
 
 use super::api::{Moment, NANOS_PER_MS};
@@ -102,11 +103,15 @@ impl Timeline {
         self.started / NANOS_PER_MS
     }
 
-    /// Takes in a batch of the process `origin`, after which cluster time is `stamp`.
-    pub(super) fn observe(&mut self, reading: Reading, stamp: Stamp, origin: u64, timing: Timing) {
+    /// Takes in a batch that was applied.
+    pub(super) fn observe(&mut self, reading: Reading, batch: &AppliedBatch) {
+        let (stamp, origin, timing) = (batch.applied.now, batch.batch.origin, batch.timing);
         let seen = i128::from(reading.wall) - i128::from(stamp.0);
-        let continued = self.latest.filter(|latest| latest.origin == Some(origin));
         let jump = self.latest.map_or(0, |latest| seen - latest.offset);
+        let may_have_stood = batch.had_runner && jump > STEP_NANOS_MIN;
+        let continued = self
+            .latest
+            .filter(|latest| latest.origin == Some(origin) && !may_have_stood);
         if continued.is_none() && jump > DOUBT_NANOS.into() {
             self.doubt_until = reading.now.saturating_add(DOUBT_NANOS);
         }

@@ -127,7 +127,13 @@ fn check_timers(world: &World, serving: &Serving, keys: &[Key]) {
         );
     }
     let states = keys.iter().filter_map(|key| serving.keys.get(key));
-    for held in states.flat_map(|state| state.grants.iter()) {
+    let grants = Vec::from_iter(states.flat_map(|state| state.grants.iter()));
+    let runners = grants.iter().filter(|held| {
+        held.tenure.is_some() && held.sticky().is_none() && held.applicant.claim.is_some()
+    });
+    let runner_end = runners.map(|held| held.grant.deadline).min();
+    assert_eq!(serving.keys.first_runner_end(), runner_end);
+    for held in grants {
         let nanos_max = held
             .sticky()
             .map_or(STAMP_NANOS_MAX, |_| IDLE_STAMP_NANOS_MAX);

@@ -35,6 +35,7 @@
 //! - `take [max=N]`: a batch goes into the log; `apply`: the oldest is applied; `commit`: both,
 //!   until nothing is left; `lose N`: the newest ones never commit
 //! - `at T`: time moves on, without a word to the coordinator; `tick [T]`: with one
+//! - `serve T`: time moves on to just before T, and all stamps that are due until then commit
 //! - `foreign stamp=T|end`: another leader had come to this stamp, or to the last one there is
 //! - `gauges`, `metrics`, `wakeup`
 
@@ -343,6 +344,15 @@ impl Runner for Script {
                     self.0.now = parse_time(at)?;
                 }
                 describe(&self.0.handle(Event::Tick))
+            }
+            "serve" => {
+                let (end, mut output) = (parse_time(positional(&mut args)?)?, String::new());
+                while let Some(at) = self.0.wakeup().filter(|at| *at < end) {
+                    self.0.now = self.0.now.max(at);
+                    output += &describe(&self.0.handle(Event::Tick));
+                    output += &self.commit();
+                }
+                output
             }
             "foreign" => {
                 self.0.append_foreign(match args.take_key("stamp") {
