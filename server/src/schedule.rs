@@ -84,6 +84,12 @@ pub enum ScheduleError {
     /// It has no ticks, like one for 30 February.
     #[error("the schedule never fires: no date and time matches all of its fields")]
     NeverFires,
+    /// Its ticks are years apart, as for 29 February, and the call is not near one.
+    #[error(
+        "the schedule's latest tick, {0}, was over 366 days ago. No record lasts that long, so \
+         that run may have been done and forgotten: call when the schedule fires"
+    )]
+    Forgotten(String),
     /// The time of the call is beyond the calendar.
     #[error("the time is too far in the future")]
     Time,
@@ -206,8 +212,6 @@ pub struct NamedRun {
     pub ticks: Option<(u64, u64)>,
     /// The seconds by which the call came after the tick of its schedule. It is 0 with `at`.
     pub late: u64,
-    /// True if callers may still name this run after the longest possible record has expired.
-    pub outlasts_record: bool,
 }
 
 impl NamedRun {
@@ -241,11 +245,18 @@ impl NamedRun {
                 start.duration_since(run.tick).unsigned_abs().as_secs(),
                 |_| 0,
             ),
-            outlasts_record: run.next.duration_since(run.tick).unsigned_abs() > REMEMBER_MAX,
         })
     }
 
-    /// Returns the run of a call at `now`. The period must be at least a second.
+    /// Fails if the call came so long after its tick that even the longest record may have expired.
+    pub fn check_remembered(&self) -> Result<(), ScheduleError> {
+        match self.late < REMEMBER_MAX.as_secs() {
+            true => Ok(()),
+            false => Err(ScheduleError::Forgotten(self.id.clone())),
+        }
+    }
+
+    /// Returns the run of a call at `now`. The period must be from a second to [`REMEMBER_MAX`].
     pub fn of_period(period: Duration, now: SystemTime) -> Self {
         // A timer that fires a little early would otherwise find the record of the previous period.
         let tolerance = PERIOD_EARLY_MAX.min(period / 10);
@@ -262,7 +273,6 @@ impl NamedRun {
             due: (due <= TIME_MAX).then_some(due),
             ticks: (due <= TIME_MAX).then(|| (tick, tick + period.as_secs())),
             late: 0,
-            outlasts_record: period > REMEMBER_MAX,
         }
     }
 
@@ -276,7 +286,6 @@ impl NamedRun {
             due: None,
             ticks: None,
             late: 0,
-            outlasts_record: false,
         }
     }
 }
@@ -295,7 +304,7 @@ mod tests {
             (20, 18_000, "1", 300, Some(60)),
             (3600, 3_594_999, "0", 7200, Some(7200)),
             (3600, 3_595_000, "1", 7200, Some(10_800)),
-            (400 * DAY, 400_000 * DAY, "1", 366 * DAY, Some(1200 * DAY)),
+            (366 * DAY, 366_000 * DAY, "1", 366 * DAY, Some(1098 * DAY)),
             (u64::MAX, 0, "0", 366 * DAY, None),
         ] {
             let period = Duration::from_secs(period);

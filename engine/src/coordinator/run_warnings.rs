@@ -18,6 +18,8 @@ const LAST_SUCCESS_STAYS: &str = ". This run will not become the last success \
 /// The facts about a begin that are known when it arrives. All times are seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CallTiming {
+    /// The caller's clock, from 1970.
+    pub(super) clock: Option<u64>,
     /// How far the caller's clock is ahead of the leader's, if that is too far.
     clock_ahead: Option<u64>,
     /// How far it is behind, if that is too far.
@@ -38,6 +40,7 @@ impl CallTiming {
         let (clock, tick) = (options.now, options.extras.tick);
         let grace = options.grace.unwrap_or(GRACE_SECONDS_DEFAULT);
         Self {
+            clock,
             clock_ahead: clock.and_then(|clock| excess(clock, now, AHEAD_SECONDS_MAX)),
             clock_behind: clock.and_then(|clock| excess(now, clock, AHEAD_SECONDS_MAX + held)),
             tick_ahead: tick.and_then(|tick| excess(tick.at.0, now, AHEAD_SECONDS_MAX)),

@@ -5,11 +5,14 @@
 //!
 //! | condition | so that |
 //! |---|---|
-//! | the caller's clock is behind the leader's | a backfill from a healthy host runs |
-//! | the job has succeeded with this tick or a later one | callers that are all slow still run |
+//! | the caller's clock is behind the leader's | a caller that is ahead, or a wrong `at`, stops nobody |
+//! | it also precedes the job's newest tick | a healthy host's backfill runs, even if the leader is fast |
 //! | the run has no record | a skip stays a skip |
 //!
-//! Only the lock table knows the last two, and what an entry does there belongs to its format
+//! The newest run itself is refused if its record has had the time to expire, and the caller's
+//! clock precedes the following tick. So it still runs after `--forget`, or after an interruption.
+//!
+//! Only the lock table knows job and record, and what an entry does there belongs to its format
 //! version. So the leader first proposes the begin as a peek, which skips a recorded run as the
 //! begin would, and otherwise changes nothing. Unless it then refuses, it proposes the begin
 //! itself. The caller holds the job's key meanwhile, and the table checks that again. Only a slow
@@ -18,7 +21,7 @@
 use wire::name::SLOW_CLOCK;
 
 use super::options::AttributeRefusal;
-use super::run_warnings::span;
+use super::run_warnings::{CallTiming, span};
 use super::serving::{Purpose, StickyRequest};
 use crate::lock_table::{Change, Command, Outcome};
 
@@ -32,7 +35,7 @@ impl StickyRequest {
             return false;
         };
         let passes = matches!(outcome, Outcome::Changed(Ok(change))
-            if change.verdict.is_none() && !is_forgotten(change));
+            if change.verdict.is_none() && slowness(timing, change).is_none());
         if passes {
             extras.is_peek = false;
             self.purpose = Purpose::Step(*timing);
@@ -46,16 +49,20 @@ impl StickyRequest {
         else {
             return None;
         };
-        let behind = span(timing.clock_behind.filter(|_| is_forgotten(change))?);
+        let behind = span(slowness(timing, change)?);
         let message = format!(
-            "this host's clock is {behind} behind the leader's, and names a run that is no newer \
-             than the job's last success. Its record may have expired, so it was not started \
-             again. Check the time on both"
+            "this host's clock is {behind} behind the leader's, and names a run that the job \
+             has already reached. Its record may have expired, so it was not started again. Check \
+             the time on both"
         );
         Some(AttributeRefusal::new(SLOW_CLOCK, &message))
     }
 }
 
-fn is_forgotten(peeked: &Change) -> bool {
-    peeked.is_overtaken && peeked.sticky.is_none()
+/// Returns the seconds by which the caller's clock is behind, if it may be repeating a run.
+fn slowness(timing: &CallTiming, peeked: &Change) -> Option<u64> {
+    let is_slow = timing.clock? < peeked.slow_before?.0;
+    timing
+        .clock_behind
+        .filter(|_| is_slow && peeked.sticky.is_none())
 }

@@ -7,7 +7,7 @@ use support::format_version::{CLAIMS, JOBS, ORDERED_RUNS, STICKY, VERSION_MIN};
 use wire::{Claim, HolderName, Key, Lease, Limit, RunOutcome, Token};
 
 use super::applicant::Applicant;
-use super::run_details::{Recorded, RunDetails, Verdict};
+use super::run_details::{Recorded, RunDetails, Verdict, WallTime};
 use super::run_extras::RunExtras;
 use super::slots::Slot;
 use super::tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
@@ -307,8 +307,8 @@ pub struct Change {
     pub verdict: Option<Verdict>,
     /// For a begin: the id of the job's newest run, if the caller's schedule cannot have made it.
     pub misfit: Option<String>,
-    /// For a peek with a tick: the job's last success has that tick, or a later one.
-    pub is_overtaken: bool,
+    /// For a peek with a tick: a caller whose clock precedes this time may be repeating the run.
+    pub slow_before: Option<WallTime>,
 }
 
 /// A lock that is held, or that has just ended.

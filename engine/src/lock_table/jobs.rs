@@ -12,7 +12,7 @@
 //!   has no order, and the run that arrives last counts as the newest.
 //! - **An entry decides nothing.** Only the record skips a run or limits its attempts, so a job
 //!   that was evicted or retired, or that found no room, runs as before. Only the leader's check
-//!   for a slow clock reads its last success.
+//!   for a slow clock reads it.
 
 use std::sync::Arc;
 
@@ -93,10 +93,27 @@ impl LockTable {
         Some(self.job(key)?.order.as_ref()?.misfit(step)?.to_owned())
     }
 
-    /// Returns true if the job's last success has the step's tick, or a later one.
-    pub(super) fn is_overtaken(&self, key: &Key, step: &OrderedStep) -> bool {
-        let order = self.job(key).and_then(|job| job.order.as_ref());
-        order.is_some_and(|order| order.has_succeeded_since(step))
+    /// Returns the time before which a clock is too slow for a run that the job has reached.
+    pub(super) fn slow_before(&self, run: &RunCommand, step: &OrderedStep) -> Option<WallTime> {
+        let job = self.job(&run.job)?;
+        let (own, newest) = (step.tick?, job.order.as_ref()?.newest_tick(step)?);
+        if own.at < newest {
+            return Some(newest);
+        }
+        let age = self.record_age_seconds(job, step)?;
+        (age >= run.remember.seconds()?.into()).then_some(own.next)
+    }
+
+    /// Returns the time since the step's run was recorded, if the job's entry tells.
+    fn record_age_seconds(&self, job: &Job, step: &OrderedStep) -> Option<u64> {
+        let latest = &job.latest;
+        if latest.id == step.id {
+            let written = (latest.since.0).saturating_add(latest.duration_nanos.unwrap_or(0));
+            let age = self.now.0.saturating_sub(written) / 1_000_000_000;
+            return latest.is_recorded.then_some(age);
+        }
+        let success = job.success.as_ref().filter(|it| it.id == step.id)?;
+        step.details.at?.0.checked_sub(success.at?.0)
     }
 
     /// Returns the order of a job that gets its first entry.

@@ -16,7 +16,7 @@
 //! report it as a failure.
 //!
 //! None of this refuses or skips a run. A leader whose clock is wrong raises alerts, and stops no
-//! run that is newer than the job's last success.
+//! run that is newer than the job's newest.
 
 use serde::{Deserialize, Serialize};
 use wire::RunOutcome;
@@ -298,10 +298,10 @@ impl Order {
         (overlaps && own != Tick { at, next }).then_some(&newest.id)
     }
 
-    /// Returns true if the last success has the step's tick, or a later one that has come.
-    pub(super) fn has_succeeded_since(&self, step: &OrderedStep) -> bool {
-        let ticks = step.tick.zip(self.success_tick);
-        ticks.is_some_and(|(own, success)| own.at <= success && !step.is_ahead(success))
+    /// Returns the tick of the newest run, unless the step's leader sees it in the future.
+    pub(super) fn newest_tick(&self, step: &OrderedStep) -> Option<WallTime> {
+        let tick = self.newest.as_ref()?.tick;
+        tick.filter(|tick| !step.is_ahead(*tick))
     }
 
     /// Returns a failure if the run that has set the due time is far ahead of a reader's `now`.

@@ -67,7 +67,7 @@ impl LockTable {
             return Ok(change);
         }
         if extras.is_peek {
-            change.is_overtaken = self.is_overtaken(&run.job, step);
+            change.slow_before = self.slow_before(run, step);
             return Ok(change);
         }
         if !(is_finish && details.retry) {

@@ -87,6 +87,7 @@ fn answer(naming: &Naming) -> Answer {
     let time = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
     let run = NamedRun::of_schedule(&schedule, &zone, time(call.now), call.at.map(time));
     let run = run.map_err(invalid)?;
+    run.check_remembered().map_err(invalid)?;
     let mut named = Attributes::default()
         .with(name::ID, run.id)
         .with(name::REMEMBER, run.remember.as_secs())

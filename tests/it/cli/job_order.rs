@@ -207,6 +207,43 @@ fn a_host_whose_clock_is_slow_does_not_run_a_tick_whose_record_may_have_expired(
     }
 }
 
+#[test]
+#[ignore = "needs libfaketime"]
+fn a_fast_leader_lets_a_forgotten_run_be_repeated_and_a_slow_host_repeats_no_failure() {
+    let server = Server::single(&[]);
+    let (now, address) = (Timestamp::now(), &server.address);
+    let call = |behind_seconds, words: &str| {
+        let words = Vec::from_iter(["--per", "1m"].into_iter().chain(words.split(' ')));
+        let mut command = client("once", address, &words);
+        let time = (now - Duration::from_secs(behind_seconds)).strftime("%F %H:%M:10");
+        with_clock(&mut command, &time.to_string());
+        result_of(command)
+    };
+    assert_eq!(call(240, "job -- echo ran").1, "ran\n");
+    assert_eq!(call(240, "--forget job").0, 0);
+    assert_eq!(call(240, "job -- echo ran").1, "ran\n");
+
+    assert_eq!(call(0, "--at-most-once mail -- false").0, 1);
+    let (code, out, error) = call(1200, "--at-most-once mail -- echo ran");
+    assert_eq!((code, &*out), (code::NO_SERVER, ""), "{error}");
+}
+
+#[test]
+#[ignore = "needs libfaketime"]
+fn a_schedule_for_leap_days_fails_once_no_record_can_be_left() {
+    let server = Server::single(&[]);
+    let call = |time, words: &str| {
+        let mut command = client("once", &server.address, &["--schedule", "0 0 29 2 *"]);
+        with_clock(command.args(words.split(' ')), time);
+        result_of(command)
+    };
+    let (code, _, error) = call("2025-03-01 00:00:00", "job -- true");
+    assert_eq!(code, code::USAGE, "{error}");
+    assert!(error.contains("over 366 days ago"), "{error}");
+    assert_eq!(call("2025-02-28 00:00:00", "job -- echo ran").1, "ran\n");
+    assert_eq!(call("2025-03-01 00:00:00", "--show job").0, 0);
+}
+
 #[tokio::test]
 async fn tasks_of_a_backlog_hide_neither_a_failure_nor_that_the_job_has_stopped() {
     avoid_ticks();

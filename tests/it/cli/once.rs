@@ -198,21 +198,23 @@ fn the_command_gets_the_id_of_its_run() {
     let server = Server::single(&[]);
     let call = |run| result_of(once(&server, run, "printf $TICKETING_RUN"));
     assert_eq!(call("--id v2").1, "v2");
-    let (_, id, warning) = call("--per 100000d");
-    assert_eq!(id, "0");
-    assert!(warning.contains("at most 366 days"), "{warning}");
+    let period = jiff::Timestamp::now().as_second() / (366 * 86_400);
+    assert_eq!(call("--per 366d").1, period.to_string());
 }
 
 #[test]
 fn an_early_call_sleeps_until_its_period_and_then_begins_to_wait() {
     let server = Server::single(&[]);
-    // The first period of this length ends in three to four seconds.
-    let start = jiff::Timestamp::now().as_second() + 4;
-    let flags = format!("--per {start}s --wait 0 --remember 3");
+    // A period of this length ends in three to four seconds.
+    let (start, period) = eventually("a second that is no prime", SETTLE, || {
+        let start = jiff::Timestamp::now().as_second() + 4;
+        Some((start, (60..100_000).find(|period| start % period == 0)?))
+    });
+    let flags = format!("--per {period}s --wait 0 --remember 3");
     let (exit, out, error) = result_of(once(&server, &flags, "echo $TICKETING_RUN; date +%s"));
     let printed = Vec::from_iter(out.lines().map(|line| line.parse::<i64>().unwrap()));
     assert!(
-        exit == 0 && printed[0] == 1 && printed[1] >= start,
+        exit == 0 && printed[0] == start / period && printed[1] >= start,
         "{out}{error}"
     );
 }
@@ -450,6 +452,7 @@ fn wrong_flags_are_refused_by_name_before_a_server_is_asked() {
         ("--id v42 job -- true", "--id v42 --remember 30d"),
         ("--per 1d --id a job -- true", "--id"),
         ("--per 0 job -- true", "--per"),
+        ("--per 367d job -- true", "at most 366 days"),
         ("--per 1month job -- true", "--schedule @monthly"),
         ("--per 1d --tz UTC job -- true", "--tz"),
         ("--id a --grace 1m job -- true", "--grace"),

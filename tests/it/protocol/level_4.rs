@@ -136,32 +136,56 @@ fn the_schedules_of_a_closed_session_are_not_evaluated() {
 }
 
 #[test]
-fn a_slow_clock_may_begin_only_a_run_after_the_last_success() {
+fn a_clock_that_is_behind_is_refused_only_if_it_precedes_the_newest_tick() {
     let mut cluster = Cluster::start_with(1, &[]);
     let mut session = Session::over(cluster.leader_session());
     let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
-    // How many seconds the tick and the caller's clock are behind, and whether the run begins.
-    for (claim, (tick, clock, begins)) in (1..).zip([
-        (600, 0, true),
-        (1200, 1200, false),
-        (1200, 0, true),
-        (300, 300, true),
+    // How many seconds the tick and the caller's clock are behind the leader's, and the outcome.
+    for (claim, (job, tick, clock, outcome)) in (1..).zip([
+        ("job", 600, 0, Some("ok")),
+        ("job", 1200, 1200, None),
+        ("job", 1200, 0, Some("ok")),
+        ("job", 300, 300, Some("ok")),
+        // The leader is 200 s fast, and queued tasks arrive out of order.
+        ("queue", 230, 200, Some("ok")),
+        ("queue", 350, 200, Some("ok")),
+        ("queue", 290, 200, Some("ok")),
+        // No run of this job has succeeded.
+        ("mail", 30, 0, Some("failed")),
+        ("mail", 1200, 1200, None),
     ]) {
-        let token = session.hold(Claiming::new("job", claim));
+        let token = session.hold(Claiming::new(job, claim));
         let (tick, next, clock) = (now - tick, now - tick + 60, now - clock);
-        let step = |step| run_step(step, 60, &format!("job {tick}"), claim, token);
+        let step = |step| run_step(step, 60, &format!("{job} {tick}"), claim, token);
         let times = format!("due {next}|tick {tick}|next {next}|now {clock}");
-        let (reply, attributes) = ask(&mut session, with(&times, step(1)));
-        if begins {
-            assert!(attributes.starts_with("attempt 1"), "{attributes}");
-            assert_eq!(
-                ask(&mut session, with("outcome ok", step(3))).0.op,
-                reply.op
-            );
+        let (reply, attributes) = ask(&mut session, with(&times, step(2)));
+        if let Some(outcome) = outcome {
+            assert!(attributes.starts_with("attempt 1"), "{claim}: {attributes}");
+            let finish = with(&format!("outcome {outcome}"), step(3));
+            assert_eq!(ask(&mut session, finish).0.op, reply.op);
         } else {
             let refusal = "cause slow_clock|message this host's clock is 20 minutes behind";
-            assert!(attributes.starts_with(refusal), "{attributes}");
-            assert_eq!(session.ask(withdraw("job", claim, token)).op, 'd');
+            assert!(attributes.starts_with(refusal), "{claim}: {attributes}");
+            assert_eq!(session.ask(withdraw(job, claim, token)).op, 'd');
         }
+    }
+}
+
+#[test]
+fn a_schedule_names_no_run_whose_longest_record_may_have_expired() {
+    let mut cluster = Cluster::start_with(1, &[]);
+    let mut session = Session::over(cluster.leader_session());
+    let (leap_day, year) = (1_709_164_800, 366 * 86_400);
+    for (times, reply) in [
+        (format!("now {}", leap_day + year - 1), "id 2024-02-29"),
+        (format!("now {}", leap_day + year), "over 366 days ago"),
+        (
+            format!("now {}|at {leap_day}", leap_day + year),
+            "id 2024-02-29",
+        ),
+    ] {
+        let request = naming("0 0 29 2 *", &format!("tz UTC|{times}"));
+        let (_, attributes) = ask(&mut session, request);
+        assert!(attributes.contains(reply), "{times}: {attributes}");
     }
 }

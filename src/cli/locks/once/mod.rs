@@ -55,6 +55,7 @@ pub fn run(args: &OnceArgs) -> Result<(), CliError> {
         };
     }
     let mut run = args.naming.run_at(now)?;
+    run.check_remembered().map_err(CliError::usage)?;
     run.wait = args.wait.or(run.wait);
     check_name("the key", &args.key)?;
     check_name("--id", &run.id)?;
@@ -64,12 +65,6 @@ pub fn run(args: &OnceArgs) -> Result<(), CliError> {
 async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), CliError> {
     // An early call continues as if it had been made at its tick.
     let called = SharedInstant::now() + run.early;
-    if run.outlasts_record {
-        complain!(
-            "warning: a record lasts at most 366 days, so {record:?} can be repeated before the \
-             next run is due"
-        );
-    }
     let request = LockRequestArgs::exclusive(run.wait.unwrap_or(FOREVER), args.common.clone());
     let lock = LockArgs::renewing(
         args.connect.clone(),

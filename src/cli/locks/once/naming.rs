@@ -98,6 +98,10 @@ fn parse_period(text: &str) -> Result<Duration, String> {
     }
     match parse_whole(text)? {
         Duration::ZERO => Err("it must be at least 1 second".into()),
+        period if period > schedule::REMEMBER_MAX => Err(
+            "it must be at most 366 days, or the job would run again once its record has expired"
+                .into(),
+        ),
         period => Ok(period),
     }
 }

@@ -193,7 +193,7 @@ impl Model {
             reserving: None,
             verdict: None,
             misfit: None,
-            is_overtaken: false,
+            slow_before: None,
             released: named
                 .and(short)
                 .map(|at| self.locks.remove(at).0.grant.token),
