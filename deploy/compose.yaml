@@ -22,6 +22,8 @@ x-environment: &environment
   # Compose mounts each secret with the owner and the mode that it has on this machine, so the files
   # must be open to the containers' user. Their directory keeps other users out: see secrets.sh.
   ALLOW_READABLE_SECRETS: "true"
+  # The HTTP API takes tokens in plain text, so its ports are published on loopback only.
+  ALLOW_PLAIN_HTTP: "true"
   ADMIN_HOSTS: ticketing-1,ticketing-2,ticketing-3
   LOG_FORMAT: json
 
@@ -74,7 +76,7 @@ services:
       ADMIN_BIND: 0.0.0.0:7225
     ports:
       - "${TICKETING_PUBLISH:-127.0.0.1}:5225:5225"
-      - "${TICKETING_PUBLISH:-127.0.0.1}:8225:8225"
+      - "127.0.0.1:8225:8225"
       - "127.0.0.1:7225:7225"
     volumes: ["data-1:/var/lib/ticketing"]
     networks:
@@ -94,7 +96,7 @@ services:
       ADMIN_BIND: 0.0.0.0:7226
     ports:
       - "${TICKETING_PUBLISH:-127.0.0.1}:5226:5226"
-      - "${TICKETING_PUBLISH:-127.0.0.1}:8226:8226"
+      - "127.0.0.1:8226:8226"
       - "127.0.0.1:7226:7226"
     volumes: ["data-2:/var/lib/ticketing"]
     networks:
@@ -114,7 +116,7 @@ services:
       ADMIN_BIND: 0.0.0.0:7227
     ports:
       - "${TICKETING_PUBLISH:-127.0.0.1}:5227:5227"
-      - "${TICKETING_PUBLISH:-127.0.0.1}:8227:8227"
+      - "127.0.0.1:8227:8227"
       - "127.0.0.1:7227:7227"
     volumes: ["data-3:/var/lib/ticketing"]
     networks:

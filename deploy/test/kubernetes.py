@@ -155,8 +155,8 @@ def check_references(overlay, objects, settings):
            f"{overlay}: the members have no names in the peers' service")
     expect(environment.get("ADMIN_BIND", "").endswith(f":{ports['admin']}"),
            f"{overlay}: the admin endpoint is not on its port")
-    expect(environment.get("HTTP_BIND", "").endswith(f":{ports['api']}"),
-           f"{overlay}: the HTTP API is not on its port")
+    expect(environment.get("HTTP_BIND") == (f"0.0.0.0:{ports['api']}" if "TLS_CERT" in environment else None),
+           f"{overlay}: the HTTP API must be on its port with TLS, and off without")
     expect(pod["terminationGracePeriodSeconds"] >
            container["lifecycle"]["preStop"]["sleep"]["seconds"] + 10,
            f"{overlay}: no time to hand the lead over")
@@ -250,6 +250,10 @@ def check_chart(versions, settings):
                           ({"monitoring": {"token": {"name": "mine"}}}, "key")):
         ended = helm_template(values)
         expect(ended.returncode != 0 and cause in ended.stderr, f"chart: {values} gives {ended.stderr}")
+    meshed = yaml.dump(render_chart({"settings": {"HTTP_BIND": "0.0.0.0:8225", "ALLOW_PLAIN_HTTP": True}}))
+    expect("value: 0.0.0.0:8225" in meshed and "ALLOW_PLAIN_HTTP" in meshed, "chart: a mesh cannot have the HTTP API")
+    expect("0.0.0.0:8225" not in yaml.dump(render_chart({"certManager": True, "settings": {"HTTP_BIND": "off"}})),
+           "chart: the HTTP API cannot be turned off")
     for replicas in (1, 7):
         sized = render_chart({"certManager": True, "replicas": replicas}, namespace="locks")
         check_references(f"chart with {replicas} pods", sized, settings)

@@ -235,11 +235,9 @@ pub async fn serve(
     // The last line of a start: from here on nothing is missing.
     let mode = if node.is_some() { "cluster" } else { "single" };
     tracing::info!(address = %server.local_addr(), mode, "serving clients");
-    let cluster = config.cluster.as_ref();
-    let election_timeout = cluster.map(|c| Duration::from_millis(c.election_timeout_ms));
-    let timed_node = node.clone().zip(election_timeout);
+    let configured = node.clone().zip(config.cluster.as_ref());
     let view = server.view().clone();
-    let of_node = crate::conditions::log(view.clone(), timed_node, notices);
+    let of_node = crate::conditions::log(view.clone(), configured, notices);
     let of_files =
         crate::conditions::watch_files(own, is_new, view, node.clone(), files, file_notices);
     let conditions = async { tokio::join!(of_node, of_files) };

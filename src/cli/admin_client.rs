@@ -17,7 +17,7 @@ use support::secret::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout_at;
 
-use super::admin_tls::{AdminTls, CA_VARIABLE, HTTPS, with_scheme};
+use super::admin_tls::{AdminTls, CA_VARIABLE, HTTPS, check_plain, with_scheme};
 use super::dial;
 use super::environment::{file, secret, variable};
 use super::error::CliError;
@@ -58,7 +58,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The arguments that the subcommands for operators share.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct AdminArgs {
-    /// The nodes' admin addresses. With a CA, those beyond loopback use TLS unless they begin with
+    /// The nodes' admin addresses. Beyond loopback, a token needs TLS unless they begin with
     /// http:// [env TICKETING_ADMIN_ADDRS, default 127.0.0.1:7225,127.0.0.1:7226,127.0.0.1:7227]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     admin: Vec<String>,
@@ -111,6 +111,9 @@ impl AdminArgs {
 
     fn client_of(&self, given: &[String], token: Option<Secret>) -> Result<AdminClient, CliError> {
         let has_ca = self.admin_ca.is_some() || variable(CA_VARIABLE).is_some();
+        if token.is_some() && !has_ca {
+            given.iter().try_for_each(|one| check_plain(one))?;
+        }
         let addresses = Vec::from_iter(given.iter().map(|one| with_scheme(one, has_ca)));
         let token = token.map(|token| String::from_utf8(token.0)).transpose();
         Ok(AdminClient {
@@ -255,7 +258,8 @@ impl AdminClient {
     }
 }
 
-fn decode<T: DeserializeOwned>(answer: HttpAnswer) -> Result<T, String> {
+/// Reads the JSON of a successful response. An error is half a sentence.
+pub(super) fn decode<T: DeserializeOwned>(answer: HttpAnswer) -> Result<T, String> {
     if !answer.status.is_success() {
         return Err(format!("{}: {}", answer.status.as_u16(), answer.line()));
     }

@@ -1,7 +1,8 @@
 //! TLS for admin addresses.
 //!
 //! Handles: *a forgotten `https://`,* with which the admin token would cross a network in plain
-//! text. A user who has a CA expects TLS, so plain text beyond loopback then needs `http://`.
+//! text. Beyond loopback, a bare address uses TLS if there is a CA, and otherwise gets no token.
+//! Plain text needs `http://`.
 
 use std::io;
 use std::net::IpAddr;
@@ -25,6 +26,17 @@ pub(super) const HTTP: &str = "http://";
 pub(super) const HTTPS: &str = "https://";
 
 pub(super) const CA_VARIABLE: &str = "TICKETING_CA";
+
+/// Refuses a bare address beyond loopback, for a caller who has a token and no CA.
+pub(super) fn check_plain(address: &str) -> Result<(), CliError> {
+    if address.starts_with(HTTP) || address.starts_with(HTTPS) || is_loopback(host(address)) {
+        return Ok(());
+    }
+    Err(CliError::usage(format!(
+        "the token would travel to {address} in plain text: set TICKETING_CA to use TLS, or write \
+         {HTTP}{address} if you trust the network"
+    )))
+}
 
 /// Returns `address` with `https://` if it is to use TLS, and without a scheme otherwise.
 pub(super) fn with_scheme(address: &str, has_ca: bool) -> String {

@@ -47,7 +47,8 @@ const HTTP_REQUEST: &[u8] = b"GET /livez HTTP/1.1\r\nHost: ticketing\r\n\r\n";
 
 /// The remedy when every server answers, and none serves. A full node with waiters answers too.
 const NO_LEADER_ADVICE: &str = "a majority of the nodes must be running and reach each other's \
-                                peer ports, and the leader must not be full (MAX_CONNECTIONS). \
+                                peer ports, the leader must not be full (MAX_CONNECTIONS), and a \
+                                cluster that has never run needs `ticketing bootstrap`. \
                                 `ticketing status` on a node shows what is wrong";
 
 /// The state of one address.

@@ -179,11 +179,26 @@ class Runbooks:
                 self.lose_disk(node)
             self.on_all(pages.START)
             repeat(first, "! ticketing status --check >said && grep 'no cluster exists' said")
+            repeat(first, f"({BOOTSTRAP}) 2>&1 | grep 'has been in a cluster.*snapshot restore.*recover --tokens-from'")
             assert not self.operator.succeeds(CLIENT + "ticketing lock --wait 3 demo -- true")
             self.on_all(pages.EMPTY)
             first.run(pages.with_short_quarantine(pages.RECOVER_FROM_TOKEN))
             self.replace(*others, at=first)
             self.grant(ahead=4_999_999_000)
+
+    def test_a_machine_remembers_a_cluster_that_it_finds_until_its_marker_is_deleted(self) -> None:
+        marker = "/etc/ticketing/bootstrapped"
+        with self.cluster() as (first, *_):
+            assert "nothing was changed" in first.run(f"rm {marker}\n{BOOTSTRAP}")
+            self.on_all(pages.EMPTY)
+            self.on_all(pages.START)
+            assert not first.succeeds(BOOTSTRAP)
+            # One that is left from a trial at another address does not count.
+            assert "have formed a cluster" in first.run(f"grep . {marker}; echo trial:5225 >{marker}\n{BOOTSTRAP}")
+            self.on_all(pages.EMPTY)
+            self.on_all(pages.START)
+            assert "have formed a cluster" in first.run(f"rm {marker}\n{BOOTSTRAP}")
+            self.token = 0
 
     def test_certificates_and_the_ca_are_renewed_and_replaced(self) -> None:
         with self.cluster():

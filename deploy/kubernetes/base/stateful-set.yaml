@@ -84,8 +84,6 @@ spec:
               value: /etc/ticketing/secrets/auth-token
             - name: ADMIN_TOKEN_FILE
               value: /etc/ticketing/secrets/admin-token
-            - name: HTTP_BIND
-              value: 0.0.0.0:8225
             - name: ADMIN_BIND
               value: 0.0.0.0:7225
             - name: LOG_FORMAT

@@ -47,7 +47,8 @@ monitoring:
   token: {}
 
 # Variables of the server (docs/reference/SETTINGS.md).
-# `HTTP_BIND: "off"`, with the quotes, turns the HTTP API on port 8225 off.
+# With TLS for clients, the HTTP API is on, and `HTTP_BIND: "off"`, with the quotes, turns it off.
+# To turn it on behind a mesh instead, set `HTTP_BIND: 0.0.0.0:8225` and `ALLOW_PLAIN_HTTP: true`.
 settings: {}
 
 # Merged into the container's resources, such as `limits: {memory: 1Gi}`.

@@ -98,6 +98,7 @@ impl Node {
                 "HTTP_BIND",
                 format!("{}:{}", self.host.ip(), callers::HTTP_PORT),
             )
+            .env("ALLOW_PLAIN_HTTP", "true")
             .env("FAILPOINTS", self.failpoints())
             // A panic that prints a backtrace takes seconds on a busy machine.
             .env_remove("RUST_BACKTRACE")

@@ -1,7 +1,7 @@
 //! Conditions that are found by polling: one warning when one begins, and one when it ends.
 //!
 //! A task polls the node once a second, through the same reports as the admin endpoint, so no
-//! request pays for it. `cluster`, `files`, `gates` and `sticky` define the conditions, and
+//! request pays for it. Each submodule defines some of the conditions, and
 //! docs/reference/LOGS.md tells operators what to do about each.
 //!
 //! Most are a [`support::condition::Condition`], as are the [notices](raft::node::Notice). Those of
@@ -11,6 +11,7 @@ mod cluster;
 pub(crate) mod files;
 mod gates;
 mod interval;
+mod settings;
 mod sticky;
 
 use std::convert::Infallible;
@@ -18,17 +19,28 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raft::Node;
-use raft::node::Notices;
+use raft::node::{Notices, Topic};
 use support::reloadable::Reloadable;
 use tokio::time::{sleep, timeout};
 
+use crate::config::Cluster;
 use crate::reload::ReloadStatus;
 use crate::sessions::ServerView;
 use cluster::ClusterWarnings;
 use files::{Evidence, FileNotices, MismatchWatch, NodeFiles};
 use gates::GateWarnings;
 use interval::POLL_INTERVAL;
-pub(crate) use sticky::notices;
+
+/// Returns the notices that [`log`] sets, none of which holds.
+pub(crate) fn notices() -> Notices {
+    Notices::of(&[
+        Topic::StickyPlaces,
+        Topic::OrphanedLocks,
+        Topic::JobTable,
+        Topic::AutoBootstrap,
+        Topic::PeerList,
+    ])
+}
 
 /// Keeps `notices` up to date until the future is dropped. `address` is this node's client address,
 /// and `is_new` is true if it started without data.
@@ -67,19 +79,24 @@ pub(crate) async fn watch_files(
 }
 
 /// Logs the warnings and sets `notices` until the future is dropped. A node of a cluster comes with
-/// its election timeout.
+/// its settings.
 pub(crate) async fn log(
     server: ServerView,
-    node: Option<(Arc<Node>, Duration)>,
+    node: Option<(Arc<Node>, &Cluster)>,
     notices: Arc<Notices>,
 ) -> Infallible {
     let (driver, mut polls_to_skip) = (server.driver(), 0);
-    let mut cluster = node.map(|(node, timeout)| (node, ClusterWarnings::new(timeout)));
+    let mut cluster = node.map(|(node, config)| {
+        let timeout = Duration::from_millis(config.election_timeout_ms);
+        (node, config, ClusterWarnings::new(timeout))
+    });
     let mut gates = GateWarnings::new();
     loop {
         sleep(POLL_INTERVAL).await;
-        if let Some((node, cluster)) = &mut cluster {
-            cluster.look(&node.overview(), &node.metrics().log_syncs);
+        if let Some((node, config, cluster)) = &mut cluster {
+            let overview = node.overview();
+            cluster.look(&overview, &node.metrics().log_syncs);
+            settings::check(config, &overview, &notices);
         }
         let Ok(Some(report)) = timeout(POLL_INTERVAL, driver.report()).await else {
             continue;

@@ -20,11 +20,6 @@ const PLACES_PER_POLL: usize = 2_048;
 /// The maximum number of identities that a notice names.
 const NAMED_MAX: usize = 3;
 
-/// Returns the notices of this module, none of which holds.
-pub(crate) fn notices() -> Notices {
-    Notices::of(&[Topic::StickyPlaces, Topic::OrphanedLocks, Topic::JobTable])
-}
-
 /// Updates `notices`, and returns the number of polls to skip.
 pub(super) fn check(census: &Census, identities: &Identities, notices: &Notices) -> usize {
     notices.set_with_keys(Topic::StickyPlaces, places(census));

@@ -44,6 +44,11 @@ const CLUSTER_ONLY: &[&Setting] = &[
     CLUSTER_SCRUB_SECONDS,
 ];
 
+/// The warning and the notice for [`Cluster::starts_over`].
+pub(crate) const AUTO_BOOTSTRAP: &str = "with CLUSTER_BOOTSTRAP=auto, nodes that lose their data \
+    form a new cluster unasked, whose tokens start over. Remove that setting on all nodes, and \
+    restart one at a time";
+
 /// The configuration of a cluster's node.
 #[derive(Clone, Debug)]
 pub struct Cluster {
@@ -59,6 +64,8 @@ pub struct Cluster {
     pub credentials: PeerCredentials,
     /// When a set of empty nodes bootstraps a cluster.
     pub bootstrap: Bootstrap,
+    /// True if empty nodes bootstrap by themselves, although this is no trial on loopback.
+    pub starts_over: bool,
     /// Interval of heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
     /// Longest silence before an election, in milliseconds.
@@ -143,6 +150,7 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
         peers,
         credentials,
         bootstrap,
+        starts_over: bootstrap == Bootstrap::Auto && !is_local,
         heartbeat_ms,
         election_timeout_ms,
         snapshot_entries: reader.number(SNAPSHOT_ENTRIES)?,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::admin::hosts;
 use super::reader::{ConfigError, Reader};
-use super::settings::HTTP_BIND;
+use super::settings::{ALLOW_PLAIN_HTTP, AUTH_TOKEN, AUTH_TOKEN_FILE, HTTP_BIND, IDENTITIES_FILE};
 
 /// Distance from a node's client port to the port of its HTTP API in `dev` and the deployments.
 pub const HTTP_PORT_OFFSET: u16 = 3000;
@@ -35,6 +35,19 @@ pub(super) fn http(reader: &Reader<'_>) -> Result<Option<Http>, ConfigError> {
     Ok(Some(Http { address, hosts }))
 }
 
+/// Refuses an API that would take bearer tokens beyond loopback without TLS. The client port needs
+/// no such check, because its handshake never sends the token.
+pub(super) fn check_plain(reader: &Reader<'_>) -> Result<(), ConfigError> {
+    let tokens = reader.names_given(&[AUTH_TOKEN, AUTH_TOKEN_FILE, IDENTITIES_FILE]);
+    if reader.switch(ALLOW_PLAIN_HTTP)? || tokens.is_empty() {
+        return Ok(());
+    }
+    let remedy = "beyond loopback, the HTTP API would receive bearer tokens in plain text: set \
+                  TLS_CERT and TLS_KEY, or HTTP_BIND=off. If a mesh or a proxy encrypts its \
+                  traffic, set ALLOW_PLAIN_HTTP=true";
+    Err(reader.refuse(HTTP_BIND, remedy))
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::{refused, resolve};
@@ -52,14 +65,12 @@ mod tests {
     }
 
     #[test]
-    fn beyond_loopback_it_needs_a_token_and_warns_without_tls() {
+    fn beyond_loopback_it_needs_a_token() {
         let public = ("http-bind", "0.0.0.0:8225");
         let error = resolve(&[public]).unwrap_err().to_string();
         assert!(
             error.contains("--http-bind 0.0.0.0:8225 is beyond loopback"),
             "{error}"
         );
-        let config = resolve(&[public, ("AUTH_TOKEN", "sixteen bytes ok")]).unwrap();
-        assert!(config.warnings.concat().contains("bearer tokens"));
     }
 }

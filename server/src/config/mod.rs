@@ -29,6 +29,7 @@ use wire::AuthToken;
 
 pub use admin::{ADMIN_PORT_OFFSET, Admin, admin_address};
 pub use certificate::certificate_end;
+pub(crate) use cluster::AUTO_BOOTSTRAP;
 pub use cluster::Cluster;
 pub use description::ShownSetting;
 pub use history::History;
@@ -131,26 +132,28 @@ impl Config {
         let http = http::http(&reader)?;
         let public_http = http.as_ref().map(|http| http.address);
         let public_http = public_http.filter(|address| !address.ip().is_loopback());
-        if let (None, Some(address)) = (&tls, public_http) {
-            warnings.push(format!(
-                "the HTTP API on {address} receives bearer tokens in plaintext: set --tls-cert and \
-                 --tls-key"
-            ));
-        }
         let exposure = match bind.is_loopback() {
             true => public_http.map(|address| format!("--http-bind {address}")),
             false => Some(format!("--bind {bind}")),
         };
         let admin = admin::admin(&reader, port)?;
         let admin_exposure = admin.as_ref().and_then(|it| admin::exposure(it.address));
+        let identities = reader.reloadable(&[AUTH_TOKEN_FILE, IDENTITIES_FILE], move |reader| {
+            identities(reader, exposure.as_deref(), admin_exposure.as_deref())
+        })?;
+        if tls.is_none() && public_http.is_some() {
+            http::check_plain(&reader)?;
+        }
+        let cluster = cluster::cluster(&reader, bind)?;
+        if cluster.as_ref().is_some_and(|cluster| cluster.starts_over) {
+            warnings.push(AUTO_BOOTSTRAP.to_owned());
+        }
         Ok(Self {
             bind,
             port,
-            identities: reader.reloadable(&[AUTH_TOKEN_FILE, IDENTITIES_FILE], move |reader| {
-                identities(reader, exposure.as_deref(), admin_exposure.as_deref())
-            })?,
+            identities,
             tls,
-            cluster: cluster::cluster(&reader, bind)?,
+            cluster,
             allows_volatile_state: reader.switch(ALLOW_VOLATILE_STATE)?,
             limits: Limits {
                 waiters_per_key: reader.number(MAX_WAITERS)?,

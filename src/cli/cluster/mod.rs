@@ -1,6 +1,7 @@
 //! The subcommands that run nodes, and show or change a cluster.
 
 pub mod bootstrap;
+mod bootstrap_marker;
 pub mod config;
 pub mod dev;
 pub mod health;

@@ -76,7 +76,7 @@ fn the_scraper_gets_one_identity_however_often_the_port_is_opened() {
 }
 
 #[test]
-fn with_a_ca_the_token_goes_beyond_loopback_in_plain_text_only_on_request() {
+fn the_token_goes_beyond_loopback_in_plain_text_only_on_request() {
     const TOKEN: &str = "long-enough-beyond-loopback";
     let (site, server) = (
         Site::new(),
@@ -90,7 +90,9 @@ fn with_a_ca_the_token_goes_beyond_loopback_in_plain_text_only_on_request() {
         (ca, beyond.clone(), 1, "begin the address with http://"),
         (ca, format!("http://{beyond}"), 0, "single mode"),
         (ca, server.admin.clone(), 0, "single mode"),
-        ("", beyond, 0, "single mode"),
+        ("", beyond.clone(), 64, "in plain text: set TICKETING_CA"),
+        ("", format!("http://{beyond}"), 0, "single mode"),
+        ("", server.admin.clone(), 0, "single mode"),
     ] {
         let line =
             format!("{variable} TICKETING_ADMIN_TOKEN={TOKEN} ticketing status --admin {address}");

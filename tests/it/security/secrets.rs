@@ -51,7 +51,10 @@ fn a_placeholder_is_refused_as_any_secret_beyond_loopback() {
     // The setting of the secret, and what exposes it.
     let cases: [(&str, &[&str]); 6] = [
         ("auth-token", &["--bind=0.0.0.0"]),
-        ("auth-token", &["--http-bind=0.0.0.0:3"]),
+        (
+            "auth-token",
+            &["--http-bind=0.0.0.0:3", "--allow-plain-http"],
+        ),
         ("admin-token", &["--admin-bind=0.0.0.0:2"]),
         ("cluster-secret", &["--peer-bind=0.0.0.0", &token]),
         ("identities", &["--bind=0.0.0.0"]),
@@ -163,4 +166,21 @@ fn the_data_directory_is_its_owners_alone() {
         node.stop();
         assert_eq!(node.log().matches("chmod 700").count(), 1);
     }
+}
+
+#[test]
+fn the_http_api_takes_tokens_in_plain_text_only_on_loopback_or_on_request() {
+    let (_file, path) = secret_file(SECRET);
+    let (token, public) = (format!("--auth-token-file={path}"), "--http-bind=0.0.0.0:3");
+    let refusal = check(&[&token, public]).unwrap_err();
+    assert!(refusal.contains("ALLOW_PLAIN_HTTP=true"), "{refusal}");
+    check(&[&token, public, "--allow-plain-http"]).unwrap();
+    check(&[&token, "--http-bind=127.0.0.1:3", "--bind=0.0.0.0"]).unwrap();
+    check(&["--allow-no-auth", public]).unwrap();
+
+    let site = super::site::Site::new();
+    site.succeed("ticketing init lock1");
+    let settings = "cd ticketing-cluster/nodes/lock1; set -a; . ./ticketing.env; DATA_DIR=data";
+    let said = site.succeed(&format!("{settings}; ticketing config check"));
+    assert!(said.contains("the HTTP API at 0.0.0.0:8225"), "{said}");
 }

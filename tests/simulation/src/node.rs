@@ -190,7 +190,7 @@ impl NodeHost {
         let variable = |setting: &Setting| {
             let value = match setting.env {
                 "SOCKET_BIND" => address_of(self.id, CLIENT_PORT).ip().to_string(),
-                "ALLOW_NO_AUTH" => "true".to_owned(),
+                "ALLOW_NO_AUTH" | "ALLOW_PLAIN_HTTP" => "true".to_owned(),
                 "ADMIN_BIND" => "off".to_owned(),
                 "HTTP_BIND" => address_of(self.id, callers::HTTP_PORT).to_string(),
                 "DATA_DIR" => "/sim".to_owned(),

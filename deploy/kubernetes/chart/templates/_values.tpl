@@ -53,7 +53,10 @@
     {{ end }}
   {{ end }}
   {{ if $tls }}
-    {{ merge $settings (dict "TLS_CERT" "/etc/ticketing/tls/tls.crt" "TLS_KEY" "/etc/ticketing/tls/tls.key") }}
+    {{ merge $settings (dict
+      "TLS_CERT" "/etc/ticketing/tls/tls.crt"
+      "TLS_KEY" "/etc/ticketing/tls/tls.key"
+      "HTTP_BIND" "0.0.0.0:8225") }}
   {{ end }}
   {{ if $peerTls }}
     {{ merge $settings (dict

@@ -12,6 +12,9 @@ spec:
               value: /etc/ticketing/tls/tls.crt
             - name: TLS_KEY
               value: /etc/ticketing/tls/tls.key
+            # Without TLS, the HTTP API would take tokens in plain text, so the base leaves it off.
+            - name: HTTP_BIND
+              value: 0.0.0.0:8225
             # A cluster that runs without TLS needs one update with `allow` first.
             - name: CLUSTER_PEER_TLS
               value: require

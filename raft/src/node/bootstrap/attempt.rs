@@ -128,7 +128,7 @@ fn all_empty(initiator: &Peer) -> String {
         "no cluster exists, because all data directories are empty. If this is the first start, \
          run `ticketing bootstrap` on {}. If the cluster has run before, do not: tokens would \
          start over, and its locks and job records would be lost. Mount its volumes, or restore a \
-         backup",
+         backup, or without one run `ticketing recover --tokens-from`",
         initiator.client
     )
 }

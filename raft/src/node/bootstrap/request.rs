@@ -39,8 +39,9 @@ pub(crate) fn answer(context: &NodeContext, requesters: Vec<Requester>, round: &
             BootstrapOutcome::Exists
         }
         _ if context.bootstrap == Bootstrap::Never => BootstrapOutcome::Refused(
-            "this node has CLUSTER_BOOTSTRAP=never: remove that setting on all nodes, and restart \
-             them"
+            "this node has CLUSTER_BOOTSTRAP=never. If the cluster has run before, keep that, and \
+             mount its volumes or restore a backup. Only for a first start, remove that setting on \
+             all nodes, and restart them"
                 .into(),
         ),
         _ if *initiator != context.own => BootstrapOutcome::NotInitiator(initiator.client.clone()),

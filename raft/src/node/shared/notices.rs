@@ -33,6 +33,10 @@ pub enum Topic {
     OrphanedLocks,
     /// A scheduled job has found no room in the job table.
     JobTable,
+    /// A cluster beyond loopback would start over by itself after losing its data.
+    AutoBootstrap,
+    /// `CLUSTER_PEERS` lacks a voter.
+    PeerList,
 }
 
 impl Topic {
@@ -72,6 +76,8 @@ impl Topic {
             Self::StickyPlaces => "sticky_places",
             Self::OrphanedLocks => "orphaned_locks",
             Self::JobTable => "job_table",
+            Self::AutoBootstrap => "auto_bootstrap",
+            Self::PeerList => "peer_list",
         }
     }
 }
@@ -115,7 +121,7 @@ impl Notices {
     }
 
     /// Sets the description of a condition; `None` if it does not hold.
-    pub(crate) fn set(&self, topic: Topic, text: Option<String>) {
+    pub fn set(&self, topic: Topic, text: Option<String>) {
         self.set_with_keys(topic, text.map(|text| (text, String::new())));
     }
 

@@ -81,8 +81,8 @@ pub(super) fn start(root: &Path, absolute: &Path, nodes: &[Node], is_admin_open:
         say!("    sudo ticketing bootstrap");
     }
     say!(
-        "   This is for the first start only, so put it in no script. If the nodes ever ask\n   \
-         for it again, they have lost their data: mount it, or restore a backup."
+        "   This is for the first start only. If the nodes ever ask for it again, they have\n   \
+         lost their data: mount it, or restore a backup."
     );
     say!("\n3. Take a lock, here or on any machine with a copy of the folder for clients:");
     let script = Path::new(".").join(root).join(CLIENTS).join("env.sh");
@@ -212,7 +212,9 @@ fn install(root: &Path, example: &Node, whose: &str) {
     let source = quoted_path(&root.join(folder(example)));
     say!("    scp -rp {source} {}", scp_target(example));
     say!("   And there:");
-    say!("    sudo install -D -m 0600 -t {INSTALLED} {name}/* && rm -r {name}");
+    // These are the modes that the unit sets, so a playbook that copies them changes nothing twice.
+    say!("    sudo install -d -m 0700 /etc/ticketing &&");
+    say!("        sudo install -D -m 0644 -t {INSTALLED} {name}/* && rm -r {name}");
     say!("    sudo systemctl enable --now ticketing");
 }
 
@@ -246,8 +248,8 @@ pub(super) fn join(root: &Path, cluster: &Cluster<'_>, added: &[Node], replaced:
         false => "",
     };
     say!(
-        "\n3. Update these lines for the next start. Nothing needs a restart now.\n   \
-         In the other nodes' ticketing.env{never}:\n     \
+        "\n3. Update these lines. Then restart the other nodes, one at a time.\n   \
+         In their ticketing.env{never}:\n     \
          CLUSTER_PEERS={}\n   \
          In the clients' env.sh, and without `export` in their crontabs and units:\n     \
          export TICKETING_ADDRS={}",
