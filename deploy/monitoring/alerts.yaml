@@ -56,16 +56,17 @@ spec:
             summary: No node of a cluster can be scraped
             description: No node of this cluster has reported for a day, or ever.
         - alert: TicketingTokensStartedOver
+          # Only the leader's counter never falls. The offset leaves out nodes that were scraped after it.
           expr: >-
-            max by (namespace, job) (ticketing_tokens_granted_total)
-            < 0.9 * max by (namespace, job) (max_over_time(ticketing_tokens_granted_total[1h]))
+            max by (namespace, job) (ticketing_tokens_granted_total and ticketing_active == 1)
+            < max by (namespace, job) (max_over_time(ticketing_tokens_granted_total[1d] offset 2m))
           for: 1m
           labels:
             severity: critical
           annotations:
             summary: Tokens have started over
             description: >-
-              The newest token is far below earlier ones: a cluster was bootstrapped on empty disks.
+              The newest token is below earlier ones: a cluster was bootstrapped on empty disks.
               Stores that check tokens refuse the new holders until their own records are reset.
         - alert: TicketingDiverged
           expr: sum by (namespace, job) (increase(ticketing_state_mismatches_total[1h])) > 0

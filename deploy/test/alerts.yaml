@@ -156,21 +156,43 @@ tests:
   - name: tokens that only grow, and tokens that start over
     interval: 30s
     input_series:
+      # The follower is scraped after the leader, so it looks ahead.
       - series: ticketing_tokens_granted_total{namespace="good", job="j", pod="ticketing-0"}
-        values: 0+100x60
+        values: 0+100x400
+      - series: ticketing_active{namespace="good", job="j", pod="ticketing-0"}
+        values: 1x400
+      - series: ticketing_tokens_granted_total{namespace="good", job="j", pod="ticketing-1"}
+        values: 90+100x400
+      # Only an empty node reports.
+      - series: ticketing_tokens_granted_total{namespace="empty", job="j", pod="ticketing-0"}
+        values: 100000+100x20 0x380
+      - series: ticketing_active{namespace="empty", job="j", pod="ticketing-0"}
+        values: 1x20 0x380
       - series: ticketing_tokens_granted_total{namespace="anew", job="j", pod="ticketing-0"}
-        values: 100000+100x20 1+1x40
+        values: 100000+100x20 1+1x380
+      - series: ticketing_active{namespace="anew", job="j", pod="ticketing-0"}
+        values: 1x400
+      # After two hours without a node, it returns to the floor of an earlier restore.
+      - series: ticketing_tokens_granted_total{namespace="floor", job="j", pod="ticketing-0"}
+        values: 1000000000+100x20 _x240 1000000001+1x140
+      - series: ticketing_active{namespace="floor", job="j", pod="ticketing-0"}
+        values: 1x20 _x240 1x140
     alert_rule_test:
       - {eval_time: 10m, alertname: TicketingTokensStartedOver, exp_alerts: []}
       - eval_time: 13m
         alertname: TicketingTokensStartedOver
         exp_alerts:
           - exp_labels: {severity: critical, namespace: anew, job: j}
-            exp_annotations:
+            exp_annotations: &started_over
               summary: Tokens have started over
               description: >-
-                The newest token is far below earlier ones: a cluster was bootstrapped on empty disks.
+                The newest token is below earlier ones: a cluster was bootstrapped on empty disks.
                 Stores that check tokens refuse the new holders until their own records are reset.
+      - eval_time: 135m
+        alertname: TicketingTokensStartedOver
+        exp_alerts:
+          - {exp_labels: {severity: critical, namespace: anew, job: j}, exp_annotations: *started_over}
+          - {exp_labels: {severity: critical, namespace: floor, job: j}, exp_annotations: *started_over}
 
   - name: damage that is repaired at once, and an update that is not finished
     interval: 30s

@@ -92,7 +92,7 @@ class Compose(unittest.TestCase):
         self.grant(ahead=999_999_000)
 
         # The backup is older than the recovery, whose tokens it must skip too.
-        self.shell(pages.with_short_quarantine(RESTORE).replace("--yes", f"--tokens-from {self.token} --yes"))
+        self.shell(pages.with_short_quarantine(RESTORE))
         self.replace(2, 3)
         self.grant()
 

@@ -8,3 +8,4 @@ mod owner;
 pub mod recover;
 pub mod snapshot;
 mod stopped_node;
+mod token_floor;

@@ -1,6 +1,8 @@
 //! The part that `recover` and `snapshot restore` share: one stopped node becomes a new cluster
 //! whose tokens are above those of the old one. [`raft::recovery`] has the argument.
 
+use std::time::SystemTime;
+
 use clap::builder::TypedValueParser as _;
 use clap::{Args, value_parser};
 use engine::lock_table::{LockTable, TOKEN_FLOOR_MAX, TokenFloor};
@@ -8,6 +10,7 @@ use wire::LEASE_SECONDS_MAX;
 
 use super::node_settings::NodeSettings;
 use super::stopped_node::StoppedNode;
+use super::token_floor::{Choice, choose};
 use crate::cli::change::ConfirmArgs;
 use crate::cli::error::CliError;
 use crate::cli::format::FormatArgs;
@@ -18,11 +21,10 @@ use crate::node::peer;
 /// The arguments that describe the new cluster.
 #[derive(Args, Debug)]
 pub(super) struct NewClusterArgs {
-    /// How far to advance the token counter; must exceed the number of tokens that the old cluster
-    /// may have granted after this data was written
-    #[arg(long, value_name = "N", default_value_t = 1_000_000_000,
-          value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
-    tokens_ahead: u64,
+    /// Advance the token counter by this much, and not to the time in microseconds; must exceed the
+    /// number of tokens that may have been granted after this data was written
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
+    tokens_ahead: Option<u64>,
     /// Additional lower bound: every new token is greater than this
     #[arg(long, value_name = "TOKEN", value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
     tokens_from: Option<u64>,
@@ -60,8 +62,9 @@ impl NewClusterArgs {
     ) -> Result<(), CliError> {
         let (table, format_version) = known.unzip();
         let known = table.as_ref().map(LockTable::tokens_granted);
-        let ahead = known.map(|known| known.saturating_add(self.tokens_ahead));
-        let Some(token) = ahead.max(self.tokens_from) else {
+        let now = SystemTime::now();
+        let Some(Choice { token, basis }) = choose(known, self.tokens_ahead, self.tokens_from, now)
+        else {
             return Err(CliError::usage(format!(
                 "{} has no data: pass --tokens-from with a value above every token granted so far",
                 settings.data_dir.display()
@@ -71,7 +74,7 @@ impl NewClusterArgs {
             token,
             quarantine_seconds: self.quarantine,
         };
-        let mut plan = plan(settings, known, floor) + &sticky_risks(table.as_ref());
+        let mut plan = plan(settings, known, floor, basis) + &sticky_risks(table.as_ref());
         plan += &job_risks(table.as_ref());
         for verdict in node.iter().flat_map(|node| &node.verdicts) {
             plan += &format!("\n- {} The new cluster drops this verdict.", verdict.risk());
@@ -99,7 +102,7 @@ impl NewClusterArgs {
     }
 }
 
-fn plan(settings: &NodeSettings, known: Option<u64>, floor: TokenFloor) -> String {
+fn plan(settings: &NodeSettings, known: Option<u64>, floor: TokenFloor, basis: &str) -> String {
     let (own, dir) = (&settings.own.client, settings.data_dir.display());
     let known = known.map_or("none".to_owned(), |token| token.to_string());
     let (token, seconds) = (floor.token, floor.quarantine_seconds);
@@ -107,6 +110,7 @@ fn plan(settings: &NodeSettings, known: Option<u64>, floor: TokenFloor) -> Strin
         "{own} ({dir}) becomes the only member of a new cluster. This can't be undone.\n\
          Run this on one node only: the others join it with empty data directories.\n\
          New tokens are greater than {token} (newest known token: {known}).\n\
+         {basis}\n\
          The new cluster grants nothing for {seconds} s after its start.\n\
          Risks:\n\
          - If a majority of the old cluster is still running, or is started later, both clusters \

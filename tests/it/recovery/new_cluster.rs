@@ -155,6 +155,39 @@ fn a_grant_is_renewed_after_a_restart_but_not_after_a_recovery_or_a_restore() {
 }
 
 #[test]
+fn no_sequence_of_recoveries_and_restores_grants_a_token_twice() {
+    let mut cluster = prepare(1, &[]);
+    cluster.start_all();
+    let mut last = grant(&mut cluster, "first").1;
+    run_until_done(&cluster, &["snapshot", "save", "old"]);
+    let steps = [
+        "snapshot restore old",
+        "snapshot restore old",
+        "recover",
+        "snapshot restore new",
+        "snapshot restore old",
+        "recover --tokens-from=5000",
+    ];
+    for (number, step) in steps.into_iter().enumerate() {
+        run_until_done(&cluster, &["snapshot", "save", "new"]);
+        last = last.max(grant(&mut cluster, &format!("unsaved-{number}")).1);
+        kill_all(&mut cluster);
+        if step != "recover" {
+            cluster.nodes[0].wipe();
+        }
+        let command = Vec::from_iter(step.split(' ').chain(["--quarantine=0", "--yes"]));
+        assert_eq!(run_on(&cluster, 0, &command).code, 0);
+        cluster.start_all();
+        let (_, token) = grant(&mut cluster, &format!("after-{number}"));
+        assert!(
+            last < token && token < 1 << 53,
+            "{step}: {token} after {last}"
+        );
+        last = token;
+    }
+}
+
+#[test]
 fn without_any_data_a_cluster_begins_above_a_token_that_is_named() {
     let mut cluster = prepare(3, &[]);
     inspect(&cluster, 0).assert_refused(1, "is not a data directory");
@@ -162,7 +195,13 @@ fn without_any_data_a_cluster_begins_above_a_token_that_is_named() {
     let ended = run_on(
         &cluster,
         0,
-        &["recover", "--tokens-from", "5000", "--quarantine", "--yes"],
+        &[
+            "recover",
+            "--tokens-from=5000",
+            "--tokens-ahead=1",
+            "--quarantine",
+            "--yes",
+        ],
     );
     assert_eq!(ended.code, 0, "{ended:?}");
     for _ in 0..2 {
