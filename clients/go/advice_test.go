@@ -41,7 +41,7 @@ func TestRenewIsAdvisedOnlyIfItIsMissing(t *testing.T) {
 func TestRetryIsAdvisedOnlyIfItIsMissing(t *testing.T) {
 	for _, isSet := range []bool{false, true} {
 		t.Run(fmt.Sprint(isSet), func(t *testing.T) {
-			_, client, log := logged(t, 3)
+			_, client, log := logged(t)
 			// The node never replies.
 			_, err := client.Acquire(background, "k", Options{Wait: 2 * time.Second, Lease: time.Minute, Retry: isSet})
 			expectError(t, err, ErrIndeterminate)

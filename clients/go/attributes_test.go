@@ -78,12 +78,14 @@ func aRunKnowsItsPast(t *testing.T, client *Client) {
 	}
 }
 
-func TestTheOutcomeIsTheEndOfTheLabel(t *testing.T) {
-	for label, outcome := range map[string]RunOutcome{
-		"a ok": RunOK, "a exit 0": RunOK, "a started": RunStarted, "ok exit 10": RunFailed, "book": RunFailed,
-	} {
-		expect(t, OnceResult{Label: label}.Outcome(), outcome)
-	}
+func TestTheOutcomeOfASkipIsTheServers(t *testing.T) {
+	node, client := scripted(t)
+	call := startOnce(client, longRun, nil)
+	node.next('a').grant(7)
+	begin := node.next('u')
+	begin.with("outcome failed").say('U', "k looks ok", begin.owner(), true, true)
+	node.next('w').released()
+	expect(t, await(t, call).value.Outcome(), RunFailed)
 }
 
 // nextWith returns the next request, whose attributes must begin with these texts.
@@ -107,27 +109,60 @@ func (r received) with(attributes ...string) received {
 
 func (r received) noRecord() { r.say('U', "k", r.owner(), false, true) }
 
-func TestEachConnectionDecidesWhichAttributesAreSent(t *testing.T) {
-	node, client := atLevel3(t)
-	upgrade := func(r received) received {
-		r.say('H', "", uint8(4))
-		return r
+func TestALeaderBelowLevel4CountsAsLevel1UntilItOffersMore(t *testing.T) {
+	t.Parallel()
+	for _, level := range []byte{2, 3} {
+		node := newScript(t, level, make(chan received, 100))
+		client := newClient(t, Config{Addresses: []string{node.address}})
+		call := startAcquire(background, client, options)
+		node.next('R').say('N', readyKey, uint64(0))
+		acquire := node.next('A')
+		acquire.say('A', "k", uint64(7), acquire.owner())
+		plain := await(t, call).ticket
+		expect(t, slotOf(plain, nil), "-1 false")
+		for _, err := range []error{
+			errorOf(client.Acquire(background, "k", renewing)), errorOf(client.Once(background, "k", longRun, nil)),
+			errorOf(client.Once(background, "k", minutely, nil)), errorOf(client.AcquireSticky(background, "k", "h", forHours)),
+			errorOf(client.RenewSticky(background, "k", "h", 0)), errorOf(client.ReleaseSticky(background, "k", "h", 0)),
+		} {
+			expectError(t, err, ErrUnsupported)
+		}
+
+		// The cluster switches. The earlier grant has no claim, so it is still released by its token.
+		acquire.say('H', "", uint8(4))
+		released := releasing(plain)
+		for release := node.next('R'); ; release = node.next('R') {
+			if release.key == "k" {
+				release.say('R', "k", uint64(7))
+				break
+			}
+		}
+		expect(t, await(t, released), Released)
+		job := startOnce(client, OnceOptions{Per: time.Hour, At: time.Unix(1, 0), Grace: -1, RetryFailed: true}, errWork)
+		node.next('a').grant(8)
+		node.nextWith('u', "due 7200", "tick 0", "next 3600", "now ", "grace 0").noRecord()
+		// The next connection offers level 4 a moment late, which must not cost the finish.
+		node.nextWith('u', "outcome failed", "retry").conn.Close()
+		probe := node.next('R')
+		probe.say('N', readyKey, uint64(0))
+		eventually(t, "the connection counts as level 1", func() bool {
+			return errorOf(client.Holders(background, "k")) == ErrUnsupported
+		})
+		probe.say('H', "", uint8(4))
+		node.nextWith('u', "outcome failed", "retry").noRecord()
+		expectError(t, await(t, job).err, errWork)
 	}
-	expect(t, slotOf(node.hold(client, pool), nil), "-1 false")
-	const period = 1_000_000_000
-	call := startOnce(client, OnceOptions{Per: period * time.Second, At: time.Unix(1, 0), Grace: -1, RetryFailed: true}, errWork)
-	upgrade(node.next('a')).grant(8)
-	node.nextWith('u', "due 2000000000", "tick 0", "next 1000000000", "now ", "grace 0").conn.Close()
-	upgrade(node.next('u')).noRecord()
-	// At level 3 the same finish would record the run.
-	node.nextWith('u', "outcome failed", "retry").conn.Close()
-	node.next('w').released()
-	expectError(t, await(t, call).err, errWork)
-	expectError(t, await(t, startOnce(client, minutely, nil)).err, ErrUnsupported)
+}
+
+func TestASingleServersRefusalOfAStickyLockIsReported(t *testing.T) {
+	node, client := scripted(t)
+	call := startSticky(background, client, forHours)
+	node.nextWith('s', "details").with("cause volatile", "message why").refuse(causeForbidden)
+	expect(t, strings.HasSuffix(fmt.Sprint(await(t, call).err), ": why"), true)
 }
 
 func TestNamingIsRetriedAndCountsTowardsTheWait(t *testing.T) {
-	node, client, _ := logged(t, 4)
+	node, client, _ := logged(t)
 	options := minutely
 	options.Wait = time.Minute
 	call := startOnce(client, options, nil)
@@ -147,7 +182,7 @@ func TestNamingIsRetriedAndCountsTowardsTheWait(t *testing.T) {
 }
 
 func TestABeginThatIsRefusedWithACauseFailsWithTheServersMessage(t *testing.T) {
-	node, client, _ := logged(t, 4)
+	node, client, _ := logged(t)
 	for _, cause := range []string{"unknown_attribute", "new"} {
 		options := minutely
 		options.Wait = time.Minute
@@ -188,7 +223,7 @@ func TestAnOlderRunKeepsTheLastSuccessAndAWarningIsLoggedOnce(t *testing.T) {
 }
 
 func TestAnUnknownCauseIsDefinitiveAndAttributesAreBounded(t *testing.T) {
-	node, client, _ := logged(t, 4)
+	node, client, _ := logged(t)
 	call := startAcquire(background, client, pool)
 	node.nextWith('a', "details").with("cause new", "message why").refuse(causeLimit)
 	expectError(t, await(t, call).err, ErrUnsupported)

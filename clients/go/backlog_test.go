@@ -57,7 +57,7 @@ func TestAReleaseWithRetryContinuesAfterItHasFailed(t *testing.T) {
 
 func TestOnlyTheWithdrawalOfALockWithRetryContinuesAndCloseEndsIt(t *testing.T) {
 	t.Parallel()
-	node := newScript(t, 3, make(chan received, 1000))
+	node := newScript(t, 4, make(chan received, 1000))
 	client := newClient(t, Config{Addresses: []string{node.address}})
 	ctx, cancel := context.WithCancel(context.Background())
 	startAcquire(ctx, client, options)

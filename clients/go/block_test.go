@@ -84,7 +84,7 @@ func TestARenewedLockLeavesAThirdOfItsLeaseToStop(t *testing.T) {
 }
 
 func TestResigningGivesTheSignalBeforeTheRelease(t *testing.T) {
-	node, client, log := logged(t, 2)
+	node, client, log := logged(t)
 	go node.grantNext()
 	leadership, err := client.Elect(background, "k", "me", longLease)
 	expectError(t, err, nil)
@@ -99,7 +99,7 @@ func TestResigningGivesTheSignalBeforeTheRelease(t *testing.T) {
 }
 
 func TestOnlyAReleaseFromOutsideStopsTheWork(t *testing.T) {
-	node, client, log := logged(t, 2)
+	node, client, log := logged(t)
 	for _, isOutside := range []bool{false, true} {
 		b := enter(t, client, renewing, node.grantNext)
 		ctx := b.ctx
@@ -112,7 +112,7 @@ func TestOnlyAReleaseFromOutsideStopsTheWork(t *testing.T) {
 		expect(t, isClosed(b.ticket.Done()), isOutside)
 		release.released()
 		close(b.leave)
-		expectError(t, await(t, b.done).err, nil)
+		expect(t, await(t, b.done).err != nil, isOutside)
 	}
 	bare := node.hold(client, renewing)
 	released := releasing(bare)

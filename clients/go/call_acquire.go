@@ -28,8 +28,7 @@ type claim struct {
 }
 
 func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
-	// Only sticky locks and runs need level 3.
-	claim := &claim{key: r.key, hasBacklog: r.retries && r.level < 3}
+	claim := &claim{key: r.key, hasBacklog: r.retries && r.holder == "" && !r.isJob}
 	if _, err := rand.Read(claim.id[:]); err != nil {
 		return grant{}, fmt.Errorf("no random bytes for a claim: %w", err)
 	}
@@ -73,7 +72,7 @@ func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (g
 	}
 	isLasting := r.retries && !r.isTry
 	for refusals := 0; ; {
-		session, err := c.route(ctx, r.deadline, need{level: r.level, isLasting: isLasting})
+		session, err := c.route(ctx, r.deadline, need{isLevel4: r.needsLevel4, isLasting: isLasting})
 		if err != nil {
 			return failed(err)
 		}

@@ -85,7 +85,7 @@ func (s *session) sendAcquire(owner uint64, r request, claim *claim) *acquireCal
 		claim.attempts++
 		claim.open++
 		s.beforeAcquire()
-		s.sendAttributes(askForSlot(r.limit))
+		s.output = append(s.output, askForSlot(r.limit)...)
 		s.output = appendClaimedAcquire(s.output, wait, owner, r, claim.id, claim.attempts)
 	}
 	s.wake()
@@ -183,7 +183,7 @@ func (s *session) granted(token, owner uint64, key string, waited time.Duration)
 	}
 	s.forget(owner, call)
 	granted := call.grant(token, call.sentAt)
-	granted.claim, granted.slot = call.claim, s.attributes.slot(call.limit, s.level)
+	granted.claim = call.claim
 	if err := s.singleServerError(); err != nil {
 		call.settle()
 		s.giveBackHere(granted)
@@ -199,6 +199,7 @@ func (s *session) granted(token, owner uint64, key string, waited time.Duration)
 		return
 	}
 	if call.claim != nil {
+		granted.slot = s.attributes.slot(call.limit)
 		granted.since = call.sentAt.add(shorter(waited, readClocks().since(call.sentAt)))
 	} else {
 		granted = s.unclaimedGrant(call, token)

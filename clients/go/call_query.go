@@ -29,7 +29,8 @@ type question struct {
 	// answerOp is the op of its answer, unless that is a 'b' or an 'N'.
 	answerOp byte
 	frame    func(out []byte, owner uint64) []byte
-	// attributes are sent only on a connection at level 4.
+	// holder is that of a release by name.
+	holder     string
 	attributes attributes
 	// patience is the time after which a connection that has not answered it is closed.
 	patience time.Duration
@@ -49,24 +50,22 @@ func releaseQuestion(key string, token uint64) question {
 
 func withdrawalQuestion(claim *claim, token uint64) question {
 	return question{
-		need: need{level: 2, isEnding: true, isLasting: true}, key: claim.key, answerOp: 'd', patience: releaseAnswerTimeout,
-		frame: func(out []byte, owner uint64) []byte { return appendWithdraw(out, owner, token, claim.id, claim.key) },
-		claim: claim,
+		need: need{isLevel4: true, hasClaim: true, isEnding: true, isLasting: true}, key: claim.key, answerOp: 'd',
+		patience: releaseAnswerTimeout,
+		frame:    func(out []byte, owner uint64) []byte { return appendWithdraw(out, owner, token, claim.id, claim.key) },
+		claim:    claim,
 	}
 }
 
 func stepQuestion(s step) question {
+	isEnding := s.kind == stepFinish || s.kind == stepRetry || s.kind == stepLookUp
 	q := question{
-		need: need{level: 3, isEnding: s.kind == stepFinish || s.kind == stepLookUp, isLasting: true}, key: s.key,
+		need: need{isLevel4: true, hasClaim: s.claim != nil, isEnding: isEnding, isLasting: true}, key: s.key,
 		answerOp: 'S', patience: releaseAnswerTimeout, attributes: s.attributes,
 		frame: func(out []byte, owner uint64) []byte { return appendStep(out, owner, s) },
 	}
 	if s.kind.isOfRun() {
 		q.answerOp = 'U'
-	}
-	if s.kind == stepNameRun || s.kind == stepRetry {
-		// Without its attributes it would be a begin, or a finish that writes a record.
-		q.level, q.isEnding = 4, s.kind == stepRetry
 	}
 	return q
 }
@@ -85,9 +84,8 @@ type queryAnswer struct {
 	reply
 	sentAt  reading
 	holders []Holder
-	// replied has the attributes of the reply, and offered the level of its connection.
+	// replied has the attributes of the reply.
 	replied attributes
-	offered uint32
 	// wasSent is true if a try without an answer may have been executed.
 	wasSent bool
 }
@@ -164,7 +162,7 @@ func (s *session) send(q question) *query {
 	}
 	sent.sentAt = readClocks()
 	sent.overdue = time.AfterFunc(q.patience, func() { s.suspect(sent) })
-	s.sendAttributes(q.attributes)
+	s.output = append(s.output, q.attributes...)
 	s.output = q.frame(s.output, s.client.owners)
 	s.wake()
 	return sent
@@ -179,6 +177,15 @@ func (s *session) eachQuery(do func(*query)) {
 			do(query)
 		}
 	}
+}
+
+func (s *session) hasQuery(matches func(*query) bool) bool {
+	for _, query := range s.queries {
+		if matches(query) {
+			return true
+		}
+	}
+	return false
 }
 
 // suspect closes a connection on which a query is overdue: its host may be gone, or its process stopped.
@@ -238,7 +245,7 @@ func (s *session) queryAnswered(r reply) {
 		s.end(endProtocol, "")
 		return
 	}
-	query.reply, query.replied, query.offered = r, s.attributes, s.level
+	query.reply, query.replied = r, s.attributes
 	if r.op == 'h' && r.detail > 0 {
 		s.listing = query
 	} else {
@@ -319,10 +326,30 @@ func (c *connections) releaseName(ctx context.Context, key, holder string, token
 	default:
 		return 0, c.releaseFailed(key, refusal(cause))
 	}
-	return c.end(question{
-		need: need{level: 3, isEnding: true, isLasting: true}, key: key, answerOp: 'd', patience: releaseAnswerTimeout,
-		frame: func(out []byte, owner uint64) []byte { return appendReleaseName(out, owner, token, key, holder) },
+	outcome, err := c.end(question{
+		need: need{isLevel4: true, isEnding: true, isLasting: true}, key: key, holder: holder, answerOp: 'd',
+		patience: releaseAnswerTimeout,
+		frame:    func(out []byte, owner uint64) []byte { return appendReleaseName(out, owner, token, key, holder) },
 	})
+	if err != nil {
+		c.discardNameRelease(key, holder)
+	}
+	return outcome, err
+}
+
+// discardNameRelease resets the connections on which a failed release by name is unanswered.
+//
+// Handles: a release that the kernel delivers after an outage. If the name has acquired again by then, it has the same
+// token, and would lose its lock unnoticed.
+func (c *connections) discardNameRelease(key, holder string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for index := range c.routes.nodes {
+		s := c.routes.nodes[index].session
+		if s != nil && s.hasQuery(func(q *query) bool { return q.key == key && q.holder == holder }) {
+			s.end(endLost, "")
+		}
+	}
 }
 
 func (c *connections) step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error) {
@@ -342,7 +369,7 @@ func (c *connections) step(ctx context.Context, deadline time.Time, s step) (ste
 		return stepAnswer{}, err
 	}
 	done := stepAnswer{attributes: answer.replied, isVolatile: byte(answer.detail) == 0 && s.kind != stepNameRun}
-	done.StickyPermit = StickyPermit{StickyGrant{answer.second, Forever}, answer.replied.slot(s.limit, answer.offered)}
+	done.StickyPermit = StickyPermit{StickyGrant{answer.second, Forever}, answer.replied.slot(s.limit)}
 	_, done.label, _ = strings.Cut(answer.body, " ")
 	done.isRecorded = answer.detail>>8 == 1
 	if answer.leftMs != math.MaxUint64 {
@@ -398,7 +425,7 @@ func (c *connections) renew(ctx context.Context, g grant, lease time.Duration, d
 		return renewal{}, ErrUnsupported
 	}
 	answer, err := c.ask(ctx, deadline, question{
-		need: need{level: 2, isEnding: g.isJob, isLasting: true}, key: g.key, answerOp: 'k', patience: g.renewalInterval(),
+		need: need{isLevel4: true, isEnding: g.isJob, isLasting: true}, key: g.key, answerOp: 'k', patience: g.renewalInterval(),
 		frame: func(out []byte, owner uint64) []byte {
 			return appendRenew(out, uint8(lease/time.Second), owner, g.token, g.claim.id, g.key)
 		},
@@ -420,7 +447,7 @@ func (c *connections) holders(ctx context.Context, p poll) (listing, error) {
 		wait = 0
 	}
 	answer, err := c.ask(ctx, p.deadline, question{
-		need: need{level: 2, isLasting: p.isLasting}, key: p.key, answerOp: 'h', patience: wait + releaseAnswerTimeout,
+		need: need{isLevel4: true, isLasting: p.isLasting}, key: p.key, answerOp: 'h', patience: wait + releaseAnswerTimeout,
 		isTicketWatch: p.isForTicket, needsContact: p.isLasting && !p.isForTicket,
 		frame: func(out []byte, owner uint64) []byte {
 			return appendWatch(out, uint8(wait/time.Second), owner, p.version, p.key)

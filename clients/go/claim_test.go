@@ -61,7 +61,7 @@ func TestARetryRepeatsItsClaimAfterALostConnectionAndABusyServer(t *testing.T) {
 func TestTheGrantOfAnOlderAttemptIsNeitherUsedNorReleased(t *testing.T) {
 	t.Parallel()
 	requests := make(chan received, 16)
-	addresses := []string{newScript(t, 2, requests).address, newScript(t, 2, requests).address}
+	addresses := []string{newScript(t, 4, requests).address, newScript(t, 4, requests).address}
 	client := newClient(t, Config{Addresses: addresses})
 	result := startAcquire(context.Background(), client, retrying)
 	older := await(t, requests)
@@ -111,7 +111,7 @@ func TestARefusalWithoutRetryNamesItsCause(t *testing.T) {
 	}
 }
 
-func TestWhatNeedsLevel2IsNotSentToAnOlderLeader(t *testing.T) {
+func TestWhatNeedsLevel4IsNotSentToAnOlderLeader(t *testing.T) {
 	t.Parallel()
 	server := newServer(t, nil)
 	client := newClient(t, Config{Addresses: []string{server.address}})
@@ -137,7 +137,7 @@ func TestOnlyALeadersLevelDecides(t *testing.T) {
 	client := newClient(t, Config{Addresses: []string{node.address}})
 	result := startAcquire(context.Background(), client, Options{Wait: patience, Lease: patience, Shared: true})
 	// It has not answered from the lock table, so it may be a follower that lags.
-	node.next('R').say('H', "", uint8(2))
+	node.next('R').say('H', "", uint8(4))
 	node.next('a').grant(1)
 	if got := await(t, result); got.err != nil {
 		t.Error(got.err)

@@ -82,6 +82,12 @@ type Client struct {
 	// closed is closed by Close, which ends the sleep of calls that are early for their run.
 	closed    chan struct{}
 	closeOnce sync.Once
+	// finishAfterClose is the time for which the record of a finished run is still sent after Close.
+	finishAfterClose time.Duration
+}
+
+func clientOf(backend backend, log Logger) *Client {
+	return &Client{backend: backend, log: log, closed: make(chan struct{}), finishAfterClose: finishTimeout}
 }
 
 // New makes a client, which begins to connect.
@@ -94,7 +100,7 @@ func New(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{backend: connect(config, log), log: log, closed: make(chan struct{})}, nil
+	return clientOf(connect(config, log), log), nil
 }
 
 // Acquire acquires the lock key. A deadline of ctx shortens the wait, on the server too. The end of ctx withdraws the
@@ -126,8 +132,9 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 	if err := contextError(ctx); err != nil {
 		return grant{}, err
 	}
-	ctxDeadline, isShortened := ctx.Deadline()
-	if isShortened = isShortened && ctxDeadline.Before(r.deadline); isShortened {
+	ctxDeadline, hasDeadline := ctx.Deadline()
+	isShortened := hasDeadline && ctxDeadline.Before(r.deadline)
+	if isShortened {
 		r.deadline = ctxDeadline
 	}
 	outer, _ := ctx.Value(heldKey{c.backend, r.key}).(*holding)
@@ -135,7 +142,13 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 	if isNested {
 		c.log.Warn("ticketing: "+errNested.Error(), "key", r.key, "token", outer.Token())
 	}
-	granted, err := c.backend.acquire(ctx, r)
+	var granted grant
+	var err error
+	if isNested && r.isUnlimited && !hasDeadline {
+		granted, err = c.acquireNested(ctx, r, outer)
+	} else {
+		granted, err = c.backend.acquire(ctx, r)
+	}
 	switch {
 	case err == nil:
 		if left := granted.remaining(); left > granted.margin && left >= r.workBudget {
@@ -149,10 +162,29 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 		// A failover fails all waiters at once.
 		c.retryWarning.Do(func() { c.log.Warn("ticketing: an acquire got no reply", "key", r.key, "remedy", retryRemedy) })
 	}
-	if isNested && outer.Remaining() > 0 && (errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded)) {
+	if isNested && outer.Remaining() > 0 && err != errNestedTimeout && (errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded)) {
 		err = &causedError{errNested, err}
 	}
 	return grant{}, err
+}
+
+// acquireNested waits for a key that outer holds, for one lease if outer still holds it then.
+//
+// Handles: work that would wait for itself, and keep the key, for ever. It is not refused at once, because a goroutine that
+// outlives the work may have inherited its context.
+func (c *Client) acquireNested(ctx context.Context, r request, outer *holding) (grant, error) {
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer time.AfterFunc(outer.grant.lease, func() {
+		if outer.Remaining() > 0 {
+			cancel()
+		}
+	}).Stop()
+	granted, err := c.backend.acquire(waiting, r)
+	if err != nil && waiting.Err() != nil && ctx.Err() == nil {
+		err = errNestedTimeout
+	}
+	return granted, err
 }
 
 // A heldKey is the key of a context value: the lock under which the context's work runs.
@@ -161,7 +193,12 @@ type heldKey struct {
 	key     string
 }
 
-var errNested = errors.New("this task holds the key itself, and locks are not reentrant")
+var (
+	errNested               = errors.New("this task holds the key itself, and locks are not reentrant")
+	errNestedTimeout  error = &subError{ErrTimeout, errNested.Error() + ": the wait was ended after one lease"}
+	errOutsideRelease error = &causedError{ErrLockLost, &subError{ErrReleased,
+		"its ticket was released from outside the work (to release it early, the work must pass its own context)"}}
+)
 
 // TryAcquire acquires the lock key if it is free. If others hold it, it returns false and no error. options.Wait is
 // ignored.
@@ -178,7 +215,8 @@ func (c *Client) TryAcquire(ctx context.Context, key string, options Options) (*
 // long as the work runs, unless the leader is at protocol level 1. A Lease without Renew limits the work.
 //
 // The work may release the ticket early, if it passes its own context to Release. A release with any other context comes
-// from outside, and first cancels the work's context. WithLock adds no error for either.
+// from outside: it first cancels the work's context, and WithLock fails with ErrReleased and ErrLockLost. If ctx ends during
+// the work, that may have stopped early too, so WithLock returns the error of ctx in place of nil.
 //
 // The context of the work ends when the lock is lost, so it follows renewals; from Go 1.20 on its context.Cause is then
 // the ticket's Err. An error of the work is returned, and also matches that. ErrLockLost says that the work was done, but
@@ -197,10 +235,11 @@ func (c *Client) WithLock(
 	// The work may panic.
 	defer ticket.finish()
 	err = ticket.run(ctx, work)
+	cancellation := contextError(ctx)
 	wasHeld := ticket.finish()
 	loss := ticket.Err()
 	if loss == ErrReleased {
-		loss = nil
+		loss = errOutsideRelease
 	}
 	_, hasCause := loss.(*causedError)
 	switch {
@@ -208,10 +247,12 @@ func (c *Client) WithLock(
 		return &causedError{loss, err}
 	case hasCause:
 		return loss
-	case err == nil && !wasHeld:
+	case err != nil:
+		return err
+	case !wasHeld:
 		return ErrLockLost
 	}
-	return err
+	return cancellation
 }
 
 // Release releases a grant by its token. It is tried for 5 s, in the background if ctx ends earlier. Nothing is sent
@@ -239,7 +280,7 @@ func (c *Client) WaitReady(ctx context.Context) error {
 // Close ends the calls that wait, finishes the releases and withdrawals, and closes all connections. This takes at most
 // 5 s. Locks that are still held are no longer renewed, and end with their leases.
 //
-// A job that Once has started is the exception. It keeps its lock and records its end, and the last such job closes the
+// A job that Once has started is the exception. It keeps its lock and records its success, and the last such job closes the
 // connections. Close does not wait for it, so the program must not exit before Once has returned.
 func (c *Client) Close() {
 	c.closeOnce.Do(func() { close(c.closed) })

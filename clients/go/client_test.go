@@ -139,7 +139,8 @@ func TestTheVariablesOfTheCommandLineAreRead(t *testing.T) {
 	for name, value := range good {
 		t.Setenv("TICKETING_"+name, value)
 	}
-	expected := Config{Addresses: []string{"a:1", "b:2"}, AuthToken: []byte("new"), FollowLeader: true, TokenFile: file}
+	expected := Config{Addresses: []string{"a:1", "b:2"}, FollowLeader: true, TokenFile: file}
+	expected.load([]byte("new"))
 	if config, err := ConfigFromEnv(); err != nil || !reflect.DeepEqual(config, expected) {
 		t.Errorf("got %v, %v", config, err)
 	}

@@ -24,7 +24,8 @@ type Config struct {
 	// Addresses are those of all nodes, each as host:port and spelled as in the cluster's own configuration. No
 	// other address is dialled unless the client follows the leader.
 	Addresses []string
-	// AuthToken is the secret that clients and servers share. It is used byte for byte.
+	// AuthToken is the secret that clients and servers share. It is used byte for byte. ConfigFromEnv sets it to a
+	// placeholder, which stands for the loaded token in this Config and its copies.
 	AuthToken Secret
 	// TLS turns TLS on, unless it is nil.
 	TLS *tls.Config
@@ -41,11 +42,31 @@ type Config struct {
 	CAFile string
 	// NoFollow keeps a client with TLS to its Addresses, unless FollowLeader is set.
 	NoFollow bool
+	// loaded is the token from a variable or a file. fmt prints only the address of a string, whatever the verb and wherever
+	// the Config is stored.
+	loaded *string
+}
+
+// loadedToken is the AuthToken of a Config whose token is in loaded. So a program can test, replace or clear that field.
+const loadedToken = "[loaded from a variable or a file]"
+
+func (c *Config) load(token []byte) {
+	if text := string(token); text != "" {
+		c.AuthToken, c.loaded = Secret(loadedToken), &text
+	}
+}
+
+func (c *Config) token() []byte {
+	if string(c.AuthToken) == loadedToken {
+		return []byte(*c.loaded)
+	}
+	return c.AuthToken
 }
 
 // A Secret is hidden when it is printed, logged or encoded. Any []byte can be assigned to it.
 //
-// fmt calls no methods below an unexported field, so it still prints the bytes of a Config that is stored in one by value.
+// fmt calls no methods below an unexported field, so there it prints the bytes that a program has assigned to AuthToken.
+// It never prints a token from ConfigFromEnv or TokenFile.
 type Secret []byte
 
 // String returns a placeholder, which tells only whether there is a secret.
@@ -83,7 +104,8 @@ func (standardLogger) Warn(msg string, args ...any) {
 // TICKETING_AUTH_TOKEN_FILE, TICKETING_CA and TICKETING_FOLLOW. An empty variable counts as not set. The default
 // addresses are those of `ticketing dev`. Values and files follow the rules of docs/reference/INPUT.md.
 func ConfigFromEnv() (Config, error) {
-	config := Config{Addresses: strings.Split(devAddresses, ","), AuthToken: parseToken(os.Getenv("TICKETING_AUTH_TOKEN"))}
+	config := Config{Addresses: strings.Split(devAddresses, ",")}
+	config.load(parseToken(os.Getenv("TICKETING_AUTH_TOKEN")))
 	for _, variable := range []struct {
 		name string
 		read func(value string) error
@@ -132,7 +154,7 @@ func (c *Config) readTokenFile() error {
 	}
 	token, err := parseTokenFile(file)
 	if err == nil {
-		c.AuthToken = token
+		c.load(token)
 	}
 	return err
 }
@@ -188,6 +210,9 @@ func (c Config) checked() (Config, error) {
 	}
 	if len(c.Addresses) < 1 || len(c.Addresses) > AddressesMax {
 		return c, fmt.Errorf("%w: 1 to %d addresses are needed", ErrInvalidInput, AddressesMax)
+	}
+	if string(c.AuthToken) == loadedToken && c.loaded == nil {
+		return c, invalid("the AuthToken from ConfigFromEnv is a placeholder: copy the whole Config, and change its other fields")
 	}
 	c.AuthToken = append([]byte(nil), c.AuthToken...)
 	c.TLS = c.TLS.Clone()

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
+	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -32,6 +34,32 @@ func TestAPrintedOrEncodedConfigHidesItsToken(t *testing.T) {
 	}
 }
 
+func TestALoadedTokenIsHiddenInAnUnexportedFieldToo(t *testing.T) {
+	var token atomic.Value
+	token.Store("s3cret")
+	node := guarded(t, &token)
+	file := writeFile(t, filepath.Join(t.TempDir(), "token"), "s3cret")
+	for name, value := range map[string]string{"AUTH_TOKEN": "s3cret", "AUTH_TOKEN_FILE": file} {
+		client := fromEnv(t, nil, map[string]string{"ADDRS": node.address, name: value})
+		node.hold(client, options)
+		config, _ := ConfigFromEnv()
+		for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%d"} {
+			output := fmt.Sprintf(verb, struct{ config Config }{config})
+			for _, secret := range []string{"s3cret", "115 51 99", "0x73, 0x33", "733363726574"} {
+				expect(t, strings.Contains(output, secret), false)
+			}
+		}
+		expectError(t, errorOf(New(Config{Addresses: config.Addresses, AuthToken: config.AuthToken})), ErrInvalidInput)
+		// A program can still test, replace and clear the field.
+		expect(t, len(config.AuthToken) > 0, true)
+		for _, own := range []string{"own", ""} {
+			config.AuthToken, config.TokenFile = []byte(own), ""
+			checked, _ := config.checked()
+			expect(t, string(checked.token()), own)
+		}
+	}
+}
+
 func TestJSONCanGiveATokenButNotTheHiddenOne(t *testing.T) {
 	var config Config
 	expectError(t, json.Unmarshal([]byte(`{"AuthToken": "czNjcmV0"}`), &config), nil)
@@ -42,12 +70,12 @@ func TestJSONCanGiveATokenButNotTheHiddenOne(t *testing.T) {
 
 // twoNodes returns a client of two nodes, whose requests both arrive at the one script. Nodes of a cluster announce the
 // first as their leader.
-func twoNodes(t *testing.T, level byte, isCluster bool) (*script, *Client) {
+func twoNodes(t *testing.T, isCluster bool) (*script, *Client) {
 	t.Parallel()
 	node, listening := &script{t: t, requests: make(chan received, 100)}, make(chan struct{})
 	serve := func(conn net.Conn) {
 		<-listening
-		take := node.take(conn, level)
+		take := node.take(conn, 4)
 		readRequests(conn, func(f frame) {
 			if isCluster && f.key == helloKey {
 				received{f, conn}.say('L', node.address)
@@ -67,7 +95,7 @@ func expectSingleServer(t *testing.T, err error, request received) {
 }
 
 func TestASingleServerInAListIsRefusedAndGetsItsGrantBack(t *testing.T) {
-	node, client := twoNodes(t, 2, false)
+	node, client := twoNodes(t, false)
 	call := startAcquire(background, client, retrying)
 	acquire := node.next('a')
 	acquire.grant(7)
@@ -98,7 +126,7 @@ func TestASingleServerAtLevel1IsRefusedToo(t *testing.T) {
 }
 
 func TestAClusterIsNoSingleServer(t *testing.T) {
-	node, client := twoNodes(t, 2, true)
+	node, client := twoNodes(t, true)
 	call := startAcquire(background, client, retrying)
 	node.next('a').grant(7)
 	expectError(t, await(t, call).err, nil)

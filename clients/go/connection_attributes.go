@@ -18,7 +18,7 @@ const (
 	peek attributes = "+peek\n"
 )
 
-// attributes are those of one request or reply at level 4, as they are sent: "+name value\n" for each.
+// attributes are those of one request or reply, as they are sent: "+name value\n" for each.
 type attributes string
 
 func attribute(name string, value any) attributes {
@@ -40,6 +40,11 @@ func (a attributes) number(name string) (value int64, found bool) {
 		return value, true
 	}
 	return 0, false
+}
+
+func (a attributes) outcome() RunOutcome {
+	outcome, _ := a.get("outcome")
+	return RunOutcome(outcome)
 }
 
 // refusal returns the error for a 'b' that names its cause, known or not. Otherwise it returns nil.
@@ -69,7 +74,7 @@ func (s slot) get() (number int, ok bool) {
 	return int(s.number), true
 }
 
-// askForSlot returns nothing for an exclusive lock, which has slot 0 without asking. A renewal by name has limit 0.
+// askForSlot returns nothing for an exclusive lock, which has slot 0 without asking.
 func askForSlot(limit uint16) attributes {
 	if limit == 1 {
 		return ""
@@ -77,18 +82,11 @@ func askForSlot(limit uint16) attributes {
 	return details
 }
 
-// slot returns the slot in the reply to a request with this limit, on a connection of this level.
-func (a attributes) slot(limit uint16, level uint32) slot {
-	if level < 4 || limit == 1 {
-		return slot{isKnown: level >= 4}
+// slot returns the slot in the reply to a request with this limit. A renewal by name has limit 0.
+func (a attributes) slot(limit uint16) slot {
+	if limit == 1 {
+		return slot{isKnown: true}
 	}
 	number, found := a.number("slot")
 	return slot{uint16(number), found && number < holdersMax}
-}
-
-// sendAttributes puts attributes before the next frame, or leaves them out if this connection does not take any.
-func (s *session) sendAttributes(a attributes) {
-	if s.level >= 4 {
-		s.output = append(s.output, a...)
-	}
 }

@@ -226,7 +226,7 @@ func (c *connector) attempt(ctx context.Context, host, target string, onPlainTCP
 		onPlainTCP()
 	}
 	stop := interruptWhenDone(ctx, result.conn)
-	result.roundTrip, result.input, result.reason, result.text, result.err = authenticate(result.conn, c.config.AuthToken)
+	result.roundTrip, result.input, result.reason, result.text, result.err = authenticate(result.conn, c.config.token())
 	stop()
 	if result.err != nil {
 		result.conn.Close()

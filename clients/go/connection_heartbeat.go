@@ -20,7 +20,7 @@ const (
 //
 //   - A frozen client, whose acquires would each block their key for a lease. It pings, so the server can drop them.
 //   - A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a quiet
-//     connection repeats its hello as a probe. Every server from level 2 on answers that at once, without a commit and
+//     connection repeats its hello as a probe. A server at level 4 answers that at once, without a commit and
 //     whatever the identity's rights. At level 1 the probes of level1.go do this job.
 //   - A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server
 //     with a backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
@@ -88,7 +88,7 @@ func (s *session) isIdle() bool {
 
 // beforeAcquire pings unless that is being done anyway, and starts the heartbeat.
 func (s *session) beforeAcquire() {
-	if s.level >= 3 && !s.isPinging {
+	if !s.isPinging {
 		s.isPinging = true
 		s.output = append(s.output, pingFrame...)
 	}
@@ -106,7 +106,7 @@ func (s *session) startHeartbeat() {
 func (s *session) tick() {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
-	s.isPinging = s.level >= 3 && len(s.acquires) > 0
+	s.isPinging = s.isLevel4 && len(s.acquires) > 0
 	if s.isTicking = !s.isEnded && len(s.acquires)+s.watches > 0; !s.isTicking {
 		return
 	}

@@ -68,10 +68,11 @@ type session struct {
 	heartbeat
 	level1Session
 
-	// level is 0 until the hello is answered.
-	level     uint32
-	isGreeted bool
-	queries   map[uint64]*query
+	// isLevel4 is true once the node has offered that level. Until then it gets only the frames of level 1.
+	isLevel4   bool
+	hasOffered bool
+	isGreeted  bool
+	queries    map[uint64]*query
 	// attributes are those of the reply that is arriving, or being handled.
 	attributes attributes
 	// listing is the watch whose holders are arriving.
@@ -238,9 +239,9 @@ func (s *session) greet() {
 }
 
 // isNegotiated reports whether requests may be sent. Only a leader's level decides what is supported, and an empty follower
-// offers level 1. So at that level the lock table must have answered: the hello if the node knows none, otherwise a probe.
+// offers level 1. So below level 4 the lock table must have answered: the hello if the node knows none, otherwise a probe.
 func (s *session) isNegotiated() bool {
-	return s.level >= 2 || s.hasServed && s.isGreeted
+	return s.isLevel4 || s.hasServed && s.isGreeted
 }
 
 // offered takes an 'H': the answer to a hello, or the news of a higher level.
@@ -248,13 +249,11 @@ func (s *session) offered(level uint32) {
 	if hello := s.takeRelease(reply{op: 'N', body: helloKey}); hello != nil {
 		hello.end(nil)
 	}
-	if s.level == 0 && level < 2 {
+	if !s.hasOffered && level < 4 {
 		// The probe that isNegotiated waits for.
 		s.send(releaseQuestion(readyKey, 0))
 	}
-	if level > s.level {
-		s.level = level
-	}
+	s.hasOffered, s.isLevel4 = true, s.isLevel4 || level >= 4
 	s.client.notify()
 }
 
@@ -328,9 +327,9 @@ func (s *session) end(reason endReason, text string) {
 	close(s.ended)
 	s.cancelKeepAlive()
 	isRefused := reason == endRefused || reason == endNotLeading || reason == endAuth
-	if len(s.acquires) > 0 && !isRefused {
-		// After a plain close the kernel keeps sending, so an acquire could be granted after an outage, when its call
-		// has ended.
+	if !isRefused && (len(s.acquires) > 0 || s.hasQuery(func(q *query) bool { return q.holder != "" })) {
+		// After a plain close the kernel keeps sending. So after an outage, when their calls have ended, an acquire could be
+		// granted, and a release by name could end a grant that the name has acquired again.
 		reset(s.conn)
 	} else {
 		// A late release is useful. With TLS this can wait for the socket.

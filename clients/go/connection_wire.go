@@ -21,7 +21,7 @@ const (
 	challengePrefix       = "SHA-256 "
 	nonceBytes            = 8
 
-	level2FrameBytesMax = 512
+	level4FrameBytesMax = 512
 	labelBytesMax       = 128
 	holdersMax          = 1024
 	holderBytesMax      = 64
@@ -30,7 +30,7 @@ const (
 	helloKey = "\x00level2"
 	// specialFormToken marks an 's' as an acquire or a look-up.
 	specialFormToken = math.MaxUint64
-	// pingFrame shows a server at level 3 that the client is alive.
+	// pingFrame shows a server that the client is alive.
 	pingFrame = "p\n"
 	// keepAlive is ignored by every server.
 	keepAlive = "\n"
@@ -64,7 +64,7 @@ type reply struct {
 	second uint64
 	// body is a key, an address, a reason, a label or an attribute.
 	body string
-	// detail is the short field at the end of a level-2 header: a level, a cause, a count, flags or milliseconds.
+	// detail is the short field at the end of a header: a level, a cause, a count, flags or milliseconds.
 	detail uint32
 	// leftMs is that of an 'S'.
 	leftMs uint64
@@ -157,23 +157,23 @@ func layout(op byte) (header, frameMax int) {
 	case 'M', 'L', 'E':
 		return 0, frameBytesMax
 	case '+':
-		return 0, level2FrameBytesMax
+		return 0, level4FrameBytesMax
 	case 'H':
-		return 1, level2FrameBytesMax
+		return 1, level4FrameBytesMax
 	case 'g':
-		return 20, level2FrameBytesMax
+		return 20, level4FrameBytesMax
 	case 'b', 'd':
-		return 9, level2FrameBytesMax
+		return 9, level4FrameBytesMax
 	case 'k':
-		return 12, level2FrameBytesMax
+		return 12, level4FrameBytesMax
 	case 'h':
-		return 18, level2FrameBytesMax
+		return 18, level4FrameBytesMax
 	case 'S':
-		return 25, level2FrameBytesMax
+		return 25, level4FrameBytesMax
 	case 'U':
-		return 10, level2FrameBytesMax
+		return 10, level4FrameBytesMax
 	case 'e':
-		return 8, level2FrameBytesMax
+		return 8, level4FrameBytesMax
 	}
 	return 0, 0
 }

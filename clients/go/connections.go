@@ -64,7 +64,11 @@ type connections struct {
 
 // A need is what a request needs of its route.
 type need struct {
-	level uint32
+	// isLevel4 is true for all but the frames of level 1.
+	isLevel4 bool
+	// hasClaim is true for a request under a claim that a leader has seen. The cluster is then at level 4, so a new leader
+	// that offers less is about to offer that too, and the request waits for it.
+	hasClaim bool
 	// isEnding is true for what is sent even while the client closes: a release, a withdrawal, and what a running job needs.
 	isEnding bool
 	// isLasting is true if it waits for new credentials after a refusal.
@@ -223,8 +227,10 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 			if err = c.lastingFailure(); c.outlasts(n, err) {
 				err = nil
 			}
-		case n.level > 1 && session.level < n.level:
-			err = ErrUnsupported
+		case n.isLevel4 && !session.isLevel4:
+			if session = nil; !n.hasClaim || !now.Before(deadline) {
+				err = ErrUnsupported
+			}
 		}
 		changed := c.changed
 		c.mu.Unlock()
@@ -244,7 +250,7 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 // outlasts reports whether a request keeps waiting although every address has failed.
 func (c *connections) outlasts(n need, failure error) bool {
 	// The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
-	return n.isEnding && n.level > 1 || n.isLasting && c.wasAccepted && isCredentialFault(failure)
+	return n.isEnding && n.isLevel4 || n.isLasting && c.wasAccepted && isCredentialFault(failure)
 }
 
 func isCredentialFault(err error) bool {

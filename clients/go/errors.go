@@ -24,9 +24,9 @@ var (
 	ErrForbidden error = &subError{
 		ErrBusy, "forbidden: the identity lacks a right for this key (sticky, for a lease or record above 250 s), or the " +
 			"lease exceeds its maximum hold, which for a name that holds the key counts from that name's grant"}
-	// ErrUnsupported: the call needs a protocol level or a feature that the leader does not offer. The request had no effect.
-	ErrUnsupported = errors.New("the leader does not offer the protocol level that this call needs: " +
-		"4 for a Schedule, 3 for sticky locks and Once, otherwise 2")
+	// ErrUnsupported: the call needs protocol level 4, or a feature that the leader does not offer, as a single server
+	// offers no sticky locks and runs. The request had no effect.
+	ErrUnsupported = errors.New("the leader does not offer protocol level 4, which this call needs")
 	// ErrIndeterminate: the request may have reached a server, and its outcome is unknown.
 	ErrIndeterminate = errors.New("the outcome is unknown")
 	// ErrInsufficientLease: too little was left of the lease when the grant came. The grant is given back.
@@ -54,7 +54,8 @@ var (
 	// ErrMaxHold: the maximum hold of the options, or that of the identity, was reached. It also matches ErrLeaseOver.
 	ErrMaxHold error = &subError{ErrLeaseOver, "the lock was lost: its maximum hold was reached"}
 	// ErrReleased: a ticket cannot be renewed after its release. It is also the Err of a Leadership after Resign, and of a
-	// ticket that was released from outside its work. It does not match ErrLockLost.
+	// ticket that was released from outside its work. It does not match ErrLockLost, but the error of that WithLock
+	// matches both.
 	ErrReleased = errors.New("the ticket was released")
 	// ErrNotRecorded: Once did the work, but no server confirmed its record.
 	ErrNotRecorded = errors.New("the work was done but not recorded, and may run again")

@@ -16,7 +16,7 @@ func TestAStandbyReplacesItsDeadConnectionsAndLogsOneLine(t *testing.T) {
 	// Each address answers no second hello, so all connections look dead once a request waits.
 	serve := func(conn net.Conn) {
 		dials.Add(1)
-		take, isGreeted := s.take(conn, 3), false
+		take, isGreeted := s.take(conn, 4), false
 		readRequests(conn, func(f frame) {
 			if f.key != helloKey || !isGreeted {
 				take(f)
@@ -47,9 +47,10 @@ func TestAStandbyReplacesItsDeadConnectionsAndLogsOneLine(t *testing.T) {
 func TestAPauseOfTheClientCountsAsOneTick(t *testing.T) {
 	t.Parallel()
 	s := &script{t: t, requests: make(chan received, 100)}
+	s.showsPings.Store(true)
 	var hellos atomic.Int32
 	address := listen(t, func(conn net.Conn) {
-		take := s.take(conn, 3)
+		take := s.take(conn, 4)
 		readRequests(conn, func(f frame) {
 			if f.key != helloKey || hellos.Add(1) == 1 {
 				take(f)
@@ -79,7 +80,7 @@ func TestAPauseOfTheClientCountsAsOneTick(t *testing.T) {
 
 func TestAFailedReleaseByNameSaysToRepeatIt(t *testing.T) {
 	t.Parallel()
-	s := newScript(t, 3, make(chan received, 100))
+	s := newScript(t, 4, make(chan received, 100))
 	client := newClient(t, Config{Addresses: []string{s.address}})
 	ctx, cancel := context.WithCancel(context.Background())
 	released := make(chan error)

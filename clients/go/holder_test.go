@@ -43,9 +43,9 @@ func (w *warnings) count(words string) int {
 	return strings.Count(w.text.String(), words)
 }
 
-func logged(t *testing.T, level byte) (*script, *Client, *warnings) {
+func logged(t *testing.T) (*script, *Client, *warnings) {
 	t.Parallel()
-	node, log := newScript(t, level, make(chan received, 1000)), &warnings{}
+	node, log := newScript(t, 4, make(chan received, 1000)), &warnings{}
 	return node, newClient(t, Config{Addresses: []string{node.address}, Logger: log}), log
 }
 
@@ -79,7 +79,8 @@ func fromEnv(t *testing.T, log Logger, variables map[string]string) *Client {
 }
 
 func TestAWaiterPingsAndRepeatsAnAttemptThatWasDroppedAsSilent(t *testing.T) {
-	node, client, _ := logged(t, 3)
+	node, client, _ := logged(t)
+	node.showsPings.Store(true)
 	result := startAcquire(context.Background(), client, options)
 	var got []received
 	for len(got) < 4 {
@@ -105,7 +106,7 @@ func TestAWaiterPingsAndRepeatsAnAttemptThatWasDroppedAsSilent(t *testing.T) {
 }
 
 func TestATicketIsReleasedByTokenAndClaimAndNoAnswerHidesALoss(t *testing.T) {
-	node, client, log := logged(t, 2)
+	node, client, log := logged(t)
 	for losses, expected := range []ReleaseOutcome{Released, NotCurrent} {
 		ticket := node.hold(client, options)
 		age(ticket, time.Duration(losses)*options.Lease)
@@ -137,7 +138,7 @@ func TestALostTicketWithoutAClaimSendsNoRelease(t *testing.T) {
 func TestARenewalMovesWhenAnyNodeNamesALeader(t *testing.T) {
 	t.Parallel()
 	requests := make(chan received, 16)
-	nodes := []*script{newScript(t, 2, requests), newScript(t, 2, requests)}
+	nodes := []*script{newScript(t, 4, requests), newScript(t, 4, requests)}
 	addresses := []string{nodes[0].address, nodes[1].address}
 	// A reader has no watch, whose timeout would move the renewal too.
 	reader := renewing
@@ -155,7 +156,7 @@ func TestAHolderDialsWithoutLongPauses(t *testing.T) {
 	t.Parallel()
 	var dials int32
 	down := listen(t, func(net.Conn) { atomic.AddInt32(&dials, 1) })
-	node := newScript(t, 2, make(chan received, 16))
+	node := newScript(t, 4, make(chan received, 16))
 	node.hold(newClient(t, Config{Addresses: []string{node.address, down}}), retrying)
 	// With growing pauses these take more than a minute.
 	eventually(t, "it dials often", func() bool { return atomic.LoadInt32(&dials) > 45 })
@@ -191,7 +192,7 @@ func guarded(t *testing.T, token *atomic.Value) *script {
 			_, _ = io.Copy(io.Discard, input)
 			return
 		}
-		readFrames(input, node.take(conn, 2))
+		readFrames(input, node.take(conn, 4))
 	})
 	return node
 }
@@ -242,7 +243,7 @@ func withTLS(t *testing.T, serve func(net.Conn)) string {
 
 func TestAClientWithTLSRereadsItsAuthoritiesAndFollowsUnlessItMustNot(t *testing.T) {
 	node := &script{t: t, requests: make(chan received, 16)}
-	leader := withTLS(t, func(conn net.Conn) { readRequests(conn, node.take(conn, 2)) })
+	leader := withTLS(t, func(conn net.Conn) { readRequests(conn, node.take(conn, 4)) })
 	other, _ := os.ReadFile("testdata/other.pem")
 	file, log := writeFile(t, filepath.Join(t.TempDir(), "ca"), string(other)), &warnings{}
 	variables := map[string]string{"ADDRS": withTLS(t, follow(leader)), "CA": file}
@@ -272,7 +273,7 @@ func TestTheLostSignalLeavesTimeToStop(t *testing.T) {
 	for _, c := range []struct{ budget, margin time.Duration }{
 		{longLease / 4, longLease / 4}, {longLease * 3 / 4, longLease / 2}, {0, longLease / 3},
 	} {
-		node := newScript(t, 2, make(chan received, 16))
+		node := newScript(t, 4, make(chan received, 16))
 		client := newClient(t, Config{Addresses: []string{node.address}, Logger: &warnings{}})
 		var ticket *Ticket
 		if c.budget > 0 {
@@ -327,7 +328,7 @@ func TestAskingForALossIsCheap(t *testing.T) {
 }
 
 func TestAForgottenTicketIsLogged(t *testing.T) {
-	node, client, log := logged(t, 2)
+	node, client, log := logged(t)
 	released := releasing(node.hold(client, renewing))
 	node.next('w').released()
 	await(t, released)
@@ -344,7 +345,7 @@ func TestAWatchReportsItsContact(t *testing.T) {
 	node, log := &script{t: t, requests: make(chan received, 16)}, &warnings{}
 	address := listen(t, func(conn net.Conn) {
 		if atomic.LoadInt32(&isDown) == 0 {
-			readRequests(conn, node.take(conn, 2))
+			readRequests(conn, node.take(conn, 4))
 		}
 	})
 	contacts := make(chan bool, 16)

@@ -31,7 +31,7 @@ func readSetting(t *testing.T, kind, input string) string {
 	case errors.Is(err, ErrInvalidInput):
 		return "-"
 	case kind == "token" || kind == "token-file":
-		return string(config.AuthToken)
+		return string(config.token())
 	case kind == "addresses":
 		return strings.Join(config.Addresses, ",")
 	case kind == "switch" && config.FollowLeader != config.NoFollow:

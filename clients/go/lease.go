@@ -14,7 +14,7 @@ type grant struct {
 	lease time.Duration
 	// margin is the time before the end of the lease at which the lock counts as lost.
 	margin time.Duration
-	// workBudget is the time for which a maximum hold lets the work run before the lost signal.
+	// workBudget is the time for which a block or a maximum hold lets the work run before the lost signal.
 	workBudget time.Duration
 	// since is surely not after the grant.
 	since reading
@@ -26,6 +26,10 @@ type grant struct {
 	renews bool
 	// isJob is true for the key of a run, which is renewed even after the client was closed.
 	isJob bool
+	// isBlock is true for the lock of WithLock or Once.
+	isBlock bool
+	// hasDefaultMargin is true unless the caller gave a work budget.
+	hasDefaultMargin bool
 }
 
 // endsIn is negative once the lease has expired.
@@ -73,6 +77,8 @@ type holding struct {
 	renewals     context.Context
 	stopRenewals context.CancelFunc
 	isRenewing   bool
+	// triedAt is the start of the first automatic renewal since the last one that succeeded, or zero.
+	triedAt reading
 	// isWatchPending is true until the ticket starts to watch its key.
 	isWatchPending bool
 	firstRelease   *pendingRelease
@@ -111,15 +117,19 @@ func (t *holding) deadlineIn() time.Duration {
 
 // lostIn returns the time until the lost signal, given that until the deadline. The caller has mu.
 func (t *holding) lostIn(deadlineIn time.Duration) time.Duration {
-	early := deadlineIn - t.grant.margin
-	if t.grant.margin == 0 || !t.isAtMaxHold() {
-		return early
+	signalIn := deadlineIn - t.grant.margin
+	if t.grant.margin == 0 {
+		return signalIn
 	}
-	// Nothing has failed at a maximum hold, so work that fits into its budget must be able to finish.
-	if budgetLeft := t.grant.workBudget - readClocks().since(t.workSince); budgetLeft > early {
-		return shorter(budgetLeft, deadlineIn)
+	// Work that fits into its budget must be able to finish. Nothing has failed at a maximum hold, and a block's first budget
+	// was covered by its grant.
+	if t.grant.workBudget > signalIn && (t.grant.isBlock || t.isAtMaxHold()) {
+		signalIn = longer(signalIn, t.grant.workBudget-readClocks().since(t.workSince))
 	}
-	return early
+	if t.grant.hasDefaultMargin && signalIn < t.grant.renewalInterval() {
+		signalIn = longer(signalIn, t.firstTryLeft())
+	}
+	return shorter(signalIn, deadlineIn)
 }
 
 // restartBudget makes the work budget count from now.

@@ -121,24 +121,48 @@ func (t *holding) stopRenewing() {
 	}
 }
 
+// canRenew reports whether an automatic renewal could extend the lease. The caller has mu.
+func (t *holding) canRenew() bool {
+	return t.renewals != nil && t.renewals.Err() == nil && !t.isAtMaxHold()
+}
+
+// firstTryLeft returns the time until the first try to renew counts as failed. The caller has mu.
+//
+// Handles: a process that was paused past the default margin, on a healthy cluster. That margin is for renewals that go
+// unanswered, so one is tried first. Without a pause this time is over one interval before the signal, and does not delay it.
+func (t *holding) firstTryLeft() time.Duration {
+	switch {
+	case !t.canRenew():
+		return 0
+	case t.triedAt == reading{}:
+		return t.grant.renewalInterval()
+	}
+	return t.grant.renewalInterval() - readClocks().since(t.triedAt)
+}
+
 // renewIfDue starts an automatic renewal, or returns the time until one is due. The caller has mu.
 func (t *holding) renewIfDue() time.Duration {
-	if t.renewals == nil || t.renewals.Err() != nil || t.isRenewing || t.isAtMaxHold() {
+	if t.isRenewing || !t.canRenew() {
 		return Forever
 	}
 	if dueIn := t.renewed.endsIn() - t.grant.lease + t.grant.renewalInterval(); dueIn > 0 {
 		return dueIn
 	}
-	t.isRenewing = true
+	if t.isRenewing = true; t.triedAt == (reading{}) {
+		t.triedAt = readClocks()
+	}
 	go func() {
-		if err := t.Renew(t.renewals); err == ErrClosed {
+		err := t.Renew(t.renewals)
+		if err == ErrClosed {
 			t.stopRenewing()
 		} else if err != nil {
 			sleep(renewalPause, t.ended, nil)
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.isRenewing = false
+		if t.isRenewing = false; err == nil {
+			t.triedAt = reading{}
+		}
 		t.scheduleCheck()
 	}()
 	return Forever

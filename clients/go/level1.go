@@ -1,6 +1,7 @@
 package ticketing
 
-// This file adapts calls to a leader at protocol level 1, which has no claims and no renewal.
+// This file adapts calls to a leader at protocol level 1, which has no claims and no renewal. A leader that offers
+// level 2 or 3 is treated the same.
 //
 // Its grant does not report how long it waited, so the lease counts from the latest moment that is surely before the
 // grant. Servers answer in the order in which they decide. So if a release is answered before the grant, it was also sent
@@ -24,7 +25,7 @@ func appendAcquire(out []byte, wait, lease uint8, owner uint64, key string) []by
 
 // sendUnclaimed sends an acquire without its claim and its label, if the node needs that.
 func (s *session) sendUnclaimed(call *acquireCall, wait uint8, owner uint64) bool {
-	if s.level >= 2 {
+	if s.isLevel4 {
 		return false
 	}
 	s.output = appendAcquire(s.output, wait, uint8(call.lease/time.Second), owner, call.key)

@@ -32,7 +32,7 @@ func TestTheCallersMaximumHoldLeavesOneBudgetForWork(t *testing.T) {
 
 func TestTheIdentitysMaximumHoldLeavesOneBudgetForWork(t *testing.T) {
 	for _, c := range []struct{ budget, signal time.Duration }{{6, 6}, {2, 6}, {7, 7}} {
-		node := newScript(t, 2, make(chan received, 16))
+		node := newScript(t, 4, make(chan received, 16))
 		ticket := node.hold(newClient(t, Config{Addresses: []string{node.address}}), budgeted(8, c.budget, 0))
 		// One renewal by hand, whose end the test can wait for.
 		ticket.stopRenewing()

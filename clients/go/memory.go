@@ -24,8 +24,7 @@ type MemoryClient struct {
 // NewMemoryClient returns a client in which no lock is held.
 func NewMemoryClient() *MemoryClient {
 	table := &memoryTable{keys: map[string]*memoryKey{}, changed: make(chan struct{})}
-	client := &Client{backend: table, log: standardLogger{}, closed: make(chan struct{})}
-	return &MemoryClient{Client: client, table: table}
+	return &MemoryClient{Client: clientOf(table, standardLogger{}), table: table}
 }
 
 // Expire ends the leases on key now, as if their time had passed without a renewal. It reports whether the lock was held.
@@ -80,6 +79,8 @@ type memoryHolder struct {
 	// name is empty unless it is sticky. lasts is then the lease that last moved its deadline.
 	name  string
 	lasts time.Duration
+	// outcome is empty unless it is the record of a run.
+	outcome RunOutcome
 }
 
 // key returns the state of a key, without the holders whose leases have expired.
@@ -253,7 +254,7 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 	record := t.key(run.key).named(recordName)
 	switch {
 	case record != nil && s.kind != stepFinish:
-		return stepAnswer{isRecorded: true, label: record.label}, nil
+		return stepAnswer{isRecorded: true, label: record.label, attributes: attribute("outcome", record.outcome)}, nil
 	case record == nil && len(t.key(run.key).holders) > 0:
 		return stepAnswer{}, refusal(causeLimit)
 	case s.attributes == peek:
@@ -265,8 +266,10 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 	}
 	t.stick(record, step{name: recordName, label: s.label, lasts: s.lasts})
 	if s.kind == stepBeginAtMostOnce {
+		record.outcome = RunStarted
 		return stepAnswer{attributes: key.job.begin(s)}, nil
 	}
+	record.outcome = s.attributes.outcome()
 	key.job.finish(s)
 	t.remove(key, own)
 	return stepAnswer{}, nil

@@ -31,7 +31,7 @@ func (j *memoryJob) begin(s step) attributes {
 }
 
 func (j *memoryJob) finish(s step) {
-	if j.unrecorded = ""; outcomeOf(s.label) == RunOK {
+	if j.unrecorded = ""; s.attributes.outcome() == RunOK {
 		j.lastSuccess = attribute("last_success", s.name)
 	}
 }

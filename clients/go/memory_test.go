@@ -39,7 +39,7 @@ func ofRealServer(t *testing.T) *Client {
 	server := exec.Command(binary, "serve", "--port", port)
 	output := &warnings{}
 	server.Stdout, server.Stderr = output, output
-	server.Env, server.Dir = []string{}, t.TempDir()
+	server.Env, server.Dir = []string{"ALLOW_VOLATILE_STATE=true"}, t.TempDir()
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}

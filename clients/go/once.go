@@ -2,6 +2,7 @@ package ticketing
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -15,11 +16,12 @@ type OnceResult struct {
 	// Ran is true if this call started the work.
 	Ran bool
 	// Label is that of the run's record: who ran it, and how it ended. It is empty if the call saw no record.
-	Label string
+	Label   string
+	outcome RunOutcome
 }
 
 // Outcome returns how the recorded run has ended, whether this call did it or skipped it. It is empty without a record.
-func (r OnceResult) Outcome() RunOutcome { return outcomeOf(r.Label) }
+func (r OnceResult) Outcome() RunOutcome { return r.outcome }
 
 // A RunOutcome is how a recorded run has ended.
 type RunOutcome string
@@ -37,7 +39,7 @@ type Run struct {
 	_ struct{}
 	// ID is the given id, the number of the period, or the schedule's tick, such as "2027-03-28T23:30Z".
 	ID string
-	// Attempt counts from 1. It is 0 below protocol level 4.
+	// Attempt counts from 1.
 	Attempt int
 	// LastSuccess is the id of the job's last successful run, or empty if the cluster knows none.
 	LastSuccess string
@@ -49,13 +51,13 @@ type Run struct {
 // Once does work under the lock key, as WithLock does, unless the run has a record. Other callers wait, and then skip the
 // run, or take over if the runner died.
 //
-// The run is recorded when the work returns, also with an error, which Once passes on. It is not recorded if the lock was
-// lost, if the work panics, or if ctx has ended: the work may have stopped early, so Once returns the error of ctx in place
-// of nil. A crash between the work and its record repeats the work too, unless AtMostOnce is set. The work must not release
-// its ticket.
+// The run is recorded when the work returns, also with an error, which Once passes on. Work that may have stopped early is
+// left to the next caller: if the lock was lost, if it panics, if it fails after Close, or if ctx has ended, whose error
+// Once then returns in place of nil. A crash between the work and its record repeats the work too, unless AtMostOnce is set.
+// The work must not release its ticket.
 //
-// During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. If ctx
-// ends, the call gives up after the first 5 s. It then fails with ErrNotRecorded.
+// During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. The call
+// gives up 5 s after ctx has ended, and ten minutes after Close. It then fails with ErrNotRecorded.
 func (c *Client) Once(
 	ctx context.Context, key string, options OnceOptions, work func(context.Context, *Ticket) error,
 ) (OnceResult, error) {
@@ -63,9 +65,6 @@ func (c *Client) Once(
 	lock, err := options.lock(key)
 	if err != nil {
 		return OnceResult{}, err
-	}
-	if options.Per > stickyLeaseMax {
-		c.log.Warn("ticketing: a record lasts at most 366 days, so it ends before this period does", "key", key)
 	}
 	ticket, name, err := c.acquireJob(ctx, key, options, lock)
 	if err != nil {
@@ -97,8 +96,9 @@ func (c *Client) Once(
 	}
 	c.logWarning(begin, begun.attributes)
 	if begun.isRecorded {
-		c.logSkip(begin, begun.label)
-		return OnceResult{Label: begun.label}, nil
+		skipped := OnceResult{Label: begun.label, outcome: begun.attributes.outcome()}
+		c.logSkip(begin, skipped)
+		return skipped, nil
 	}
 	hasBegun = begin.kind == stepBeginAtMostOnce
 	if isTooLate() {
@@ -130,10 +130,11 @@ func (c *Client) Once(
 		return OnceResult{Ran: true}, withCause(withCause(ErrNotRecorded, loss), err)
 	case loss != nil:
 		return OnceResult{Ran: true}, withCause(loss, err)
-	case cancellation != nil:
+	case cancellation != nil || err != nil && isClosed(c.closed):
+		// Close fails the work's own calls, so its error may only mean that it was cut short.
 		return OnceResult{Ran: true}, err
 	case err != nil && options.RetryFailed:
-		// If the report fails, as it does below level 4, the ticket's release follows.
+		// If the report fails, the ticket's release follows.
 		finish.kind, finish.attributes = stepRetry, finish.attributes+retry
 		_, failure := c.step(context.Background(), time.Now().Add(releaseTimeout), finish)
 		isReleased = failure == nil
@@ -143,7 +144,7 @@ func (c *Client) Once(
 		return OnceResult{Ran: true}, withCause(withCause(ErrNotRecorded, failure), err)
 	}
 	isFinished, isReleased = true, true
-	return OnceResult{Ran: true, Label: finish.label}, err
+	return OnceResult{Ran: true, Label: finish.label, outcome: outcome}, err
 }
 
 // record sends the finish until a leader answers: for finishTimeout, or for the call's wait if that is longer.
@@ -153,17 +154,24 @@ func (c *Client) Once(
 func (c *Client) record(ctx context.Context, finish step, wait time.Duration) error {
 	sending, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// The work ended before ctx did, so a cancellation must not cost the record while the cluster is well.
-	overdue := time.AfterFunc(releaseTimeout, func() {
-		c.log.Warn("ticketing: a job has ended, and its record is still waiting for a leader", "record", recordKey(finish))
+	giveUpAfter := func(event <-chan struct{}, grace time.Duration) {
 		select {
-		case <-ctx.Done():
+		case <-event:
+			sleep(grace, sending.Done(), nil)
 			cancel()
 		case <-sending.Done():
 		}
-	})
-	defer overdue.Stop()
+	}
+	// The work ended before ctx did, so a cancellation must not cost the record in a short outage.
+	go giveUpAfter(ctx.Done(), releaseTimeout)
+	go giveUpAfter(c.closed, c.finishAfterClose)
+	defer time.AfterFunc(releaseTimeout, func() {
+		c.log.Warn("ticketing: a job has ended, and its record is still waiting for a leader", "record", recordKey(finish))
+	}).Stop()
 	_, err := c.step(sending, time.Now().Add(shorter(longer(wait, finishTimeout), longestWait)), finish)
+	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
+		return unknownOutcome(ErrClosed)
+	}
 	return err
 }
 
@@ -197,22 +205,9 @@ func (c *Client) acquireJob(ctx context.Context, key string, o OnceOptions, lock
 	wait := orDefault(o.Wait, name.wait)
 	lock.Wait = wait - shorter(spent, wait)
 	r := lock.request(key)
-	r.level, r.isJob = 3, true
+	r.isJob, r.isBlock, r.isUnlimited = true, true, o.Wait == 0 || o.Wait >= longestWait
 	ticket, err := c.acquire(ctx, r)
 	return ticket, name, err
-}
-
-// outcomeOf reads the end of a record's label, where every runner puts the outcome. The command line writes the exit code.
-func outcomeOf(label string) RunOutcome {
-	switch words := " " + label; {
-	case label == "":
-		return ""
-	case strings.HasSuffix(words, " ok") || strings.HasSuffix(words, " exit 0"):
-		return RunOK
-	case strings.HasSuffix(words, " started"):
-		return RunStarted
-	}
-	return RunFailed
 }
 
 // recordLabel shortens who if necessary, on a character boundary.

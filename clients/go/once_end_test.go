@@ -4,7 +4,6 @@ package ticketing
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -41,7 +40,7 @@ func expectRecorded(t *testing.T, done <-chan result[OnceResult]) {
 	t.Helper()
 	got := await(t, done)
 	expectError(t, got.err, nil)
-	expect(t, got.value, OnceResult{true, "me ok"})
+	expect(t, got.value, OnceResult{true, "me ok", RunOK})
 }
 
 func TestAnIDNeedsRemember(t *testing.T) {
@@ -55,7 +54,7 @@ func TestAnIDNeedsRemember(t *testing.T) {
 }
 
 func TestTheFinishOutlastsTheLease(t *testing.T) {
-	node, client, log := logged(t, 3)
+	node, client, log := logged(t)
 	options := longRun
 	options.Wait, options.WorkBudget = -1, -1
 	j := startJob(background, client, options)
@@ -71,56 +70,9 @@ func TestTheFinishOutlastsTheLease(t *testing.T) {
 	expect(t, log.count("its record is still waiting"), 1)
 }
 
-func TestCancellingEndsAFinishOnlyIfThatIsOverdue(t *testing.T) {
-	node, client := atLevel3(t)
-	for _, isAnswered := range []bool{true, false} {
-		ctx, cancel := context.WithCancel(background)
-		j := startJob(ctx, client, longRun)
-		node.beginJob(j)
-		close(j.leave)
-		finish := node.next('u')
-		cancel()
-		if isAnswered {
-			finish.conn.Close()
-			node.next('u').noRecord()
-			expectError(t, await(t, j.done).err, nil)
-			continue
-		}
-		// On a busy machine the finish may be sent again before the cancellation ends it.
-		next := await(t, node.requests)
-		for deadline := time.Now().Add(patience); next.op != 'w'; next = await(t, node.requests) {
-			expect(t, time.Now().Before(deadline), true)
-		}
-		next.withdrawn()
-		err := await(t, j.done).err
-		expect(t, errors.Is(err, ErrNotRecorded) && errors.Is(err, context.Canceled), true)
-	}
-}
-
-func TestAJobOutlastsClose(t *testing.T) {
+func TestAJobMayCloseItsClient(t *testing.T) {
 	t.Parallel()
-	onBoth(t, map[string]func(*testing.T, *Client){
-		"from outside": aRunningJobIsRenewedAndRecordedAfterClose, "by the job": aJobMayCloseItsClient,
-	})
-}
-
-func aRunningJobIsRenewedAndRecordedAfterClose(t *testing.T, client *Client) {
-	plain, _ := client.Acquire(background, "other", renewing)
-	j := startJob(background, client, longRun)
-	ticket := await(t, j.tickets)
-	waiter := startOnce(client, longRun, nil)
-	awaitQueued(t, client, 1)
-	client.Close()
-	if await(t, waiter).err == nil {
-		t.Fatal("the waiter has not failed")
-	}
-	age(ticket, longLease/2)
-	awaitRenewed(t, ticket)
-	expectError(t, plain.Renew(background), ErrClosed)
-	expectError(t, errorOf(client.Acquire(background, "new", options)), ErrClosed)
-	close(j.leave)
-	expectRecorded(t, j.done)
-	expectError(t, errorOf(plain.Release(background)), ErrClosed)
+	onBoth(t, map[string]func(*testing.T, *Client){"close": aJobMayCloseItsClient})
 }
 
 func aJobMayCloseItsClient(t *testing.T, client *Client) {
@@ -131,15 +83,4 @@ func aJobMayCloseItsClient(t *testing.T, client *Client) {
 		})
 	})
 	expectRecorded(t, done)
-}
-
-func TestAJobThatIsReleasedFromOutsideIsNotRecorded(t *testing.T) {
-	client := NewMemoryClient().Client
-	j := startJob(background, client, longRun)
-	ticket := await(t, j.tickets)
-	_, _ = ticket.Release(background)
-	expect(t, isClosed(ticket.Done()), true)
-	close(j.leave)
-	expectError(t, await(t, j.done).err, ErrNotRecorded)
-	expect(t, holdersOf(client, "k@v1"), "[] <nil>")
 }

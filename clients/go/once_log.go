@@ -56,9 +56,9 @@ func (c *Client) logWarning(run step, reply attributes) {
 	}
 }
 
-func (c *Client) logSkip(run step, label string) {
-	details := []any{"record", recordKey(run), "label", label, "to_run_again", forgetCommand(run)}
-	if outcomeOf(label) == RunOK {
+func (c *Client) logSkip(run step, skipped OnceResult) {
+	details := []any{"record", recordKey(run), "label", skipped.Label, "to_run_again", forgetCommand(run)}
+	if skipped.outcome == RunOK {
 		c.log.Debug("ticketing: skipped a run that is already recorded", details...)
 	} else {
 		c.log.Warn("ticketing: skipped a run that is recorded, but not as a success", details...)

@@ -14,8 +14,8 @@ const scheduleBytesMax = 480
 // OnceOptions name a run, by one of Schedule, Per and ID, and say how it is done. As in Options, a duration that lacks
 // its unit, such as Remember: 86400, is refused.
 type OnceOptions struct {
-	// Per makes one run of each period, in whole seconds. Periods count from 1970 in UTC, by this host's clock. A call
-	// up to 5 s before a boundary, and at most a tenth of the period, belongs to the next period, and sleeps until it.
+	// Per makes one run of each period, in whole seconds up to 366 days. Periods count from 1970 in UTC, by this host's
+	// clock. A call up to 5 s before a boundary, and at most a tenth of the period, belongs to the next one, and sleeps until it.
 	Per time.Duration
 	// ID names the run, such as a release. It needs Remember, has no space or '@', and "key@ID" has at most 128 bytes.
 	ID string
@@ -43,7 +43,7 @@ type OnceOptions struct {
 	// the work hangs. 0 is no maximum.
 	MaxHold time.Duration
 	// Schedule is five cron fields, or a macro such as "@daily". The run is its latest tick by this host's clock; a call
-	// up to 30 s early sleeps until its tick. The leader evaluates it, which needs protocol level 4 and is tried within
+	// up to 30 s early sleeps until its tick. The leader evaluates it, which is tried within
 	// Wait, or else for 5 minutes. An invalid one fails with ErrInvalidInput.
 	Schedule string
 	// TZ is the time zone that Schedule requires, such as "Europe/Berlin" or "UTC".
@@ -59,6 +59,8 @@ func (o OnceOptions) lock(key string) (Options, error) {
 	switch {
 	case len(without([]bool{o.Schedule != "", o.Per != 0, o.ID != ""}, false)) != 1 || o.Per < 0 || o.Per%time.Second != 0:
 		return lock, invalid("Once needs one of Schedule, Per in whole seconds, and ID")
+	case o.Per > stickyLeaseMax:
+		return lock, invalid("Per must be at most 366 days, because a longer period would outlast its record and run twice")
 	case o.ID != "" && o.Remember == 0:
 		return lock, invalid("ID needs Remember, because the run is repeated once its record has expired: " +
 			"for example, add Remember: 30 * 24 * time.Hour")

@@ -37,9 +37,17 @@ func TestAnEarlyCallBelongsToTheNextPeriodButAtIsExact(t *testing.T) {
 
 func TestAnEarlyCallSleepsUntilItsPeriodAndThenBeginsToWait(t *testing.T) {
 	t.Parallel()
-	// The first period of this length ends in one to two seconds.
-	start := time.Unix(time.Now().Unix()+2, 0)
-	options := OnceOptions{Per: time.Duration(start.Unix()) * time.Second, Wait: -1}
+	var start time.Time
+	options := OnceOptions{Wait: -1}
+	eventually(t, "a period begins in one to two seconds", func() bool {
+		start = time.Unix(time.Now().Unix()+2, 0)
+		for seconds := int64(100); seconds < 100_000 && options.Per == 0; seconds++ {
+			if start.Unix()%seconds == 0 {
+				options.Per = time.Duration(seconds) * time.Second
+			}
+		}
+		return options.Per != 0
+	})
 	result, err := NewMemoryClient().Once(background, "k", options, func(context.Context, *Ticket) error {
 		expect(t, time.Now().Before(start), false)
 		return nil
@@ -50,7 +58,7 @@ func TestAnEarlyCallSleepsUntilItsPeriodAndThenBeginsToWait(t *testing.T) {
 }
 
 func TestAnEarlyCallSleepsUntilItsTickUnlessItIsEnded(t *testing.T) {
-	node, client, _ := logged(t, 4)
+	node, client, _ := logged(t)
 	name := func(tick int64) {
 		naming := node.nextWith('u', "schedule", "tz", "now")
 		naming.with("id x", "remember 300", "tick 5", "next 8", fmt.Sprint("due ", tick+60), fmt.Sprint("not_before ", tick)).noRecord()
@@ -95,7 +103,7 @@ func TestARunReservesAThirdOfItsLease(t *testing.T) {
 func cancelledWorkIsNotRecorded(t *testing.T, client *Client) {
 	log := &warnings{}
 	client.log = log
-	for isAtMostOnce, next := range map[bool]OnceResult{false: {true, "me ok"}, true: {false, "me started"}} {
+	for isAtMostOnce, next := range map[bool]OnceResult{false: {true, "me ok", RunOK}, true: {false, "me started", RunStarted}} {
 		options := OnceOptions{ID: fmt.Sprint(isAtMostOnce), Remember: time.Hour, AtMostOnce: isAtMostOnce, Label: "me"}
 		ctx, cancel := context.WithCancel(background)
 		_, err := client.Once(ctx, "k", options, func(context.Context, *Ticket) error {
@@ -123,7 +131,7 @@ func aCallThatOutwaitsTheRecordDoesNotWork(t *testing.T, client *Client) {
 		expectError(t, late.err, ErrTimeout)
 		expect(t, !late.value.Ran && strings.Contains(late.err.Error(), "Remember"), true)
 	}
-	expect(t, await(t, recorded).value, OnceResult{false, "me ok"})
+	expect(t, await(t, recorded).value, OnceResult{false, "me ok", RunOK})
 	expect(t, holdersOf(client, "k@v1"), "[] <nil>")
 	expect(t, holdersOf(client, "k"), "[] <nil>")
 	_, err := client.Once(background, "k", OnceOptions{ID: "v1", Remember: time.Hour}, func(_ context.Context, ticket *Ticket) error {
@@ -138,7 +146,7 @@ func aHungRunLosesItsKeyAtTheMaximumHold(t *testing.T, client *Client) {
 	// On a busy machine so short a lease can end before the work starts.
 	eventually(t, "the work starts", func() bool {
 		hung, err := client.Once(background, "k", options, func(ctx context.Context, _ *Ticket) error {
-			expect(t, await(t, startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour, Label: "next"}, nil)).value, OnceResult{true, "next ok"})
+			expect(t, await(t, startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour, Label: "next"}, nil)).value, OnceResult{true, "next ok", RunOK})
 			await(t, ctx.Done())
 			return nil
 		})
@@ -161,11 +169,10 @@ func aSkipIsLogged(t *testing.T, client *Client) {
 		await(t, startOnce(client, OnceOptions{Per: time.Hour, At: time.Unix(7200, 0), Label: "me"}, nil))
 		await(t, startOnce(client, OnceOptions{ID: "it's", Remember: time.Hour, At: time.Unix(7200, 0), Label: "me"}, errWork))
 	}
-	await(t, startOnce(client, OnceOptions{Per: stickyLeaseMax + time.Second}, nil))
 	for words, count := range map[string]int{
 		"debug ticketing: skipped a run that is already recorded [record k@2 label me ok": 1,
 		`k@it's label me failed to_run_again ticketing once --forget --id 'it'\''s' k]`:   1,
-		"debug": 1, "366 days": 1, "may be repeated": 0,
+		"debug": 1, "may be repeated": 0,
 	} {
 		expect(t, log.count(words), count)
 	}
@@ -180,7 +187,7 @@ func TestAWarningIsNotRepeatedForTheLast64Runs(t *testing.T) {
 }
 
 func TestAWaitForALeaderIsLoggedButAWaitForAHolderIsNot(t *testing.T) {
-	node, client, log := logged(t, 3)
+	node, client, log := logged(t)
 	startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour}, nil)
 	queued := node.next('a')
 	eventually(t, "the silent node counts as a leader", func() bool { return client.backend.outage() == nil })

@@ -19,10 +19,12 @@ const longestWait = 100 * 365 * 24 * time.Hour
 // Options say how a lock is acquired and held. Fractions of a second in Wait and Lease are rounded up.
 // A duration under a millisecond, such as Lease: 30, lacks its unit and is refused, except in Wait.
 //
-// Renew, Shared and more than one permit need protocol level 2. A leader at level 1 makes the call fail with ErrUnsupported.
+// Renew, Shared and more than one permit need protocol level 4. A leader that offers less counts as level 1, and
+// makes the call fail with ErrUnsupported.
 type Options struct {
 	// Wait is the time limit of the whole call, connecting included: up to 255 s, or any time with Retry. The server
-	// counts whole seconds, so the call can end up to a second later. 0 is one immediate try.
+	// counts whole seconds, so the call can end up to a second later. 0 is one immediate try. Work that waits Forever
+	// for its own key fails with ErrTimeout after one lease.
 	Wait time.Duration
 	// Lease is the duration of the grant, and of each renewal: 1 s to 250 s. AcquireSticky takes longer ones.
 	// Only WithLock and Once do without it: they then renew a lease of 30 s.
@@ -31,6 +33,9 @@ type Options struct {
 	// it is also the time to stop: the lock counts as lost this long before the lease ends, at most half a lease.
 	// With Renew, 0 is a third of the lease, but at most half of MaxHold. A negative one leaves no time to stop: when the
 	// work learns of the loss, another client may hold the lock already.
+	//
+	// With 0, a process that was paused until then first tries to renew. The work of WithLock and Once always gets its
+	// first WorkBudget, unless the server refuses a renewal.
 	WorkBudget time.Duration
 	// Label describes the holder to those who watch the key: up to 128 bytes without a newline. A leader at protocol
 	// level 1 does not get it.
@@ -59,21 +64,23 @@ type request struct {
 	// workBudget must be left at the grant. margin is that of the grant.
 	workBudget, margin time.Duration
 	// limit is the number of holders that it accepts, itself included.
-	limit uint16
-	// level is the protocol level that it needs.
-	level uint32
-	// isJob is true for the key of a run.
-	isJob    bool
-	isTry    bool
-	retries  bool
-	renews   bool
-	deadline time.Time
+	limit       uint16
+	needsLevel4 bool
+	// isJob is true for the key of a run, and isBlock also for that of WithLock.
+	isJob, isBlock bool
+	// isUnlimited is true if the caller has set no limit on the wait.
+	isUnlimited      bool
+	hasDefaultMargin bool
+	isTry            bool
+	retries          bool
+	renews           bool
+	deadline         time.Time
 }
 
 func (r request) grant(token uint64, since reading) grant {
 	return grant{
 		key: r.key, token: token, lease: r.lease, workBudget: longer(r.workBudget, r.margin), margin: r.margin, since: since,
-		limit: r.limit, renews: r.renews, isJob: r.isJob,
+		limit: r.limit, renews: r.renews, isJob: r.isJob, isBlock: r.isBlock, hasDefaultMargin: r.hasDefaultMargin,
 	}
 }
 
@@ -113,9 +120,10 @@ func (o Options) blockRequest(key string) (request, error) {
 		o.Lease, o.Renew = defaultLease, true
 	}
 	r := o.request(key)
+	r.isBlock = true
 	if isRenewalOptional && r.limit == 1 {
 		// A leader at level 1 then grants a plain lease.
-		r.level = 1
+		r.needsLevel4 = false
 	}
 	return r, o.check(key)
 }
@@ -123,8 +131,9 @@ func (o Options) blockRequest(key string) (request, error) {
 // request starts the wait.
 func (o Options) request(key string) request {
 	r := request{
-		key: key, label: o.Label, lease: wholeSeconds(o.Lease), limit: 1, level: 1, isTry: o.Wait == 0, retries: o.Retry,
+		key: key, label: o.Label, lease: wholeSeconds(o.Lease), limit: 1, isTry: o.Wait == 0, retries: o.Retry,
 		deadline: time.Now().Add(wholeSeconds(shorter(o.Wait, longestWait))), workBudget: o.WorkBudget, renews: o.Renew,
+		isUnlimited: o.Wait >= longestWait, hasDefaultMargin: o.WorkBudget == 0,
 	}
 	if o.Renew {
 		r.margin = shorter(orDefault(o.WorkBudget, r.lease/3), r.lease/2)
@@ -140,8 +149,6 @@ func (o Options) request(key string) request {
 	} else if o.Permits > 1 {
 		r.limit = uint16(o.Permits)
 	}
-	if o.Renew || r.limit > 1 {
-		r.level = 2
-	}
+	r.needsLevel4 = o.Renew || r.limit > 1
 	return r
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -18,6 +19,8 @@ type script struct {
 	t        *testing.T
 	address  string
 	requests chan received
+	// showsPings lets pings through to the test.
+	showsPings atomic.Bool
 }
 
 // A received is a request, and the connection on which it is answered.
@@ -36,20 +39,20 @@ func (s *script) take(conn net.Conn, level byte) func(frame) {
 	return func(f frame) {
 		if f.key == helloKey {
 			_, _ = conn.Write([]byte{'H', level, '\n'})
-		} else {
+		} else if f.op != 'p' || s.showsPings.Load() {
 			s.requests <- received{f, conn}
 		}
 	}
 }
 
-// scripted returns a node at level 2, and its client.
+// scripted returns a node at level 4, and its client.
 func scripted(t *testing.T) (*script, *Client) {
 	t.Parallel()
-	s := newScript(t, 2, make(chan received, 20_000))
+	s := newScript(t, 4, make(chan received, 20_000))
 	return s, newClient(t, Config{Addresses: []string{s.address}})
 }
 
-// next returns the next request, which must have this op. It skips pings and the watches of tickets.
+// next returns the next request, which must have this op. It skips pings, attributes and the watches of tickets.
 func (s *script) next(op byte) received {
 	s.t.Helper()
 	for {
@@ -57,7 +60,7 @@ func (s *script) next(op byte) received {
 		if r.op == op {
 			return r
 		}
-		if r.op != 'o' && r.op != 'p' {
+		if r.op != 'o' && r.op != 'p' && r.op != '+' {
 			s.t.Fatalf("got %c %s, not %c", r.op, r.key, op)
 		}
 	}
@@ -153,6 +156,9 @@ func age(ticket *Ticket, duration time.Duration) {
 	defer ticket.mu.Unlock()
 	ticket.renewed.since, ticket.heldSince = ticket.renewed.since.add(-duration), ticket.heldSince.add(-duration)
 	ticket.workSince = ticket.workSince.add(-duration)
+	if ticket.triedAt != (reading{}) {
+		ticket.triedAt = ticket.triedAt.add(-duration)
+	}
 	// As in a sleep of the machine, its timer does not notice.
 	alarms.mu.Lock()
 	defer alarms.mu.Unlock()

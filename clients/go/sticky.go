@@ -106,8 +106,8 @@ func (c *Client) AcquireStickyPermit(ctx context.Context, key, holder string, op
 		return StickyPermit{}, err
 	}
 	r := options.request(key)
-	r.holder, r.level, byName.label = holder, 3, options.Label
-	byName.kind, byName.limit, byName.attributes = stepAcquire, r.limit, askForSlot(r.limit)
+	r.holder, r.needsLevel4, byName.label = holder, true, options.Label
+	byName.kind, byName.limit = stepAcquire, r.limit
 	if err := c.awaitReleases(ctx, r.deadline, stickyName{key, holder}); err != nil {
 		return StickyPermit{}, err
 	}
@@ -184,7 +184,8 @@ func stickStep(key, holder string, lease time.Duration) (step, error) {
 	default:
 		lease = wholeSeconds(lease)
 	}
-	return step{grant: grant{key: key}, name: holder, lasts: lease, attributes: askForSlot(0)}, checkKey(key)
+	// The details are the slot, or the server's reason for a refusal.
+	return step{grant: grant{key: key}, name: holder, lasts: lease, attributes: details}, checkKey(key)
 }
 
 func (c *Client) step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error) {

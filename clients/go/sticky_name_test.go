@@ -7,7 +7,10 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"io"
+	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -81,7 +84,7 @@ func aQueuedStricterAcquireIsRefused(t *testing.T, client *Client) {
 // The name gets the key between the short grant of a stricter acquire and its conversion.
 func aStricterConversionIsRefused(t *testing.T, client *Client) {
 	r := Options{Wait: patience, Lease: longLease, Permits: 2}.request("k")
-	r.holder, r.level = "h", 3
+	r.holder, r.needsLevel4 = "h", true
 	short, err := client.acquireGrant(background, r)
 	expectError(t, err, nil)
 	reader := await(t, startSticky(background, client, sharedHour))
@@ -92,7 +95,7 @@ func aStricterConversionIsRefused(t *testing.T, client *Client) {
 }
 
 func TestAnAcquireByNameCarriesItsLimitAndFailsAtOnceIfItIsRefused(t *testing.T) {
-	node, client := atLevel3(t)
+	node, client := scripted(t)
 	options := Options{Wait: patience, Lease: 2 * time.Hour, Permits: 2}
 	call := startSticky(background, client, options)
 	// A lost first try does not make the refusal indeterminate.
@@ -111,7 +114,7 @@ func TestAnAcquireByNameCarriesItsLimitAndFailsAtOnceIfItIsRefused(t *testing.T)
 }
 
 func TestAForbiddenLookUpFailsTheRelease(t *testing.T) {
-	node, client := atLevel3(t)
+	node, client := scripted(t)
 	call := startStickyRelease(background, client, 0)
 	node.next('s').refuse(causeForbidden)
 	expectError(t, await(t, call).err, ErrForbidden)
@@ -119,7 +122,7 @@ func TestAForbiddenLookUpFailsTheRelease(t *testing.T) {
 }
 
 func TestAReleaseByNameLooksItsTokenUp(t *testing.T) {
-	node, client, log := logged(t, 3)
+	node, client, log := logged(t)
 	for _, c := range []struct {
 		given uint64
 		// refusal is 0 if the look-up finds token 7.
@@ -152,7 +155,7 @@ func TestAReleaseByNameLooksItsTokenUp(t *testing.T) {
 }
 
 func TestALookUpThatArrivesLateHasReleasedNothing(t *testing.T) {
-	node, client := atLevel3(t)
+	node, client := scripted(t)
 	call := startStickyRelease(background, client, 0)
 	abandoned := node.next('s')
 	err := await(t, call).err
@@ -161,12 +164,12 @@ func TestALookUpThatArrivesLateHasReleasedNothing(t *testing.T) {
 	abandoned.holds(8)
 	client.Close()
 	for len(node.requests) > 0 {
-		expect(t, (<-node.requests).op, 's')
+		expect(t, (<-node.requests).op != 'x', true)
 	}
 }
 
 func TestAReleaseThatArrivesLateNamesTheOldGrant(t *testing.T) {
-	node, client := atLevel3(t)
+	node, client := scripted(t)
 	call := startStickyRelease(background, client, 0)
 	node.next('s').holds(7)
 	lost := node.next('x')
@@ -178,8 +181,47 @@ func TestAReleaseThatArrivesLateNamesTheOldGrant(t *testing.T) {
 	expect(t, await(t, call).value, Over)
 }
 
+// The peer of a connection that was reset gets an error where it would otherwise read the end of its input.
+func TestOnlyAFailedReleaseByNameResetsItsConnection(t *testing.T) {
+	t.Parallel()
+	for _, isByName := range []bool{true, false} {
+		node, ends := &script{t: t, requests: make(chan received, 100)}, make(chan error, 100)
+		address := listen(t, func(conn net.Conn) { readRequests(endReporter{conn, ends}, node.take(conn, 4)) })
+		client := newClient(t, Config{Addresses: []string{address}})
+		if !isByName {
+			expectError(t, errorOf(client.Release(background, "k", 7)), ErrIndeterminate)
+			client.Close()
+			expectError(t, await(t, ends), io.EOF)
+			continue
+		}
+		call := startStickyRelease(background, client, 0)
+		node.next('s').holds(7)
+		c := client.backend.(*connections)
+		c.mu.Lock()
+		session := c.routes.nodes[0].session
+		c.mu.Unlock()
+		expectError(t, await(t, call).err, ErrIndeterminate)
+		expect(t, isClosed(session.ended), true)
+		expectError(t, await(t, ends), syscall.ECONNRESET)
+	}
+}
+
+// An endReporter sends the error that ends its input.
+type endReporter struct {
+	net.Conn
+	ends chan<- error
+}
+
+func (c endReporter) Read(buffer []byte) (int, error) {
+	count, err := c.Conn.Read(buffer)
+	if err != nil {
+		c.ends <- err
+	}
+	return count, err
+}
+
 func TestAnAcquireWaitsForAReleaseThatContinuesInTheBackground(t *testing.T) {
-	node, client := atLevel3(t)
+	node, client := scripted(t)
 	ctx, cancel := context.WithCancel(background)
 	release := startStickyRelease(ctx, client, 7)
 	lookUp := node.next('s')
@@ -195,7 +237,7 @@ func TestAnAcquireWaitsForAReleaseThatContinuesInTheBackground(t *testing.T) {
 }
 
 func TestAReleaseWithoutATokenEndsWithItsCallerWhileItLooksUp(t *testing.T) {
-	node, client := atLevel3(t)
+	node, client := scripted(t)
 	ctx, cancel := context.WithCancel(background)
 	release := startStickyRelease(ctx, client, 0)
 	lookUp := node.next('s')
@@ -209,7 +251,7 @@ func TestAReleaseWithoutATokenEndsWithItsCallerWhileItLooksUp(t *testing.T) {
 }
 
 func TestCloseFinishesBothStepsOfAReleaseByName(t *testing.T) {
-	node, client := atLevel3(t)
+	node, client := scripted(t)
 	call := startStickyRelease(background, client, 0)
 	lost := node.next('s')
 	go client.Close()

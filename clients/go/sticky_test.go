@@ -20,7 +20,7 @@ func TestStickyLocksAndRunsInMemoryBehaveLikeAServer(t *testing.T) {
 	onBoth(t, map[string]func(*testing.T, *Client){
 		"repeat": aNameKeepsItsToken, "race": oneNameGetsOnePermit, "cancel": aCancelledWaitLeavesNothingHeld,
 		"record": aRunIsRecordedWhateverItsOutcome, "takeover": aWaiterTakesOverFromALostRunner,
-		"unrecorded": someRunsAreLeftToTheNextCaller, "period": aPeriodNamesItsRun, "input": badInputRunsNothing,
+		"retry": aFailedRunCanBeLeftToTheNextCaller, "period": aPeriodNamesItsRun, "input": badInputRunsNothing,
 	})
 }
 
@@ -146,17 +146,18 @@ func aRunIsRecordedWhateverItsOutcome(t *testing.T, client *Client) {
 		options := OnceOptions{ID: fmt.Sprint(outcome == nil), Remember: time.Hour, Label: who}
 		ran := await(t, startOnce(client, options, outcome))
 		expectError(t, ran.err, outcome)
-		expect(t, ran.value, OnceResult{true, label})
+		recorded := RunOutcome(strings.Fields(label)[1])
+		expect(t, ran.value, OnceResult{true, label, recorded})
 		expect(t, holdersOf(client, "k"), "[] <nil>")
 		skipped := await(t, startOnce(client, options, errWork))
 		expectError(t, skipped.err, nil)
-		expect(t, skipped.value, OnceResult{false, label})
+		expect(t, skipped.value, OnceResult{false, label, recorded})
 		expect(t, holdersOf(client, "k"), "[] <nil>")
 	}
 }
 
 func aWaiterTakesOverFromALostRunner(t *testing.T, client *Client) {
-	for isAtMostOnce, expected := range map[bool]OnceResult{false: {true, "second ok"}, true: {false, "first started"}} {
+	for isAtMostOnce, expected := range map[bool]OnceResult{false: {true, "second ok", RunOK}, true: {false, "first started", RunStarted}} {
 		options := OnceOptions{ID: fmt.Sprint(isAtMostOnce), Remember: time.Hour, AtMostOnce: isAtMostOnce, Label: "first"}
 		var second <-chan result[OnceResult]
 		_, err := client.Once(background, "k", options, func(ctx context.Context, ticket *Ticket) error {
@@ -172,27 +173,14 @@ func aWaiterTakesOverFromALostRunner(t *testing.T, client *Client) {
 	}
 }
 
-func someRunsAreLeftToTheNextCaller(t *testing.T, client *Client) {
+func aFailedRunCanBeLeftToTheNextCaller(t *testing.T, client *Client) {
 	options := OnceOptions{ID: "v1", Remember: time.Hour, Label: "me", RetryFailed: true}
 	expectError(t, await(t, startOnce(client, options, errWork)).err, errWork)
-	options.RetryFailed = false
-	ctx, cancel := context.WithCancel(background)
-	_, err := client.Once(ctx, "k", options, func(ctx context.Context, _ *Ticket) error {
-		cancel()
-		return ctx.Err()
-	})
-	expectError(t, err, context.Canceled)
-	_, err = client.Once(background, "k", options, func(ctx context.Context, ticket *Ticket) error {
-		_, err := ticket.Release(ctx)
-		return err
-	})
-	expectError(t, err, ErrNotRecorded)
-	expect(t, await(t, startOnce(client, options, nil)).value, OnceResult{true, "me ok"})
+	expect(t, await(t, startOnce(client, options, nil)).value, OnceResult{true, "me ok", RunOK})
 }
 
 func aPeriodNamesItsRun(t *testing.T, client *Client) {
-	// Period 1 lasts from 2019 to 2069.
-	options := OnceOptions{Per: 50 * 365 * 24 * time.Hour, Label: "me"}
+	options := OnceOptions{Per: stickyLeaseMax, At: time.Unix(0, 0).Add(stickyLeaseMax), Label: "me"}
 	expect(t, await(t, startOnce(client, options, nil)).value.Ran, true)
 	expect(t, holdersOf(client, "k@1"), "[{2 me ok}] <nil>")
 	for per, remember := range map[time.Duration]time.Duration{time.Second: 5 * time.Minute, time.Hour: 2 * time.Hour} {
@@ -204,6 +192,7 @@ func badInputRunsNothing(t *testing.T, client *Client) {
 	longest := strings.Repeat("x", 126)
 	for _, options := range []OnceOptions{
 		{}, {ID: longest + "x"}, {ID: "a@b"}, {ID: "a b"}, {ID: "a", Per: time.Hour}, {Per: time.Millisecond},
+		{Per: stickyLeaseMax + time.Second},
 		{ID: "a", AtMostOnce: true, RetryFailed: true}, {ID: "a", Remember: Forever}, {ID: "a", Label: "\n"},
 		{Per: time.Hour, At: time.Unix(-1, 0)}, {ID: "a", MaxHold: -1}, {ID: "a", WorkBudget: time.Minute},
 		{ID: "a", WorkBudget: 2 * time.Second, MaxHold: time.Second}, {ID: "a", Grace: time.Minute}, {Per: time.Hour, Grace: Forever},
@@ -221,26 +210,8 @@ func badInputRunsNothing(t *testing.T, client *Client) {
 	expectError(t, await(t, startOnce(client, OnceOptions{ID: longest, Remember: time.Hour}, nil)).err, nil)
 }
 
-func TestAnOldServerGetsNoStickyCall(t *testing.T) {
-	node, client := scripted(t)
-	expectError(t, await(t, startSticky(background, client, forHours)).err, ErrUnsupported)
-	expectError(t, await(t, startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour}, nil)).err, ErrUnsupported)
-	_, err := client.RenewSticky(background, "k", "h", 0)
-	expectError(t, err, ErrUnsupported)
-	_, err = client.ReleaseSticky(background, "k", "h", 0)
-	expectError(t, err, ErrUnsupported)
-	client.Close()
-	expect(t, len(node.requests), 0)
-}
-
-func atLevel3(t *testing.T) (*script, *Client) {
-	t.Parallel()
-	node := newScript(t, 3, make(chan received, 1000))
-	return node, newClient(t, Config{Addresses: []string{node.address}})
-}
-
 func TestAConversionIsRepeatedAndWithdrawnIfItFails(t *testing.T) {
-	node, client := atLevel3(t)
+	node, client := scripted(t)
 	convert := func() received {
 		node.next('s').refuse(causeEnded)
 		node.next('n').grant(7)
@@ -271,7 +242,7 @@ func TestAConversionIsRepeatedAndWithdrawnIfItFails(t *testing.T) {
 }
 
 func TestAFinishIsRepeatedAndReleasesTheLock(t *testing.T) {
-	node, client := atLevel3(t)
+	node, client := scripted(t)
 	call := startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour, Label: "me"}, nil)
 	node.next('a').grant(7)
 	begin := node.next('u')
@@ -280,7 +251,7 @@ func TestAFinishIsRepeatedAndReleasesTheLock(t *testing.T) {
 	finish := node.next('u')
 	expect(t, finish.key, "k v1 me ok")
 	finish.say('U', "k me ok", finish.owner(), true, true)
-	expect(t, await(t, call).value, OnceResult{true, "me ok"})
+	expect(t, await(t, call).value, OnceResult{true, "me ok", RunOK})
 	client.Close()
 	for len(node.requests) > 0 {
 		expect(t, (<-node.requests).op != 'w', true)

@@ -65,7 +65,7 @@ func (t *holding) Remaining() time.Duration {
 
 // Done returns a channel that is closed when the lock is lost: when the lease expires, on a clock that continues while
 // the machine sleeps, when a renewal is refused, or at the maximum hold. With Renew, it is closed one WorkBudget before
-// the lease expires; see Options.MaxHold for the exception. A release leaves it open, unless that is a Resign, or comes
+// the lease expires; Options has the exceptions. A release leaves it open, unless that is a Resign, or comes
 // from outside the work of WithLock.
 func (t *holding) Done() <-chan struct{} { return t.lost }
 

@@ -34,7 +34,7 @@ type holdings struct {
 
 // LockAll acquires all keys, or none. It takes them in order of their bytes under one deadline, so callers that name
 // them in different orders cannot deadlock. It renews the earlier ones while it waits, so more than one key needs
-// protocol level 2. If one of those is lost meanwhile, it fails with the reason of the loss. MaxHold counts from
+// protocol level 4. If one of those is lost meanwhile, it fails with the reason of the loss. MaxHold counts from
 // each key's own grant, and WorkBudget from the last one.
 func (c *Client) LockAll(ctx context.Context, keys []string, options Options) (*TicketSet, error) {
 	keys, err := sortedKeys(keys, options)
@@ -74,7 +74,7 @@ func sortedKeys(keys []string, options Options) ([]string, error) {
 func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, options Options) error {
 	r := options.request("")
 	if len(keys) > 1 {
-		r.level = 2
+		r.needsLevel4 = true
 	}
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
