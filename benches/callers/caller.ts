@@ -18,7 +18,7 @@ async function work(client: Client, key: string): Promise<number[]> {
       await client.withLock(key, { waitMs: WAIT_MS }, note);
       continue;
     }
-    const ticket = await client.acquire(key, { waitMs: WAIT_MS });
+    const ticket = await client.acquire(key, { waitMs: WAIT_MS, leaseMs: WAIT_MS });
     note();
     await ticket.release();
   }

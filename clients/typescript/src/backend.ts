@@ -37,7 +37,7 @@ export interface StickyGrant {
   readonly slot?: number | undefined;
 }
 
-/** The names and values that accompany a frame from level 4 on. A flag has the empty value. */
+/** The names and values that accompany a frame. A flag has the empty value. */
 export type Attributes = Readonly<Record<string, string>>;
 
 /** Asks for the attributes of the reply. */
@@ -58,6 +58,8 @@ export interface AcquireRequest {
   readonly isImmediate: boolean;
   /** The end of the call in ms, by the clock that ends calls. It may be infinite. */
   readonly deadline: number;
+  /** True if the caller has set no limit on the wait. */
+  readonly isUnlimited: boolean;
   /** True if another attempt follows an unknown outcome or a busy server. */
   readonly retries: boolean;
   readonly label: string;
@@ -69,8 +71,8 @@ export interface AcquireRequest {
   readonly plainBudgetMs?: number | undefined;
   /** The name for which a sticky grant is to follow. */
   readonly holder?: string;
-  /** The protocol level that the rest of the call needs. */
-  readonly level?: 3;
+  /** True if a run is to follow. */
+  readonly isJob?: boolean;
 }
 
 /** The step in a `u`. */
@@ -94,9 +96,7 @@ export interface Command {
   readonly step?: Step;
   /** Makes an `s` an acquire with this limit, which the name's grant must satisfy. It replaces token and claim. */
   readonly limit?: number;
-  /** At level 3 the command is sent without them, unless it needs `level`. */
-  readonly attributes?: Attributes | undefined;
-  readonly level?: 4;
+  readonly attributes?: Attributes;
 }
 
 /** Takes the result of a call. */
@@ -110,6 +110,9 @@ export const WATCH_WAIT_SECONDS = 30;
 
 /** The key in a release of token 0, which changes nothing and which only a leader answers. Any key would do. */
 export const LEADER_CHECK_KEY = "leader";
+
+/** The time for which a finish is sent, unless the call's wait is longer and the client stays open. */
+export const FINISH_TIMEOUT_MS = 600_000;
 
 /** The limits of a poll. */
 export interface PollLimits {
@@ -128,6 +131,8 @@ export interface Backend {
   readonly logger?: Logger | undefined;
   /** The grants of the tickets that are neither released nor collected. */
   readonly held: Set<Grant>;
+  /** True once {@link close} has been called. */
+  readonly isClosing: boolean;
   /** A grant that arrives after the call was cancelled is released. */
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel;
   /** Extends or ends the grant, according to the server's answer. Without one `answer` gets an error. */

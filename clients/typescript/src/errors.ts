@@ -35,7 +35,7 @@ const MEANINGS = {
   /** The leader is too old for this call, or refused it for a cause that the message names, such as a slow clock. */
   unsupported: {
     definitive: true,
-    message: "the leader does not offer protocol level 2: finish upgrading the servers",
+    message: "the leader does not offer protocol level 4: finish upgrading the servers",
   },
   /** This client has too many calls under way. Nothing was sent. */
   too_many_calls: { definitive: true, message: "too many calls at once" },

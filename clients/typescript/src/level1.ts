@@ -1,5 +1,5 @@
 /**
- * The adapter for servers that offer only protocol level 1. The rest of the client is written for claims.
+ * The adapter for servers below protocol level 4, to which the client speaks level 1. The rest is written for claims.
  *
  * It sends an acquire as `A`, and translates the replies `A` and `B` to `g` and `b`. Such a server stores no
  * claim, so a grant is given back and released by its token alone, and nothing can be renewed, shared or
@@ -72,8 +72,8 @@ export class Adapter {
   refuses(call: Call): boolean {
     if (call instanceof ReleaseCall) return mustNotRelease(call.grant, this.isNeeded);
     if (!this.isNeeded || call instanceof QueryCall) return this.isNeeded;
-    const { renews, plainBudgetMs, limit } = call.request;
-    return (renews && plainBudgetMs === undefined) || limit > 1;
+    const { renews, plainBudgetMs, limit, holder } = call.request;
+    return (renews && plainBudgetMs === undefined) || limit > 1 || holder !== undefined;
   }
 
   /** Returns the frame for an attempt. Its label is dropped. */
@@ -84,7 +84,7 @@ export class Adapter {
     return acquireFrame(wait, call.request.leaseSeconds, call.owner, call.request.key);
   }
 
-  /** Returns the reply in its form of level 2. */
+  /** Returns the reply in its form with claims. */
   translate(reply: WireReply): Reply {
     if (reply.op !== "A" && reply.op !== "B" && reply.op !== "T") return reply;
     const [at, { answered }] = [this.sentAt.get(reply.owner), this.connection];

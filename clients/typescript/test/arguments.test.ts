@@ -8,6 +8,7 @@ import { Service } from "./loopback.js";
 
 const NUMBER = 120_000 as never;
 const FALSE = "false" as never;
+const NEEDS_DURATION = /`workBudgetMs`.*`leaseMs`.*`renew: true`/;
 
 function work(): void {}
 
@@ -44,6 +45,12 @@ const REFUSED: Record<string, [(client: MemoryClient) => unknown, RegExp]> = {
   autoRenew: [(client) => client.acquire("k", { autoRenew: true } as never), /"autoRenew".* renew,/],
   askAgain: [(client) => client.acquire("k", { askAgain: true } as never), /"askAgain".* retry,/],
   "shared for elect": [(client) => client.elect("k", "me", { shared: true } as never), /"shared"/],
+  "no options for acquire": [(client) => client.acquire("k", undefined as never), NEEDS_DURATION],
+  "no options for tryAcquire": [(client) => client.tryAcquire("k", undefined as never), NEEDS_DURATION],
+  "no options for lockAll": [(client) => client.lockAll(["k"], undefined as never), NEEDS_DURATION],
+  "only a wait": [(client) => client.acquire("k", { waitMs: 1000, retry: true }), NEEDS_DURATION],
+  "only renew: false": [(client) => client.tryAcquire("k", { renew: false }), NEEDS_DURATION],
+  "only a budget of null": [(client) => client.lockAll(["k"], { workBudgetMs: null as never }), NEEDS_DURATION],
   cafile: [() => client({ cafile: "ca.pem" }), /"cafile".* caFile,/],
   "caFile inside tls": [() => client({ tls: { caFile: "ca.pem" } }), /"tls.caFile"/],
 };
@@ -62,6 +69,16 @@ test("an option may be undefined, and the options may be an instance of a class"
     readonly renew = undefined as never;
   }
   assert.equal(await new MemoryClient().withLock("k", new Options(), () => "done"), "done");
+});
+
+test("a budget, a lease or renewal is enough for a bare acquire, and a block needs none", async () => {
+  const client = new MemoryClient();
+  for (const options of [{ workBudgetMs: 5000 }, { leaseMs: 60_000 }, { renew: true }]) {
+    await (await client.acquire("k", options)).finish();
+    await (await client.tryAcquire("k", options))?.finish();
+    await (await client.lockAll(["k"], options)).finish();
+  }
+  for (const options of [{}, { renew: false }]) await client.withLocks(["k"], options, work);
 });
 
 test("a lease above 250 s suggests renew", async () => {

@@ -3,17 +3,17 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { Cluster, requestOf } from "./cluster.js";
+import { Cluster, LEASE, requestOf } from "./cluster.js";
 
 class Holder extends Cluster {
   peer = this.connect(0);
 
   constructor() {
-    super(1, 3);
+    super(1, 4);
   }
 
   hold(retry: boolean) {
-    const asked = this.client.acquire("k", { retry });
+    const asked = this.client.acquire("k", { ...LEASE, retry });
     this.peer.grant(7n, this.peer.next("a"));
     return asked;
   }
@@ -55,14 +55,15 @@ test("a release ends after five seconds without retry, and after ten minutes wit
 
 test("a withdrawal continues, unless it was refused or belongs to a run or a sticky lock", () => {
   const holder = new Holder();
-  const cancelled = (more: { level?: 3 }) => {
+  const cancelled = (more: { isJob?: true; holder?: string }) => {
     const cancel = holder.dispatcher.acquire({ ...requestOf("k", 60_000), retries: true, ...more }, () => {});
-    holder.peer.next("a");
+    holder.peer.next(more.holder ? "n" : "a");
     cancel();
     return holder.peer.next("w");
   };
   holder.peer.refuseFor(4, cancelled({}));
-  cancelled({ level: 3 });
+  cancelled({ isJob: true });
+  cancelled({ holder: "me" });
   const first = cancelled({});
   const repeat = holder.outage(10_000).next("w");
   assert.deepEqual([repeat.token, repeat.claim], [0n, first.claim]);

@@ -1,20 +1,20 @@
-/** What `withLock` and tickets do by default: renewal, the margin, releases from outside, and single servers. */
+/** What `withLock` and tickets do by default: renewal, the margin, and single servers. */
 
 import assert from "node:assert/strict";
 import test from "node:test";
 import { setTimeout } from "node:timers";
 
 import { needsCluster } from "../src/api/settings.js";
-import { type AcquireOptions, Client, MemoryClient, type Ticket, type TicketSet } from "../src/index.js";
-import { Cluster, type Peer, frame } from "./cluster.js";
-import { LONG, Service, until } from "./loopback.js";
+import { type AcquireOptions, Client, type Ticket, type TicketSet } from "../src/index.js";
+import { Cluster, LEASE, type Peer, frame } from "./cluster.js";
+import { LONG, Service } from "./loopback.js";
 
 function turn(): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, 0));
 }
 
 /** Enters a block at a scripted server, and notes when the lost signal comes. The work never ends. */
-async function enter(options: AcquireOptions, level = 2, keys = ["k"]) {
+async function enter(options: AcquireOptions, level = 4, keys = ["k"]) {
   const cluster = new Cluster(1, level);
   const peer = cluster.connect(0);
   const seen: { lostAt?: number } = {};
@@ -43,7 +43,7 @@ function renewForAMinute({ time }: Cluster, peer: Peer): Set<string> {
 
 test("a block renews its locks", async () => {
   for (const keys of [["k"], ["j", "k"]]) {
-    const { cluster, peer, seen } = await enter({}, 2, keys);
+    const { cluster, peer, seen } = await enter({}, 4, keys);
     assert.deepEqual([[...renewForAMinute(cluster, peer)].sort(), seen], [keys, {}]);
   }
 });
@@ -56,18 +56,21 @@ test("a block with a lease, or without renewal, has a plain lease", async () => 
 });
 
 test("a bare acquire has a plain lease", async () => {
-  const cluster = new Cluster(1, 2);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
-  const asked = cluster.client.acquire("k");
+  const asked = cluster.client.acquire("k", LEASE);
   peer.grant(1n, peer.next("a"));
   assert.deepEqual([renewForAMinute(cluster, peer).size, (await asked).loss], [0, "expired"]);
 });
 
 for (const [options, level, lostAt] of [
-  [{}, 2, 20_000],
-  [{ leaseMs: 60_000, renew: true }, 2, 40_000],
-  [{ maxHoldMs: 8000 }, 2, 4000],
-  [{ renew: true, workBudgetMs: 0 }, 2, 30_000],
+  [{}, 4, 20_000],
+  [{ leaseMs: 60_000, renew: true }, 4, 40_000],
+  [{ maxHoldMs: 8000 }, 4, 4000],
+  [{ renew: true, workBudgetMs: 0 }, 4, 30_000],
+  [{ workBudgetMs: 12_000 }, 4, 18_000],
+  [{ workBudgetMs: 25_000 }, 4, 25_000],
+  [{ leaseMs: 3000, renew: true }, 4, 2000],
   [{}, 0, 30_000],
   [{ workBudgetMs: 5000 }, 0, 30_000],
 ] as const) {
@@ -88,7 +91,7 @@ test("at level 1, renewal that was asked for is an error", async () => {
 
 test("work that blocks the event loop has the whole lease", async () => {
   for (const [ms, expected] of [[29_000, "done"], [30_000, "lock_lost"]] as const) {
-    const cluster = new Cluster(1, 2);
+    const cluster = new Cluster(1, 4);
     const peer = cluster.connect(0);
     const call = cluster.client.withLock("k", {}, () => cluster.time.freeze(ms)).then(() => "done", ({ code }) => code);
     peer.grant(1n, peer.next("a"));
@@ -98,8 +101,57 @@ test("work that blocks the event loop has the whole lease", async () => {
   }
 });
 
+/** Lets the process stand still from `fromMs` until `untilMs`, and answers nothing meanwhile. */
+async function stalled(options: AcquireOptions, fromMs: number, untilMs: number) {
+  const entered = await enter(options);
+  entered.cluster.time.pass(fromMs);
+  entered.cluster.time.freeze(untilMs - fromMs);
+  return entered;
+}
+
+for (const [title, fromMs, untilMs] of [
+  ["past the margin", 0, 22_000],
+  ["until just before the margin", 0, 19_950],
+  ["with a renewal in flight", 6700, 28_000],
+] as const) {
+  test(`a block that has stalled ${title} continues if it can renew`, async () => {
+    const { cluster, peer, seen } = await stalled({}, fromMs, untilMs);
+    cluster.time.pass(300);
+    // The overdue answer has cost the connection.
+    renewForAMinute(cluster, peer.isClosed ? cluster.connect(0) : peer);
+    assert.deepEqual(seen, {});
+  });
+}
+
+for (const [options, untilMs, lostAt] of [
+  [{}, 22_000, 24_000],
+  [{}, 29_000, 30_000],
+  [{}, 31_000, 31_000],
+  [{ workBudgetMs: 10_000 }, 22_000, 22_000],
+  [{ workBudgetMs: 25_000 }, 26_000, 26_000],
+] as const) {
+  test(`without answers, ${JSON.stringify(options)} is lost at ${lostAt} after a stall of ${untilMs} ms`, async () => {
+    const { cluster, seen } = await stalled(options, 0, untilMs);
+    cluster.time.pass(60_000);
+    assert.deepEqual(seen, { lostAt });
+  });
+}
+
+test("a block keeps its margin after the close, and after a renewal that was answered late", async () => {
+  const closed = await enter({});
+  await closed.cluster.client.close();
+  closed.cluster.time.pass(60_000);
+  const { cluster, peer, seen } = await enter({ shared: true });
+  cluster.time.pass(7000);
+  const request = peer.next("r");
+  cluster.time.pass(3000);
+  peer.renew(request);
+  cluster.time.pass(60_000);
+  assert.deepEqual([closed.seen.lostAt, Math.round(seen.lostAt ?? 0)], [20_000, 26_667]);
+});
+
 test("resigning aborts the signal while the lock is still held, and is not logged", async () => {
-  const cluster = new Cluster(1, 2);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   const elected = cluster.client.elect("k", "me");
   peer.grant(1n, peer.next("a"));
@@ -109,36 +161,6 @@ test("resigning aborts the signal while the lock is still held, and is not logge
   const resigned = leadership.resign();
   peer.withdraw(peer.next("w"), true);
   assert.deepEqual([sentBefore, await resigned, leadership.loss, cluster.warnings], [[0], "released", "released", []]);
-});
-
-test("a release from outside stops the work, and is no error however that ends", async () => {
-  const ends: [(signal: AbortSignal) => unknown, unknown][] = [
-    [() => "stopped", "stopped"],
-    [(signal) => signal.throwIfAborted(), undefined],
-    [() => Promise.reject(new DOMException("aborted", "AbortError")), undefined],
-  ];
-  for (const [end, expected] of ends) {
-    const client = new MemoryClient();
-    const tickets: Ticket[] = [];
-    const call = client.withLock("k", {}, async (ticket) => {
-      tickets.push(ticket);
-      await new Promise((resolve) => ticket.signal.addEventListener("abort", resolve));
-      return end(ticket.signal);
-    });
-    await until(() => tickets.length > 0);
-    assert.deepEqual([await tickets[0]?.release(), tickets[0]?.signal.aborted], ["released", true]);
-    assert.equal(await call, expected);
-  }
-});
-
-test("the work's own release, and that of a bare ticket, abort nothing", async () => {
-  const client = new MemoryClient();
-  const release = async (ticket: Ticket) => {
-    await turn();
-    return [await ticket.release(), ticket.signal.aborted, ticket.loss];
-  };
-  assert.deepEqual(await client.withLock("k", {}, release), ["released", false, undefined]);
-  assert.deepEqual(await release(await client.acquire("k")), ["released", false, undefined]);
 });
 
 /** Runs `work` with a client of two services. They announce the first as the leader if they are a cluster. */
@@ -165,7 +187,7 @@ test("a single server in a list is refused, and gets its grant back", () =>
     await assert.rejects(client.acquire("k", { ...LONG, retry: true }), refusal);
     await Promise.all(services.map((service) => service.allReleased()));
     for (const { held } of services) held.set("taken", 7n);
-    await assert.rejects(client.tryAcquire("taken"), refusal);
+    await assert.rejects(client.tryAcquire("taken", LEASE), refusal);
   }));
 
 test("a leader in a list, one address and the default list are not refused", async () => {

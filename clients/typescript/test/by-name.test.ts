@@ -10,7 +10,7 @@ const [QUARANTINE, FORBIDDEN, ENDED, HELD_BY_NAME] = [2, 4, 7, 9];
 const ALL_ONES = 2n ** 64n - 1n;
 
 function start(): [Cluster, Peer] {
-  const cluster = new Cluster(1, 3);
+  const cluster = new Cluster(1, 4);
   return [cluster, cluster.connect(0)];
 }
 
@@ -127,10 +127,46 @@ test("closing the client finishes both steps of a release", async () => {
   assert(peer.isClosed);
 });
 
+test("a release that has failed resets the connections that have it, and nothing else does", async () => {
+  const ends: [string, boolean, (cluster: Cluster, peer: Peer) => void][] = [
+    ["its time", false, ({ time }) => time.pass(5000)],
+    ["the close", false, ({ client, time }) => [client.close(), time.pass(5000)]],
+    ["a lost connection", true, ({ time }, peer) => [peer.lose(), time.pass(5000)]],
+    ["a new leader", true, ({ time }, peer) => [peer.say("L", [], "b:1"), time.pass(5000)]],
+  ];
+  for (const [name, movesOn, end] of ends) {
+    const cluster = new Cluster(3, 4);
+    const peers = [cluster.connect(0), cluster.connect(1), cluster.connect(2)] as const;
+    peers[0].say("L", [], "a:1");
+    const call = cluster.client.releaseSticky("k", "me");
+    found(peers[0], peers[0].next("s"), 7n);
+    peers[0].next("x");
+    end(cluster, peers[0]);
+    await assert.rejects(call, { code: "indeterminate" });
+    assert.deepEqual(peers.map(({ wasReset }) => wasReset), [true, movesOn, false], name);
+  }
+  const [cluster, peer] = start();
+  const calls = [cluster.client.releaseSticky("k", "me"), cluster.client.release("j", 7n), cluster.client.close()];
+  cluster.time.pass(5000);
+  await Promise.allSettled(calls);
+  assert.deepEqual([peer.take().length, peer.isClosed, peer.wasReset], [2, true, false]);
+});
+
+test("an exclusive acquire asks for the server's message, and shows it", async () => {
+  const [{ client }, peer] = start();
+  const call = client.acquireSticky("k", "me", 60_000);
+  const [attribute, request] = peer.takeFrames();
+  assert.equal(attribute?.key, "details");
+  peer.say("+cause volatile\n+message use a cluster\nb", [request?.owner ?? "", "04"], "k");
+  await assert.rejects(call, { message: /use a cluster/ });
+});
+
 test("no frame of an abandoned release ends the name's next grant", async () => {
   // The network holds back everything after this number of requests.
   for (const delivered of [0, 1]) {
-    const [{ client, time }, peer] = start();
+    const [cluster, first] = start();
+    const { client, time } = cluster;
+    let peer = first;
     let held: bigint | undefined = 7n;
     const serve = (request: Request): void => {
       if (request.op === "x") {
@@ -158,9 +194,12 @@ test("no frame of an abandoned release ends the name's next grant", async () => 
     const late = peer.take();
     time.pass(5000);
     await assert.rejects(abandoned, TicketingError);
+    if (peer.isClosed) peer = cluster.connect(0);
     assert.equal(await served(client.releaseSticky("k", "me")), "released");
     assert.equal((await served(client.acquireSticky("k", "me", 60_000))).token, 8n);
+    const next = peer;
+    peer = first;
     late.forEach(serve);
-    assert.deepEqual([late.length, peer.take(), held], [1, [], 8n]);
+    assert.deepEqual([late.length, next.take(), held], [1, [], 8n]);
   }
 });

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import test from "node:test";
 
 import { Client, type ClientOptions, TicketingError } from "../src/index.js";
-import { frame } from "./cluster.js";
+import { LEASE, frame } from "./cluster.js";
 import { CERT, LONG, Service } from "./loopback.js";
 
 /** Runs `body` with a service and a client of it. */
@@ -66,7 +66,7 @@ test("an aborted acquire ends with the reason, and its grant is given back", asy
     const asked = client.acquire("k", { ...LONG, signal: aborting.signal });
     await assert.rejects(asked, /changed my mind/);
     await service.allReleased();
-    await assert.rejects(client.acquire("k", { signal: aborting.signal }), /changed my mind/);
+    await assert.rejects(client.acquire("k", { ...LEASE, signal: aborting.signal }), /changed my mind/);
   });
 });
 
@@ -140,6 +140,6 @@ test("arguments are checked before anything is sent", async () => {
     ]) {
       await assert.rejects(client.acquire("k", options), RangeError);
     }
-    await assert.rejects(client.acquire("a b"), RangeError);
+    await assert.rejects(client.acquire("a b", LEASE), RangeError);
   });
 });

@@ -16,6 +16,9 @@ import { Remote } from "../src/call/remote.js";
 import type { Link, Session } from "../src/connection/session.js";
 import type { Time, Timer } from "../src/lease/time.js";
 
+/** The default lease, for a bare acquire. */
+export const LEASE = { leaseMs: 30_000 } as const;
+
 class ManualTime implements Time {
   private ms = 0;
   private timers: { readonly at: number; readonly callback: () => void }[] = [];
@@ -141,6 +144,7 @@ export function fourBytes(number: number): string {
 /** The server's end of a connection. It answers a hello by itself. */
 export class Peer implements Link {
   isClosed = false;
+  wasReset = false;
   /** True if nothing that the client sends arrives. */
   isDead = false;
   hellos = 0;
@@ -161,19 +165,23 @@ export class Peer implements Link {
     this.time.after(0, () => this.session.written());
   }
 
-  close(): void {
-    this.isClosed = true;
+  close(how: "orderly" | "reset"): void {
+    [this.isClosed, this.wasReset] = [true, how === "reset"];
   }
 
-  /** Returns the requests that came and were not returned before. */
+  /** Returns the requests that came and were not returned before, without pings and attributes. */
   take(): Request[] {
+    return this.takeFrames().filter(({ op }) => op !== "p" && op !== "+");
+  }
+
+  takeFrames(): Request[] {
     this.time.pass(0);
     return this.requests.splice(0);
   }
 
-  /** Returns the only request that came, apart from heartbeats. */
+  /** Returns the only request that came. */
   next(op: Request["op"]): Request {
-    const [request, ...others] = this.take().filter((each) => each.op !== "p" || op === "p");
+    const [request, ...others] = this.take();
     assert(request?.op === op, `${op} was expected, not ${JSON.stringify(request?.key)}`);
     assert.equal(others.length, 0);
     return request;
@@ -188,7 +196,7 @@ export class Peer implements Link {
     else this.say("g", [token, owner, fourBytes(waitedMs)], key);
   }
 
-  /** Refuses a request of level 2. */
+  /** Refuses a request with a cause. */
   refuseFor(cause: number, { owner, key }: Request): void {
     this.say("b", [owner, `0${cause}`], key);
   }
@@ -226,7 +234,7 @@ export interface Asked<T> {
 /** Returns the request for an exclusive lock of 30 s. */
 export function requestOf(key: string, deadline: number): AcquireRequest {
   const fixed = { leaseSeconds: 30, isImmediate: false, retries: false, label: "", limit: 1, renews: false };
-  return { key, deadline, ...fixed };
+  return { key, deadline, isUnlimited: false, ...fixed };
 }
 
 class ScriptedClient extends BaseClient {
@@ -254,8 +262,8 @@ export class Cluster {
     this.client = new ScriptedClient(this.dispatcher, this.time, logger);
   }
 
-  connect(index: number): Peer {
-    const peer = new Peer(this.time, this.level);
+  connect(index: number, level = this.level): Peer {
+    const peer = new Peer(this.time, level);
     peer.session = this.dispatcher.connected(index, peer, 0);
     return peer;
   }

@@ -6,7 +6,7 @@ import test from "node:test";
 import { Cluster, tokenOf } from "./cluster.js";
 
 test("one probe serves all waiters, and a grant that comes at once causes none", () => {
-  const cluster = new Cluster(1, 3);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   cluster.ask("k", 60);
   peer.grant(7n, peer.next("a"));
@@ -19,7 +19,7 @@ test("one probe serves all waiters, and a grant that comes at once causes none",
 });
 
 test("a standby replaces its dead connections, and logs one line", () => {
-  const cluster = new Cluster(2, 3);
+  const cluster = new Cluster(2, 4);
   const [leader, follower] = [cluster.connect(0), cluster.connect(1)];
   leader.say("L", [], "a:1");
   const asked = cluster.ask("k", 60, true);
@@ -40,7 +40,7 @@ test("a standby replaces its dead connections, and logs one line", () => {
 });
 
 test("neither a blocked event loop nor a backlog of the server is a dead connection", () => {
-  const cluster = new Cluster(1, 3);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   const asked = cluster.ask("k", 200);
   const request = peer.next("a");
@@ -57,7 +57,7 @@ test("neither a blocked event loop nor a backlog of the server is a dead connect
 });
 
 test("answers to probes do not keep a connection whose other requests are stuck", () => {
-  const cluster = new Cluster(1, 3);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   cluster.ask("k", 200);
   peer.next("a");

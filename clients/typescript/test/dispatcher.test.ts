@@ -7,7 +7,7 @@ import type { TicketingError } from "../src/errors.js";
 import type { Grant } from "../src/lease/grant.js";
 import { Routes } from "../src/connection/routes.js";
 import { elapsed } from "../src/lease/time.js";
-import { type Asked, Cluster, requestOf, tokenOf } from "./cluster.js";
+import { LEASE, type Asked, Cluster, requestOf, tokenOf } from "./cluster.js";
 
 /** Returns the ms that are left of the lease of a call that must have its grant. */
 function remainingMs({ answer }: Asked<Grant>): number {
@@ -236,7 +236,7 @@ test("a lease goes on while the machine sleeps", () => {
 test("the signal of a ticket is aborted when the lease is over", async () => {
   const cluster = new Cluster(1);
   const peer = cluster.connect(0);
-  const asked = cluster.client.acquire("k");
+  const asked = cluster.client.acquire("k", LEASE);
   peer.grant(1n, peer.next("A"));
   const ticket = await asked;
   const { signal } = ticket;

@@ -16,8 +16,8 @@ export const CERT = readFileSync(new URL("../../test/cert.pem", import.meta.url)
 export const OTHER_CERT = tls.rootCertificates[0] ?? "";
 const KEY = readFileSync(new URL("../../test/key.pem", import.meta.url), "utf8");
 
-/** The time that a caller of these tests waits at the most. */
-export const LONG = { waitMs: 60_000 } as const;
+/** The time that a caller of these tests waits at the most, and the default lease. */
+export const LONG = { waitMs: 60_000, leaseMs: 30_000 } as const;
 
 export class Service {
   private readonly server: net.Server;

@@ -21,7 +21,7 @@ const STEP_MS = 100;
 
 /** Returns the time at which the ticket's signal is aborted, and the reason. */
 async function signalOf(call: Call, { holdMs = Infinity, lateMs = 0, ignoresRenewals }: Script): Promise<unknown[]> {
-  const cluster = new Cluster(1, 2);
+  const cluster = new Cluster(1, 4);
   const [peer, { time }] = [cluster.connect(0), cluster];
   const outcome: unknown[] = [];
   void call(cluster.client).then((ticket) => {

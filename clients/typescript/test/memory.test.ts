@@ -1,114 +1,33 @@
 /** The client in memory, and through it what all clients offer on top of acquire and release. */
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { hostname } from "node:os";
 import test from "node:test";
-import { setTimeout } from "node:timers";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
 import { Client, ForbiddenError, type Locker, LockLostError, MemoryClient } from "../src/index.js";
-import { HELLO_KEY } from "../src/connection/frames.js";
 import { elapsed, systemTime } from "../src/lease/time.js";
-import { frame } from "./cluster.js";
-import { Service, until } from "./loopback.js";
-
-/** A source of locks, and the ways to make it misbehave. */
-interface Subject {
-  readonly client: Locker;
-  readonly warnings: string[];
-  forceRelease(key: string): Promise<unknown>;
-  /** Makes the next two acquires of the key busy. Returns a function that ends this. */
-  makeBusy(key: string): Promise<() => Promise<unknown>>;
-  acquireWithoutAnswer(key: string): Promise<unknown>;
-}
+import { LEASE } from "./cluster.js";
+import { until } from "./loopback.js";
+import { atAServer, both } from "./subjects.js";
 
 const rememberMs = 3_600_000;
-
-const logging = (warnings: string[]) => ({ logger: { debug() {}, warn: (line: string) => warnings.push(line) } });
-
-/** Runs a case against the table in memory and against a real server, which must behave alike. */
-function both(name: string, run: (subject: Subject) => Promise<void>, settings: object = {}): void {
-  test(`in memory: ${name}`, async () => {
-    const warnings: string[] = [];
-    const client = new MemoryClient(logging(warnings));
-    // Like a connection, the timer keeps the process running.
-    const timer = setTimeout(() => {}, 600_000);
-    await run({
-      client,
-      warnings,
-      forceRelease: async (key) => client.forceRelease(key),
-      async makeBusy() {
-        client.failNext("busy");
-        client.failNext("busy");
-        return async () => {};
-      },
-      acquireWithoutAnswer(key) {
-        client.failNext("indeterminate");
-        return client.acquire(key);
-      },
-    }).finally(() => timer.unref());
-  });
-  atAServer(name, run, settings);
-}
-
-function atAServer(name: string, run: (subject: Subject) => Promise<void>, settings: object = {}): void {
-  const binary = process.env.SERVER_BINARY ?? "";
-  test(`at a server: ${name}`, { skip: !binary }, async () => {
-    const unused = new Service(false);
-    const address = await unused.listen();
-    unused.close();
-    const words = ["serve", "--port", address.replace(/.*:/, ""), "--admin-bind", "off"];
-    const server = spawn(binary, words, { env: { AUTH_TOKEN: "secret", ...settings }, stdio: "ignore" });
-    const warnings: string[] = [];
-    const client = new Client({ addresses: [address], authToken: "secret", ...logging(warnings) });
-    /** Returns the holder of the key, and a call that waits for it. */
-    const queue = async (key: string) => {
-      const [holder, waiter] = [await client.acquire(key), client.acquire(key, { waitMs: 60_000 })];
-      await client.holders(key);
-      return { holder, waiter };
-    };
-    try {
-      await client.waitReady(60_000);
-      warnings.length = 0;
-      await run({
-        client,
-        warnings,
-        async forceRelease(key) {
-          for (const { token } of await client.holders(key)) await client.release(key, token);
-        },
-        async makeBusy(key) {
-          const { holder, waiter } = await queue(key);
-          return () => Promise.all([holder.release(), waiter.then((ticket) => ticket.release())]);
-        },
-        async acquireWithoutAnswer(key) {
-          const { waiter } = await queue(key);
-          server.kill("SIGKILL");
-          return waiter;
-        },
-      });
-    } finally {
-      await client.close();
-      server.kill("SIGKILL");
-    }
-  });
-}
 
 function aborted(signal: AbortSignal): Promise<unknown> {
   return until(() => signal.aborted);
 }
 
 both("a held lock is no error for a try", async ({ client }) => {
-  assert.equal((await client.tryAcquire("k"))?.token, 1n);
-  assert.equal(await client.tryAcquire("k"), undefined);
+  assert.equal((await client.tryAcquire("k", LEASE))?.token, 1n);
+  assert.equal(await client.tryAcquire("k", LEASE), undefined);
 });
 
 both("waiters are served in order, and an aborted one is skipped", async ({ client }) => {
-  const holder = await client.acquire("k");
+  const holder = await client.acquire("k", LEASE);
   const aborting = new AbortController();
-  const first = client.acquire("k", { signal: aborting.signal });
-  const [second, third] = [client.acquire("k"), client.acquire("k")];
+  const first = client.acquire("k", { ...LEASE, signal: aborting.signal });
+  const [second, third] = [client.acquire("k", LEASE), client.acquire("k", LEASE)];
   aborting.abort(new Error("changed my mind"));
   await assert.rejects(first, /changed my mind/);
   await client.holders("k");
@@ -129,22 +48,23 @@ test("a test can end a lease", async () => {
 
 test("disposing releases a ticket, reports a lost lock, and closes a client", async () => {
   const client = new MemoryClient();
-  await (await client.acquire("k"))[Symbol.asyncDispose]();
-  const ticket = await client.acquire("k", { waitMs: 0 });
+  await (await client.acquire("k", LEASE))[Symbol.asyncDispose]();
+  const ticket = await client.acquire("k", { ...LEASE, waitMs: 0 });
   client.expire("k");
   await assert.rejects(ticket[Symbol.asyncDispose](), { code: "lock_lost" });
   await client[Symbol.asyncDispose]();
-  await assert.rejects(client.acquire("k"), { code: "closed" });
+  await assert.rejects(client.acquire("k", LEASE), { code: "closed" });
 });
 
 both("readers share, permits are counted, and a waiting writer is not overtaken", async ({ client }) => {
-  const readers = await Promise.all(["one", "two"].map((label) => client.acquire("k", { shared: true, label })));
+  const share = (label: string) => client.acquire("k", { ...LEASE, shared: true, label });
+  const readers = await Promise.all(["one", "two"].map(share));
   assert.deepEqual(await client.holders("k"), [{ token: 1n, label: "one" }, { token: 2n, label: "two" }]);
-  const writer = client.acquire("k", { waitMs: Infinity, retry: true });
-  assert.equal(await client.tryAcquire("k", { shared: true }), undefined);
+  const writer = client.acquire("k", { ...LEASE, waitMs: Infinity, retry: true });
+  assert.equal(await client.tryAcquire("k", { ...LEASE, shared: true }), undefined);
   await Promise.all(readers.map((reader) => reader.release()));
   assert.equal((await writer).token, 3n);
-  const permits = await Promise.all([1, 2, 3].map(() => client.tryAcquire("p", { permits: 2 })));
+  const permits = await Promise.all([1, 2, 3].map(() => client.tryAcquire("p", { ...LEASE, permits: 2 })));
   assert.deepEqual(permits.map(Boolean), [true, true, false]);
 });
 
@@ -187,14 +107,14 @@ test("several keys are acquired in the order of their bytes, and lost together",
 
 test("a call for several keys that fails holds none", async () => {
   const client = new MemoryClient();
-  const holder = await client.acquire("b");
-  await assert.rejects(client.lockAll(["a", "b"], { waitMs: 0 }), { code: "timeout" });
+  const holder = await client.acquire("b", LEASE);
+  await assert.rejects(client.lockAll(["a", "b"], { ...LEASE, waitMs: 0 }), { code: "timeout" });
   const aborting = new AbortController();
-  const aborted = client.lockAll(["a", "b"], { signal: aborting.signal });
+  const aborted = client.lockAll(["a", "b"], { ...LEASE, signal: aborting.signal });
   aborting.abort(new Error("changed my mind"));
   await assert.rejects(aborted, /changed my mind/);
   assert.deepEqual(await client.holders("a"), []);
-  const lost = client.lockAll(["a", "b"]);
+  const lost = client.lockAll(["a", "b"], LEASE);
   client.expire("a");
   await assert.rejects(lost, { code: "lock_lost" });
   await holder.release();
@@ -216,7 +136,7 @@ both("bad options are named", async ({ client }) => {
     await assert.rejects(client.acquire("k", options), { name: "RangeError", message });
   }
   for (const keys of [[], "ab", Array.from({ length: 17 }, (_, number) => `k${number}`)]) {
-    await assert.rejects(client.lockAll(keys), { name: "RangeError", message: /keys/ });
+    await assert.rejects(client.lockAll(keys, LEASE), { name: "RangeError", message: /keys/ });
   }
 });
 
@@ -274,12 +194,13 @@ both("the signal is current in a busy loop", async ({ client }) => {
 
 both("a nested acquire is named, and another task is not blamed", async ({ client, warnings }) => {
   let holds = false;
-  const other = until(() => holds).then(() => client.acquire("k", { waitMs: 0 }));
+  const other = until(() => holds).then(() => client.acquire("k", { ...LEASE, waitMs: 0 }));
   await client.withLock("k", { leaseMs: 250_000 }, async () => {
     holds = true;
     await assert.rejects(other, { message: "the wait is over" });
-    await assert.rejects(client.acquire("k", { waitMs: 0 }), { code: "timeout", message: /holds "k" itself/ });
-    await assert.rejects(client.acquire("k", { waitMs: 1000 }));
+    const nested = client.acquire("k", { ...LEASE, waitMs: 0 });
+    await assert.rejects(nested, { code: "timeout", message: /holds "k" itself/ });
+    await assert.rejects(client.acquire("k", { ...LEASE, waitMs: 1000 }));
   });
   assert(/nested.*holds "k" itself/.test(warnings.join()), warnings.join());
 });
@@ -300,8 +221,8 @@ both(
   "busy has a cause, and a retry outlasts it",
   async ({ client, makeBusy }) => {
     const end = await makeBusy("k");
-    await assert.rejects(client.acquire("k"), { code: "busy", busyCause: "limit", definitive: true });
-    await Promise.all([client.acquire("k", { waitMs: 60_000, retry: true }), end()]);
+    await assert.rejects(client.acquire("k", LEASE), { code: "busy", busyCause: "limit", definitive: true });
+    await Promise.all([client.acquire("k", { ...LEASE, waitMs: 60_000, retry: true }), end()]);
   },
   { MAX_WAITERS: "1" },
 );
@@ -315,7 +236,7 @@ both("a key that reaches its maximum hold in the wait for the next is given back
   const options = { waitMs: 60_000, leaseMs: 250_000, renew: true, maxHoldMs: 500 };
   await assert.rejects(client.lockAll(["A", "b"], { ...options, waitMs: 1000 }), { code: "timeout" });
   const call = client.lockAll(["a", "b"], options);
-  const between = await client.acquire("a", { waitMs: 60_000 });
+  const between = await client.acquire("a", { ...LEASE, waitMs: 60_000 });
   await Promise.all([blocker.release(), between.release()]);
   assert(((await call).tokens.get("a") ?? 0n) > between.token);
 });
@@ -355,7 +276,7 @@ both("a sticky lock is repeated, renewed and released by its name", async ({ cli
 both("racing acquires of one name take one permit", async ({ client }) => {
   for (const permits of [2, 1]) {
     const key = `k${permits}`;
-    const blocker = await client.acquire(key);
+    const blocker = await client.acquire(key, LEASE);
     const race = () => client.acquireSticky(key, "me", 600_000, { waitMs: 60_000, permits });
     const racing = Promise.all([race(), race()]);
     await settle(client);
@@ -384,7 +305,7 @@ both("a queued acquire is refused when its name gets the key in a less strict mo
   // The exclusive one is still queued when the name gets the key, and the other one has a short grant by then.
   for (const permits of [1, 2]) {
     const key = `k${permits}`;
-    const blocker = await client.acquire(key);
+    const blocker = await client.acquire(key, LEASE);
     const first = client.acquireSticky(key, "me", 600_000, { waitMs: 60_000, permits: 3 });
     await settle(client);
     const second = client.acquireSticky(key, "me", 600_000, { waitMs: 60_000, permits });
@@ -397,7 +318,7 @@ both("a queued acquire is refused when its name gets the key in a less strict mo
 });
 
 both("a sticky acquire that is aborted in the queue leaves nothing held", async ({ client }) => {
-  const [blocker, aborting] = [await client.acquire("k"), new AbortController()];
+  const [blocker, aborting] = [await client.acquire("k", LEASE), new AbortController()];
   const call = client.acquireSticky("k", "me", Infinity, { waitMs: 60_000, signal: aborting.signal });
   await settle(client);
   // As the signal of another ticket would.
@@ -405,7 +326,7 @@ both("a sticky acquire that is aborted in the queue leaves nothing held", async 
   await assert.rejects(call, /changed my mind/);
   await settle(client);
   await blocker.release();
-  assert.equal((await client.acquire("k", { waitMs: 0 })).token, 2n);
+  assert.equal((await client.acquire("k", { ...LEASE, waitMs: 0 })).token, 2n);
 });
 
 both("one caller runs a job for each id, and the others get its label", async ({ client, warnings }) => {
@@ -422,11 +343,10 @@ both("one caller runs a job for each id, and the others get its label", async ({
 });
 
 both("a period is an id", async ({ client }) => {
-  const perMs = 1000 * 365 * 86_400_000;
-  assert((await client.once("k", { perMs }, () => {})).ran);
+  assert((await client.once("k", { perMs: 365 * 86_400_000, at: new Date("1975-06-01") }, () => {})).ran);
   const label = `${hostname()}:${process.pid} ok`;
-  assert.deepEqual(await client.once("k", { id: "0", rememberMs }, () => {}), { ran: false, label, outcome: "ok" });
-  assert((await client.renewSticky("k@0", "once")).remainingMs > 365 * 86_400_000);
+  assert.deepEqual(await client.once("k", { id: "5", rememberMs }, () => {}), { ran: false, label, outcome: "ok" });
+  assert((await client.renewSticky("k@5", "once")).remainingMs > 365 * 86_400_000);
 });
 
 both("a waiter takes over from a lost or aborted runner, unless at most once", async ({ client, forceRelease }) => {
@@ -500,40 +420,18 @@ both("bad names, ids and durations are named", async ({ client }) => {
   await assert.rejects(client.releaseSticky("k", "me", 0n), /token 0/);
 });
 
-test("below level 3 sticky locks and runs are unsupported, and not sent", async () => {
-  for (const level of [undefined, "02"]) {
-    const ops = new Set<string>();
-    const service = new Service(false, ({ op, key }, socket) => {
-      ops.add(op);
-      if (!level || key !== HELLO_KEY) return false;
-      socket.write(frame("H", [level], ""));
-      return true;
-    });
-    const client = new Client({ addresses: [await service.listen()], authToken: "secret" });
-    try {
-      const unsupported = { code: "unsupported", message: /level 3/ };
-      await assert.rejects(client.acquireSticky("k", "me", 60_000, { waitMs: 60_000 }), unsupported);
-      await assert.rejects(client.renewSticky("k", "me"), unsupported);
-      await assert.rejects(client.releaseSticky("k", "me"), unsupported);
-      await assert.rejects(client.once("k", { id: "1", rememberMs }, () => {}), unsupported);
-      assert.deepEqual([...ops], ["R"]);
-    } finally {
-      await client.close();
-      service.close();
-    }
-  }
-});
-
 both("a permit has the lowest free slot, and keeps it", async ({ client }) => {
   const pool = { permits: 3 };
-  const [first, second] = [await client.acquire("a", pool), await client.acquire("a", pool)];
+  const leased = { ...pool, ...LEASE };
+  const [first, second] = [await client.acquire("a", leased), await client.acquire("a", leased)];
   const grants = [first, second, await client.acquireSticky("a", "me", 60_000, pool)];
   await first.release();
   grants.push(await client.acquireSticky("a", "me", 60_000, pool), await client.renewSticky("a", "me"));
-  grants.push(await client.acquire("a", pool), await client.acquire("b"), await client.acquireSticky("c", "me", 1000));
+  grants.push(await client.acquire("a", leased), await client.acquire("b", LEASE));
+  grants.push(await client.acquireSticky("c", "me", 1000));
   assert.deepEqual(grants.map(({ slot }) => slot), [0, 1, 2, 2, 2, 0, 0, 0]);
   await second.release();
-  assert.deepEqual([...(await client.lockAll(["a", "d"], pool)).slots], [["a", 1], ["d", 0]]);
+  assert.deepEqual([...(await client.lockAll(["a", "d"], leased)).slots], [["a", 1], ["d", 0]]);
 });
 
 both("a schedule is five fields or a macro", async ({ client }) => {

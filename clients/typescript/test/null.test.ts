@@ -9,6 +9,7 @@ import { Credentials } from "../src/api/settings.js";
 import type { Backend } from "../src/backend.js";
 import * as api from "../src/index.js";
 import { systemTime } from "../src/lease/time.js";
+import { LEASE } from "./cluster.js";
 import { CERT, OTHER_CERT, Service } from "./loopback.js";
 
 /** What a `null` does. */
@@ -79,10 +80,10 @@ const CALLS: Record<CallName, Call> = {
 
 /** The call, its other options, and the effect of each `null` beside them. */
 const CASES: [CallName, object, Record<string, Effect>][] = [
-  ["acquire", {}, ACQUIRE],
-  ["tryAcquire", {}, { ...ACQUIRE, waitMs: "same" }],
+  ["acquire", LEASE, ACQUIRE],
+  ["tryAcquire", LEASE, { ...ACQUIRE, waitMs: "same" }],
   ["withLock", {}, ACQUIRE],
-  ["lockAll", {}, ACQUIRE],
+  ["lockAll", LEASE, ACQUIRE],
   ["withLocks", {}, ACQUIRE],
   ["once", { id: "1", rememberMs: 1000 }, { ...ONCE, rememberMs: "refused" }],
   ["once", { perMs: 3_600_000 }, ONCE],

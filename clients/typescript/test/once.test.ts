@@ -5,7 +5,7 @@ import test from "node:test";
 
 import { MemoryClient, type OnceOptions, type Ticket } from "../src/index.js";
 import { systemTime } from "../src/lease/time.js";
-import { Cluster, type Request } from "./cluster.js";
+import { Cluster, LEASE, type Request } from "./cluster.js";
 
 const DAY_MS = 86_400_000;
 
@@ -109,7 +109,7 @@ test("the option signal aborts the work's signal, and the log names waitMs", asy
 
 /** Starts a call at a scripted server, which grants the key after `waitedMs`, finds no record, and falls silent. */
 async function begin(options: OnceOptions, work: (ticket: Ticket) => unknown, waitedMs = 0) {
-  const cluster = new Cluster(1, 3);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   const call = cluster.client.once("k", { id: "1", rememberMs, ...options }, work).catch((error) => error);
   const acquire = peer.next("a");
@@ -132,7 +132,7 @@ test("a call that outwaits the record fails, and writes nothing", async () => {
   }
 });
 
-test("the steps of a run that fails, at levels 3 and 4", async () => {
+test("the steps of a run that fails", async () => {
   const [daily, retried] = [{ schedule: "@daily", tz: "UTC" }, { perMs: 60_000, graceMs: 1500, retryFailed: true }];
   const naming = "schedule @daily,tz UTC,now 7,u";
   const done = ["+new 1\nU", "0001"] as const;
@@ -144,30 +144,28 @@ test("the steps of a run that fails, at levels 3 and 4", async () => {
   const later = "a,due 1800000006,tick 1800000002,next 1800000004,now 7,u";
   const capped = "due 253402300799,tick 253402300740,next 253402300799";
   const { now } = Date;
-  for (const [level, options, replies, error, expected] of [
-    [3, retried, [["U", "0001"]], /the work/, "a,u,w"],
-    [3, daily, [], /^unsupported.*level 4/, ""],
-    [4, retried, [done, ended], /the work/, `${begin},outcome failed,retry,u`],
-    [4, retried, [done, unknown], /the work/, `${begin},outcome failed,retry,u,w`],
-    [4, { perMs: 1e15 }, [done, done], /the work/, "a,details,u,outcome failed,u"],
-    [4, daily, [busy, named, done, done], /the work/, `${naming},${naming},${ticks},outcome failed,u`],
-    [4, backlog, [format4], /^unsupported.*why/, `${later},w`],
-    [4, backlog, [["+cause slow_clock\n+message behind\nb", "04"]], /^unsupported.*behind/, `${later},w`],
-    [4, backlog, [unknown], /^unsupported/, `${later},w`],
-    [4, { perMs: 60_000, at: 253_402_300_799_000 }, [done, done], /the work/, `a,${capped},now 7,u,outcome failed,u`],
-    [4, { ...daily, waitMs: 0 }, [busy], /^busy/, naming],
-    [4, { ...daily, waitMs: 1000 }, [], /^no_leader/, naming],
-    [4, daily, [unknown], /^unsupported.*why/, naming],
-    [4, daily, [["+cause bad_attribute\n+message why\nb", "04"]], /RangeError.*why/, naming],
-    [4, daily, [done], /^protocol/, naming],
+  for (const [options, replies, error, expected] of [
+    [retried, [done, ended], /the work/, `${begin},outcome failed,retry,u`],
+    [retried, [done, unknown], /the work/, `${begin},outcome failed,retry,u,w`],
+    [{ id: "1", rememberMs }, [done, done], /the work/, "a,details,u,outcome failed,u"],
+    [daily, [busy, named, done, done], /the work/, `${naming},${naming},${ticks},outcome failed,u`],
+    [backlog, [format4], /^unsupported.*why/, `${later},w`],
+    [backlog, [["+cause slow_clock\n+message behind\nb", "04"]], /^unsupported.*behind/, `${later},w`],
+    [backlog, [unknown], /^unsupported/, `${later},w`],
+    [{ perMs: 60_000, at: 253_402_300_799_000 }, [done, done], /the work/, `a,${capped},now 7,u,outcome failed,u`],
+    [{ ...daily, waitMs: 0 }, [busy], /^busy/, naming],
+    [{ ...daily, waitMs: 1000 }, [], /^no_leader/, naming],
+    [daily, [unknown], /^unsupported.*why/, naming],
+    [daily, [["+cause bad_attribute\n+message why\nb", "04"]], /RangeError.*why/, naming],
+    [daily, [done], /^protocol/, naming],
   ] as const) {
-    const cluster = new Cluster(1, level);
+    const cluster = new Cluster(1, 4);
     const [peer, script, sent, errors] = [cluster.connect(0), [...replies], [] as string[], [] as string[]];
     Date.now = () => 7000;
     cluster.client.once("k", options, () => assert.fail("the work")).catch((it) => errors.push(`${it.code} ${it}`));
     while (errors.length === 0) {
       cluster.time.pass(200);
-      for (const request of peer.take()) {
+      for (const request of peer.takeFrames()) {
         const reply = request.op === "u" && script.shift();
         if (reply) peer.say(reply[0], [request.owner, reply[1]], "k");
         if (request.op === "a") peer.grant(1n, request);
@@ -191,7 +189,7 @@ test("a call that outwaits the record peeks", async () => {
   cluster.time.pass(1000);
   peer.grant(1n, acquire, 1000);
   await turn();
-  const sent = peer.take();
+  const sent = peer.takeFrames();
   assert.equal(sent.flatMap((each) => (each.op === "+" ? each.key : [])).join(), "peek");
   peer.say("U", [sent.find((each) => each.op === "u")?.owner ?? "", "0001"], "k");
   await turn();
@@ -247,6 +245,7 @@ test("a finish ends after that time, with its signal, or if its grant has ended"
     peer.lose();
     cluster.time.pass(end === "time" ? 600_000 : 45_000);
     if (end === "signal") controller.abort();
+    cluster.time.pass(end === "signal" ? 5000 : 0);
     await turn();
     const next = cluster.connect(0);
     if (end === "grant") next.refuseFor(7, next.next("u"));
@@ -257,6 +256,29 @@ test("a finish ends after that time, with its signal, or if its grant has ended"
   }
 });
 
+test("a finish is sent for 5 s after an abort, and for ten minutes after the close", async () => {
+  for (const [event, ms] of [["abort", 5000], ["close", 600_000], ["close first", 600_000]] as const) {
+    for (const lateMs of [-1, 0]) {
+      const controller = new AbortController();
+      let end = nothing;
+      const work = () => new Promise<void>((resolve) => (end = resolve));
+      const { cluster, peer, call } = await begin({ signal: controller.signal }, work);
+      peer.lose();
+      if (event === "close first") await cluster.client.close();
+      end();
+      await turn();
+      if (event === "abort") controller.abort();
+      if (event === "close") void cluster.client.close();
+      cluster.time.pass(ms + lateMs);
+      await turn();
+      const next = cluster.connect(0);
+      if (lateMs < 0) next.say("U", [next.next("u").owner, "0101"], "k me ok");
+      else next.withdraw(next.next("w"));
+      assert.equal((await call).ran, lateMs < 0 || undefined);
+    }
+  }
+});
+
 test("under close, only a job renews, and it records its end before the connection closes", async () => {
   let end = nothing;
   const { cluster, peer, call } = await begin({}, () => new Promise<void>((resolve) => (end = resolve)));
@@ -264,7 +286,7 @@ test("under close, only a job renews, and it records its end before the connecti
   peer.grant(2n, peer.take().find(({ op }) => op === "a") as Request);
   await other;
   await cluster.client.close();
-  await assert.rejects(cluster.client.acquire("late"), { code: "closed" });
+  await assert.rejects(cluster.client.acquire("late", LEASE), { code: "closed" });
   for (let ms = 0; ms < 60_000; ms += 1000) {
     cluster.time.pass(1000);
     for (const request of peer.take()) {
@@ -279,7 +301,7 @@ test("under close, only a job renews, and it records its end before the connecti
 });
 
 test("a call whose grant arrives late queues again", async () => {
-  const cluster = new Cluster(1, 3);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   void cluster.client.once("k", { id: "1", rememberMs, leaseMs: 1000 }, nothing);
   const acquire = peer.next("a");
@@ -290,7 +312,7 @@ test("a call whose grant arrives late queues again", async () => {
 });
 
 test("a wait for a leader is logged once, and lasts a period of any length", async () => {
-  const { client, dispatcher, time, warnings } = new Cluster(1, 3);
+  const { client, dispatcher, time, warnings } = new Cluster(1, 4);
   dispatcher.unreachable(0, { kind: "lost", detail: "ECONNREFUSED" });
   const call = client.once("k", { perMs: 30 * DAY_MS }, nothing);
   for (const [ms, count] of [[29_999, 0], [1, 1], [30 * DAY_MS - 30_000, 1]] as const) {
@@ -301,7 +323,7 @@ test("a wait for a leader is logged once, and lasts a period of any length", asy
 });
 
 test("a wait for a holder is not logged", () => {
-  const cluster = new Cluster(1, 3);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   void cluster.client.once("k", { id: "1", rememberMs }, nothing);
   while (cluster.time.now() < 100_000) {
@@ -313,7 +335,7 @@ test("a wait for a holder is not logged", () => {
 
 test("a wait beyond the longest timer of Node.js does not end at once", async () => {
   const client = new MemoryClient();
-  const holder = await client.acquire("k");
+  const holder = await client.acquire("k", LEASE);
   const call = client.once("k", { perMs: 30 * DAY_MS }, nothing);
   await turn();
   await holder.release();
@@ -327,7 +349,6 @@ test("skips and runs without a record are logged", async () => {
     [fail, { id: "1" }, /^warn.*skipped "k@1".*"me failed"/],
     [fail, { id: "1", retryFailed: true }, /^warn.*"k@1".*may be repeated/],
     [(ticket: Ticket) => ticket.release(), { id: "1", atMostOnce: true }, /^warn.*stays recorded as started.*--forget/],
-    [nothing, { perMs: 367 * DAY_MS }, /^warn.*ends before its period/],
   ] as const) {
     const lines: string[] = [];
     const log = (level: string) => (line: string) => lines.push(`${level} ${line}`);

@@ -7,15 +7,15 @@ import { fileURLToPath } from "node:url";
 
 import { Connector } from "../src/connection/connector.js";
 import { type AcquireOptions, Client } from "../src/index.js";
-import { Cluster, type Peer, frame, tokenOf } from "./cluster.js";
+import { Cluster, LEASE, type Peer, frame, tokenOf } from "./cluster.js";
 import { CERT, LONG, OTHER_CERT, Service } from "./loopback.js";
 
 const QUIET = { logger: { debug() {}, warn() {} } };
 
-const ops = (peer: Peer) => peer.take().map(({ op }) => op).join("");
+const ops = (peer: Peer) => peer.takeFrames().map(({ op }) => op).join("");
 
 /** Returns a single server at this level, and a ticket of it with token 7. */
-async function holding(level: number, options: AcquireOptions = {}) {
+async function holding(level: number, options: AcquireOptions = LEASE) {
   const cluster = new Cluster(1, level);
   const peer = cluster.connect(0);
   const asked = cluster.client.acquire("k", options);
@@ -24,28 +24,25 @@ async function holding(level: number, options: AcquireOptions = {}) {
   return { cluster, peer, request, ticket: await asked };
 }
 
-test("a waiter pings only at level 3, and only while it waits", () => {
-  for (const [level, first, later] of [[2, "a", ""], [3, "pa", "pp"]] as const) {
-    const cluster = new Cluster(1, level);
-    const peer = cluster.connect(0);
-    cluster.ask("k", 60);
-    const requests = peer.take();
-    assert.equal(requests.map(({ op }) => op).join(""), first);
-    // A probe takes the place of the second ping.
-    cluster.time.pass(1500);
-    assert.equal(ops(peer), later);
-    for (const request of requests.slice(-1)) peer.grant(1n, request);
-    cluster.time.pass(5000);
-    assert.equal(ops(peer), "");
-  }
+test("a waiter pings only while it waits", () => {
+  const cluster = new Cluster(1, 4);
+  const peer = cluster.connect(0);
+  cluster.ask("k", 60);
+  const [ping, request] = peer.takeFrames();
+  assert(ping?.op === "p" && request?.op === "a");
+  // A probe takes the place of the second ping.
+  cluster.time.pass(1500);
+  assert.equal(ops(peer), "pp");
+  peer.grant(1n, request);
+  cluster.time.pass(5000);
+  assert.equal(ops(peer), "");
 });
 
 test("a waiter that was dropped as silent queues again without retry, within its wait", () => {
-  const cluster = new Cluster(1, 3);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   const asked = cluster.ask("k", 60);
-  const [, first] = peer.take();
-  assert(first);
+  const first = peer.next("a");
   cluster.time.pass(10_000);
   peer.take();
   peer.refuseFor(8, first);
@@ -56,7 +53,7 @@ test("a waiter that was dropped as silent queues again without retry, within its
 });
 
 test("an outdated announcement of a silent node does not keep a waiter there", () => {
-  const cluster = new Cluster(3, 2);
+  const cluster = new Cluster(3, 4);
   const [leader, silent, follower] = [cluster.connect(0), cluster.connect(1), cluster.connect(2)];
   leader.say("L", [], "a:1");
   cluster.ask("k", Infinity, true);
@@ -80,7 +77,7 @@ test("a renewed lock is lost one budget but at most half a lease early, and that
     [{ renew: true, shared: true, workBudgetMs: 29_000 }, 5000, 15_000],
     [{ workBudgetMs: 3000 }, 9000, 30_000],
   ] as const) {
-    const { cluster, peer, ticket } = await holding(2, options);
+    const { cluster, peer, ticket } = await holding(4, options);
     const times: number[] = [];
     ticket.signal.addEventListener("abort", () => times.push(cluster.time.now()));
     cluster.time.pass(dueMs - 1);
@@ -93,7 +90,7 @@ test("a renewed lock is lost one budget but at most half a lease early, and that
 });
 
 test("leadership is lost a third of the lease early", async () => {
-  const cluster = new Cluster(1, 2);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   const elected = cluster.client.elect("e", "me", { leaseMs: 30_000 });
   peer.grant(1n, peer.next("a"));
@@ -110,7 +107,7 @@ test("a ticket is released by its token and claim, and the reply hides no loss",
     [0, false, "not_current"],
     [30_000, true, "not_current"],
   ] as const) {
-    const { cluster, peer, request, ticket } = await holding(2);
+    const { cluster, peer, request, ticket } = await holding(4);
     cluster.time.pass(heldMs);
     const released = ticket.release();
     const release = peer.next("w");
@@ -129,8 +126,8 @@ test("a lost ticket without a claim sends no release", async () => {
 });
 
 test("a renewal and a lasting wait outlast a refused token, which their ends name", async () => {
-  const { cluster, peer, ticket } = await holding(2, { renew: true, shared: true });
-  const [served, unserved] = [cluster.ask("served", 60, true), cluster.client.acquire("x", { retry: true })];
+  const { cluster, peer, ticket } = await holding(4, { renew: true, shared: true });
+  const [served, unserved] = [cluster.ask("served", 60, true), cluster.client.acquire("x", { ...LEASE, retry: true })];
   peer.take();
   peer.say("E", [], "auth_failed");
   cluster.time.pass(30_000);
@@ -142,7 +139,7 @@ test("a renewal and a lasting wait outlast a refused token, which their ends nam
 });
 
 test("a leader outside the list is named with the setting, in the loss and the log", async () => {
-  const { cluster, peer, ticket } = await holding(2, { renew: true, shared: true });
+  const { cluster, peer, ticket } = await holding(4, { renew: true, shared: true });
   peer.say("M", [], "x:1");
   cluster.time.pass(30_000);
   assert.equal(ticket.loss, "expired");
@@ -150,7 +147,7 @@ test("a leader outside the list is named with the setting, in the loss and the l
 });
 
 test("a watch reports lost and regained contact", async () => {
-  const cluster = new Cluster(1, 2);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   const contact: boolean[] = [];
   const stream = cluster.client.watch("k", { onContact: (has) => contact.push(has) });
@@ -178,7 +175,7 @@ test("a watch reports lost and regained contact", async () => {
 });
 
 test("a watch gets a list that always takes 3 s to arrive", async () => {
-  const cluster = new Cluster(1, 2);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   const contact: boolean[] = [];
   void cluster.client.watch("k", { onContact: (has) => contact.push(has) }).next();

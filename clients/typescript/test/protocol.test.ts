@@ -31,7 +31,7 @@ test("requests have the bytes that the protocol says", () => {
   assert.equal(releaseFrame(10n, "ä").toString("hex"), "52000000000000000ac3a40a");
 });
 
-test("level 2 has the bytes that the protocol says", () => {
+test("claims and watches have the bytes that the protocol says", () => {
   const claim = "0102030405060708090a0b0c0d0e0f10";
   const hex = (text: string) => Buffer.from(text.replaceAll(" ", ""), "hex");
   assert.deepEqual(

@@ -48,12 +48,12 @@ class Model {
     peer.say("L", [], NODES[this.leader]!);
   }
 
-  /** A connection ends. What its node had of it is gone. At level 2 its last grants are never delivered. */
+  /** A connection ends. What its node had of it is gone. At level 4 its last grants are never delivered. */
   lose(index: number): void {
     const peer = this.peers[index];
     if (!peer || peer.isClosed) return;
     for (const { request } of this.waiting.filter((waiter) => waiter.peer === peer)) {
-      if (this.level === 2 && !this.held.has(request.key)) this.hold(request);
+      if (this.level === 4 && !this.held.has(request.key)) this.hold(request);
     }
     this.waiting = this.waiting.filter((waiter) => waiter.peer !== peer);
     peer.lose();
@@ -196,7 +196,7 @@ function run(seed: number, level: number): void {
 test("whatever happens, every grant has a holder or is given back, and every call is answered", () => {
   for (let seed = 1; seed <= SEEDS; seed += 1) {
     try {
-      for (const level of [0, 2]) run(seed, level);
+      for (const level of [0, 4]) run(seed, level);
     } catch (error) {
       throw new Error(`seed ${seed}: ${error instanceof Error ? error.stack : error}`);
     }

@@ -5,12 +5,12 @@ import test from "node:test";
 
 import { stopRenewing } from "../src/api/ticket.js";
 import { MemoryClient } from "../src/index.js";
-import { Cluster } from "./cluster.js";
+import { Cluster, LEASE } from "./cluster.js";
 
 test("a lost acquire names retry", async () => {
-  const cluster = new Cluster(1, 3);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
-  const asked = cluster.client.acquire("k");
+  const asked = cluster.client.acquire("k", LEASE);
   peer.next("a");
   peer.lose();
   await assert.rejects(asked, { code: "indeterminate", message: /`retry: true`/ });
@@ -33,7 +33,7 @@ test("a lease does not name renew after its renewal has stopped", async () => {
 });
 
 test("an unanswered release by name says to repeat it", async () => {
-  const cluster = new Cluster(1, 3);
+  const cluster = new Cluster(1, 4);
   const peer = cluster.connect(0);
   const released = cluster.client.releaseSticky("k", "host");
   peer.say("S", [peer.next("s").owner, 7n, 1000n, "01"], "k");

@@ -9,7 +9,7 @@ import { fileURLToPath } from "node:url";
 
 import { Client, type ClientOptions } from "../src/index.js";
 import { HELLO_KEY } from "../src/connection/frames.js";
-import { type Request, fourBytes, frame } from "./cluster.js";
+import { LEASE, type Request, fourBytes, frame } from "./cluster.js";
 import { CERT, LONG, Service } from "./loopback.js";
 
 async function withClient(
@@ -29,12 +29,12 @@ async function withClient(
 
 const plain = () => ({});
 
-/** Returns a service at level 2 that grants and renews everything, and leaves every poll waiting. */
+/** Returns a service at level 4 that grants and renews everything, and leaves every poll waiting. */
 function renewing(seen: (request: Request) => void = () => {}): Service {
   return new Service(false, (request, socket) => {
     const { op, key, owner, lease } = request;
     seen(request);
-    if (key === HELLO_KEY) socket.write(frame("H", ["02"], ""));
+    if (key === HELLO_KEY) socket.write(frame("H", ["04"], ""));
     if (op === "a") socket.write(frame("g", [owner, owner, fourBytes(0)], key));
     if (op === "r") socket.write(frame("k", [owner, fourBytes(lease * 1000)], key));
     return key === HELLO_KEY || op !== "R";
@@ -90,7 +90,7 @@ test("a connection that ends in the TLS handshake is retried", async () => {
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const client = new Client({ addresses: [`127.0.0.1:${server.address().port}`], tls: {} });
   try {
-    await assert.rejects(client.acquire("k", { waitMs: 1000 }), { code: "not_connected" });
+    await assert.rejects(client.acquire("k", { ...LEASE, waitMs: 1000 }), { code: "not_connected" });
   } finally {
     await client.close();
     server.close();
@@ -102,15 +102,6 @@ test("the lock is released before the error of the work can end the process", as
   await withClient(service, plain, async (client) => {
     await assert.rejects(client.withLock("k", LONG, () => Promise.reject(new Error("failed"))), /failed/);
     assert.equal(service.held.size, 0);
-  });
-});
-
-test("the work may release its ticket, of which nothing remains then", async () => {
-  await withClient(new Service(false), plain, async (client) => {
-    await client.withLock("k", LONG, async (ticket) => {
-      await ticket.release();
-      assert.deepEqual([ticket.remainingMs(), ticket.signal.aborted], [0, false]);
-    });
   });
 });
 

@@ -34,6 +34,8 @@ declare const process: {
   readonly stdin: unknown;
   readonly stdout: { write(text: string): boolean };
   emitWarning(message: string): void;
+  once(signal: string, listener: () => void): void;
+  kill(pid: number, signal: string): void;
   exit(code?: number): never;
 };
 
@@ -51,6 +53,7 @@ declare module "node:async_hooks" {
     getStore(): T | undefined;
     run<A, R>(store: T, callback: (argument: A) => R, argument: A): R;
   }
+  export function executionAsyncResource(): object;
 }
 
 declare module "node:v8" {
@@ -106,6 +109,7 @@ declare module "node:net" {
     write(data: string | Uint8Array, callback?: (error?: Error | null) => void): boolean;
     /** The name that the client sent, on the server's end of a TLS connection. */
     readonly servername?: string | false;
+    pipe(target: Socket): Socket;
     end(): this;
     pause(): this;
     resume(): this;
@@ -174,6 +178,25 @@ declare module "node:child_process" {
     options: { readonly timeout: number },
     ended: (error: Error | null) => void,
   ): void;
+}
+
+declare module "node:stream" {
+  export class Writable {
+    constructor(options?: object);
+    end(data?: string): this;
+  }
+  export class PassThrough extends Writable {}
+  export const Readable: { from(values: Iterable<unknown>): { pipe(target: Writable): Writable; destroy(): unknown } };
+}
+
+declare module "node:http" {
+  export class IncomingMessage {
+    constructor(socket: unknown);
+  }
+  export class ServerResponse {
+    constructor(request: IncomingMessage);
+    end(data: string): this;
+  }
 }
 
 declare module "node:url" {

@@ -13,7 +13,6 @@ import {
   type ReleaseOutcome,
   type StickyGrant,
   WATCH_WAIT_SECONDS,
-  DETAILS,
   promised,
 } from "../backend.js";
 import { connect } from "../connection/connections.js";
@@ -85,22 +84,20 @@ export class BaseClient {
   ) {}
 
   /**
-   * Asks for the lock `key`: 1 to 128 bytes of UTF-8 without space and newline.
+   * Asks for the lock `key`: 1 to 128 bytes of UTF-8 without space and newline. The options must say how long it
+   * is needed, with `workBudgetMs`, `leaseMs` or `renew: true`.
    *
    * Is rejected with a {@link TicketingError}, with the reason of `signal`, or with a `RangeError` if
    * an argument is invalid or an option is unknown.
    */
-  async acquire(key: string, options: AcquireOptions = {}): Promise<Ticket> {
+  async acquire(key: string, options: AcquireOptions): Promise<Ticket> {
     const { backend, time } = this;
     return acquire(Ticket, [checkKey(key)], plan(options, time.now()), backend, time);
   }
 
-  /** Acquires the lock if it is free. Returns `undefined` if others hold it. */
-  async tryAcquire(
-    key: string,
-    options: Omit<AcquireOptions, "waitMs"> = {},
-  ): Promise<Ticket | undefined> {
-    checkShape<AcquireOptions>(options, ACQUIRE_SHAPE);
+  /** Like {@link acquire}, but only if the lock is free. Returns `undefined` if others hold it. */
+  async tryAcquire(key: string, options: Omit<AcquireOptions, "waitMs">): Promise<Ticket | undefined> {
+    if (options !== undefined) checkShape<AcquireOptions>(options, ACQUIRE_SHAPE);
     try {
       return await this.acquire(key, { ...options, waitMs: 0 });
     } catch (error) {
@@ -115,9 +112,11 @@ export class BaseClient {
    *
    * If the lock is lost first, `ticket.signal` is aborted, and the work should stop. The call is then
    * rejected with a {@link LockLostError}, also if the work was done or ended with an `AbortError`.
-   * A release that fails after work within the lease is no error: the lease ends the grant. The work
-   * may release the ticket early. A release from outside the work aborts `ticket.signal` first, and is no error: if
-   * that ends the work with an abort, the call resolves to `undefined`.
+   * A release from outside the work counts as such a loss, and aborts `ticket.signal` first. The work itself may
+   * release early. A release that fails after work within the lease is no error: the lease ends the grant.
+   *
+   * If the work returns an array of promises, the lock is held until all have settled, and the call fails if one
+   * does. A generator, a lazy iterator, an observable or an unfinished stream is refused with a `RangeError`.
    */
   async withLock<T>(
     key: string,
@@ -135,7 +134,7 @@ export class BaseClient {
    * the keys. The options apply to each key. `maxHoldMs` counts from the last grant. If a key is held that long
    * during the wait for the next, the call gives its keys back and starts over.
    */
-  async lockAll(keys: Iterable<string>, options: AcquireOptions = {}): Promise<TicketSet> {
+  async lockAll(keys: Iterable<string>, options: AcquireOptions): Promise<TicketSet> {
     const { backend, time } = this;
     return acquire(TicketSet, checkKeys(keys), plan(options, time.now()), backend, time);
   }
@@ -157,10 +156,11 @@ export class BaseClient {
    * wait, take over if the runner dies or loses its lock, and otherwise skip it. The work runs as in {@link withLock},
    * and `ticket.run` describes its run.
    *
-   * Work that throws is recorded too, unless `retryFailed` is set. `options.signal` also aborts `ticket.signal`. Then
-   * nothing is recorded, and if the work returns, the call is rejected with the signal's reason. The error
-   * `not_recorded` means that the work was done and may run again, as it may if the runner dies just before the record
-   * is written. In an outage, the record is tried for ten minutes, or for the wait if that is longer.
+   * Work that throws is recorded too, unless `retryFailed` is set or the client is closing. `options.signal` aborts
+   * `ticket.signal`. Then nothing is recorded, and if the work returns, the call is rejected with the signal's reason.
+   * The error `not_recorded` means that the work was done and may run again, as it may if the runner dies just before
+   * the record is written. In an outage, the record is tried for ten minutes, or for the wait if that is longer. An
+   * abort then leaves it 5 s, and {@link close} ten minutes.
    */
   once<T>(key: string, options: OnceOptions, work: (ticket: Ticket) => T | Promise<T>): Promise<OnceOutcome<T>> {
     return once(key, options, work, this.backend, this.time, (ms, signal) => this.pause(ms, signal));
@@ -183,7 +183,7 @@ export class BaseClient {
    * This is tried for 5 s, and rejected with `lock_lost` if the name does not hold the lock.
    */
   async renewSticky(key: string, holder: string, leaseMs?: number): Promise<StickyGrant> {
-    const command = { ...byName("s", key, holder, leaseMs), attributes: DETAILS };
+    const command = byName("s", key, holder, leaseMs);
     return promised((answer) => this.backend.stick(command, TIMEOUT_MS_DEFAULT, answer));
   }
 
@@ -202,18 +202,19 @@ export class BaseClient {
    * Waits, without a limit and across failovers, until this caller leads. `label` tells the others who that
    * is, for example by an address. If the leader dies, the next candidate takes over within the lease,
    * which is 10 s unless set. Leadership counts as lost `workBudgetMs` before the lease ends: a third of
-   * the lease unless set, and at most half.
+   * the lease unless set, and at most half. A leadership is one term, so call this again after its loss.
    */
   async elect(key: string, label: string, options: ElectOptions = {}): Promise<Leadership> {
     const { backend, time } = this;
     checkShape(options, { leaseMs: "number", workBudgetMs: "number", signal: "signal" });
     const { leaseMs = ELECTION_LEASE_MS_DEFAULT } = options;
     const graceMs = options.workBudgetMs ?? leaseMs / 3;
+    const hasDefaultMargin = typeof options.workBudgetMs !== "number";
     const workBudgetMs = Math.min(graceMs, leaseMs / 2);
     const all = { ...options, leaseMs, workBudgetMs, label, waitMs: Infinity, retry: true, renew: true };
     for (;;) {
       try {
-        const planned = { ...plan(all, time.now()), graceMs };
+        const planned = { ...plan(all, time.now()), graceMs, hasDefaultMargin };
         return await acquire(Leadership, [checkKey(key)], planned, backend, time);
       } catch (error) {
         // The process may have been paused as the grant arrived.
@@ -297,8 +298,8 @@ export class BaseClient {
    * Ends the acquires and watches, finishes the releases and withdrawals, and closes the connections. This
    * takes at most 5 s. Locks that are still held are no longer renewed, and end with their leases.
    *
-   * A running job of {@link once} keeps its lock and records its end, and the connections close after it. This does
-   * not wait for that, so await the job before `process.exit`.
+   * A running job of {@link once} keeps its lock, and the connections close after it. It is recorded if it returns,
+   * and left to the next caller if it throws. This does not wait for it, so await the job before `process.exit`.
    */
   close(): Promise<void> {
     for (const end of this.pauses) end();

@@ -78,6 +78,8 @@ interface Entry {
   request: AcquireRequest;
   /** The holder of a sticky grant. */
   name?: string;
+  /** Of a run's record. */
+  outcome?: string | undefined;
   timer?: Timer;
 }
 
@@ -128,12 +130,12 @@ class MemoryTable implements Backend {
   private readonly locks = new Map<string, Lock>();
   private readonly jobs = new Set<Grant>();
   private token = 0n;
-  private isClosed = false;
+  isClosing = false;
 
   constructor(readonly logger: Logger) {}
 
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
-    if (this.isClosed) return refuseAsClosed(answer);
+    if (this.isClosing) return refuseAsClosed(answer);
     for (let failure = this.failures.shift(); failure; failure = this.failures.shift()) {
       if (request.retries && !(request.isImmediate && failure.definitive)) continue;
       answer(failure);
@@ -156,7 +158,7 @@ class MemoryTable implements Backend {
   }
 
   renew(grant: Grant, _timeoutMs: number, answer: Answer<undefined>): Cancel {
-    if (this.isClosed && !this.jobs.has(grant)) return refuseAsClosed(answer);
+    if (this.isClosing && !this.jobs.has(grant)) return refuseAsClosed(answer);
     const [entry, now, ms] = [this.entry(grant.key, grant.token), systemTime.read(), grant.nextLeaseSeconds() * 1000];
     if (entry) for (const each of [entry.lease, grant]) each.extend(now, ms, ms);
     else grant.end("refused");
@@ -165,7 +167,7 @@ class MemoryTable implements Backend {
   }
 
   poll(key: string, version: bigint, _limits: PollLimits, answer: Answer<Holders>): Cancel {
-    if (this.isClosed) return refuseAsClosed(answer);
+    if (this.isClosing) return refuseAsClosed(answer);
     const lock = this.lock(key);
     if (lock.version !== version) {
       answer(lock.state());
@@ -185,14 +187,14 @@ class MemoryTable implements Backend {
   }
 
   release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant): void {
-    if (this.isClosed && this.jobs.size === 0) return void refuseAsClosed(answer);
+    if (this.isClosing && this.jobs.size === 0) return void refuseAsClosed(answer);
     const entry = this.entry(key, token);
     if (entry) this.free(this.lock(key), [entry], grant ? undefined : "refused");
     answer(entry ? "released" : "not_current");
   }
 
   stick(command: Command, _timeoutMs: number, answer: Answer<StickyGrant>): void {
-    if (this.isClosed) refuseAsClosed(answer);
+    if (this.isClosing) refuseAsClosed(answer);
     else this.holdByName(command, answer);
   }
 
@@ -226,7 +228,7 @@ class MemoryTable implements Backend {
   }
 
   step(command: Command, _timeoutMs: number, answer: Answer<StepReply>): void {
-    if (this.isClosed && command.step !== Step.Finish) return void refuseAsClosed(answer);
+    if (this.isClosing && command.step !== Step.Finish) return void refuseAsClosed(answer);
     const { name: id, attributes = {} } = command;
     if (attributes.schedule) return answer(shapeError(attributes.schedule) ?? { attributes: nameByMinute(attributes) });
     const [lock, key] = [this.lock(command.key), `${command.key}@${id}`];
@@ -234,7 +236,9 @@ class MemoryTable implements Backend {
     const record = this.lock(key).find(RECORD_HOLDER);
     if (!job) return answer(endedError());
     if (!record && this.lock(key).holders.size > 0) return answer(refusalError("limit"));
-    if (record && command.step !== Step.Finish) return answer({ label: record.request.label });
+    if (record && command.step !== Step.Finish) {
+      return answer({ label: record.request.label, attributes: { outcome: record.outcome ?? "started" } });
+    }
     if (attributes.peek !== undefined) return answer({});
     if (command.step === Step.Begin) {
       lock.unrecorded = { id, attempt: lock.unrecorded?.id === id ? lock.unrecorded.attempt + 1 : 1 };
@@ -242,6 +246,7 @@ class MemoryTable implements Backend {
       lock.unrecorded = undefined;
       const token = record ? 0n : this.grant({ ...job.request, key, leaseSeconds: 1 }).token;
       this.holdByName({ ...command, key, name: RECORD_HOLDER, token }, () => {});
+      Object.assign(this.lock(key).find(RECORD_HOLDER) ?? {}, { outcome: attributes.outcome });
     }
     if (command.step === Step.Finish) this.free(lock, [job]);
     if (attributes.outcome === "ok") lock.lastSuccess = id;
@@ -256,13 +261,13 @@ class MemoryTable implements Backend {
   }
 
   keepOpenFor(job: Grant): () => void {
-    if (this.isClosed) throw new TicketingError("closed");
+    if (this.isClosing) throw new TicketingError("closed");
     this.jobs.add(job);
     return () => this.jobs.delete(job);
   }
 
   async close(): Promise<void> {
-    this.isClosed = true;
+    this.isClosing = true;
     for (const { waiters, polls } of this.locks.values()) {
       for (const { timer } of waiters) timer.cancel();
       const answers = [...[...waiters].map(({ answer }) => answer), ...polls];

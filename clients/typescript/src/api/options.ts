@@ -16,11 +16,18 @@ const KEYS_MAX = 16;
 /** The time limit of an immediate try, which the server answers at once. */
 export const IMMEDIATE_TIMEOUT_MS = 5000;
 
+const NEEDS_DURATION =
+  "nothing renews this lock, so say how long it is needed: set `workBudgetMs` to the longest time that the work " +
+  "takes, `leaseMs` to the time after which the lock ends, or `renew: true` to keep it until its release. " +
+  "withLock needs none of them";
+
+/** `acquire`, `tryAcquire` and `lockAll` need `workBudgetMs`, `leaseMs` or `renew: true`. */
 export interface AcquireOptions {
   /**
    * The time limit of the whole call: 0 to 255 s, fractions of a second rounded up; 10 s unless set. 0
    * is one immediate try, whose answer may take 5 s. The server counts whole seconds, so after a slow
    * connect the call can end up to a second later. With `retry` it may be up to 24 days, or `Infinity`.
+   * That ends with `timeout` after one lease if the caller's own `withLock` or `once` still holds the key.
    */
   readonly waitMs?: number;
   /** The longest duration of the grant: 1 to 250 s, rounded up likewise; 30 s unless set. */
@@ -29,8 +36,9 @@ export interface AcquireOptions {
    * The time that the work needs: its longest pauses and its commit or rollback included. A grant with
    * less left of its lease is given back. With `renew` it is the time that the work
    * needs to stop: the lock counts as lost that long, but at most half a lease, before its lease ends.
-   * It also does before a maximum hold, but not until the ticket has been held for this long.
-   * Unless set, it is then a third of the lease, but at most half of `maxHoldMs`. Without `renew` it is 0.
+   * It also does before a maximum hold. That, and any expiry in `withLock`, leaves the work one full budget first.
+   * Unless set, it is a third of the lease, but at most half of `maxHoldMs`, and a process that has stalled past it
+   * tries to renew before the lock counts as lost. Without `renew` it is 0.
    */
   readonly workBudgetMs?: number;
   /** Withdraws the request. If it was sent already, a grant that comes is given back. */
@@ -74,16 +82,23 @@ export interface Plan {
   readonly budgetMs: number;
   /** The time for which the caller has the ticket before a maximum hold may signal ahead of its deadline. */
   readonly graceMs: number;
+  /** True if the caller gave no work budget. */
+  readonly hasDefaultMargin: boolean;
+  /** True for the lock of a block or a job. */
+  readonly isScoped: boolean;
   readonly maxHoldMs: number;
   readonly signal: AbortSignal | undefined;
 }
 
 /** Throws a `RangeError` for an invalid option. The wait starts at `now`. A `block` renews by default. */
-export function plan(options: AcquireOptions, now: number, form?: "block"): Plan {
+export function plan(given: AcquireOptions | undefined, now: number, form?: "block"): Plan {
+  const options = given === undefined ? {} : given;
   checkShape(options, ACQUIRE_SHAPE);
   const { waitMs = WAIT_MS_DEFAULT, leaseMs = LEASE_MS_DEFAULT, workBudgetMs } = options;
   const { retry = false, label = "", maxHoldMs, signal } = options;
-  const renew = options.renew ?? (form === "block" && options.leaseMs === undefined);
+  const hasDefaultMargin = typeof workBudgetMs !== "number";
+  const isScoped = form === "block";
+  const renew = options.renew ?? (isScoped && options.leaseMs === undefined);
   refuseNull("waitMs", waitMs);
   const waitSeconds = checkWait(waitMs, retry);
   if (leaseMs > LEASE_SECONDS_MAX * 1000) {
@@ -104,6 +119,7 @@ export function plan(options: AcquireOptions, now: number, form?: "block"): Plan
     leaseSeconds,
     isImmediate: waitSeconds === 0,
     deadline: now + (waitSeconds * 1000 || IMMEDIATE_TIMEOUT_MS),
+    isUnlimited: waitSeconds === Infinity,
     retries: retry,
     label,
     limit: checkLimit(options),
@@ -111,7 +127,8 @@ export function plan(options: AcquireOptions, now: number, form?: "block"): Plan
     // A maximum hold asks for renewal.
     plainBudgetMs: renew && !options.renew && maxHoldMs === undefined ? (workBudgetMs ?? 0) : undefined,
   };
-  return { request, budgetMs, graceMs: budgetMs, maxHoldMs: maxHoldMs ?? Infinity, signal };
+  if (!isScoped && !renew && hasDefaultMargin && options.leaseMs === undefined) throw new RangeError(NEEDS_DURATION);
+  return { request, budgetMs, graceMs: budgetMs, hasDefaultMargin, isScoped, maxHoldMs: maxHoldMs ?? Infinity, signal };
 }
 
 export function checkKey(key: string): string {
@@ -135,12 +152,6 @@ export function checkWork(work: unknown): void {
   if (typeof work !== "function") throw new RangeError(`the work must be a function, not of type ${typeof work}`);
   if (!Object.prototype.toString.call(work).endsWith("GeneratorFunction]")) return;
   throw new RangeError("the work is a generator function, whose body would run after the lock is released");
-}
-
-/** Refuses a generator, as an arrow function can return it. */
-export function checkResult(value: unknown): void {
-  if (typeof value !== "object" || !Object.prototype.toString.call(value).endsWith("Generator]")) return;
-  throw new RangeError("the work returned a generator, whose body would run after the lock is released");
 }
 
 export function checkToken(token: bigint): bigint {

@@ -84,7 +84,8 @@ export class Hold {
    * Is aborted when the lock is lost, so that work can be cancelled in time: pass it to `fetch`, for
    * example. After a sleep of the machine that is noticed within a second. A release aborts it only if it comes
    * from outside the work of `withLock`, or resigns.
-   * Its `aborted` and `throwIfAborted` read the clock, so they work in a busy loop.
+   * Its `aborted` and `throwIfAborted` read the clock, so they work in a busy loop. Such a loop also prevents
+   * renewals, so it is stopped ahead of the lease's end only if `workBudgetMs` is set.
    * In `once` it is also aborted with the option `signal`, and then has that one's reason.
    */
   get signal(): AbortSignal {
@@ -189,13 +190,15 @@ export class Hold {
     forgotten.register(this, [this.backend, this.grants], this);
   }
 
-  [startRenewing]({ budgetMs, graceMs, maxHoldMs, request }: Plan): void {
+  [startRenewing]({ budgetMs, graceMs, hasDefaultMargin, isScoped, maxHoldMs, request }: Plan): void {
     const { backend, grants, time } = this;
     for (const grant of grants) {
       grant.limitHold(maxHoldMs);
       // The other half is left for renewing.
       grant.marginMs = Math.min(budgetMs, grant.leaseMs / 2, maxHoldMs / 2);
       grant.grace = { since: time.read(), ms: graceMs };
+      grant.hasFullGrace = isScoped && !hasDefaultMargin;
+      grant.awaitsTry = hasDefaultMargin;
     }
     const start = () => {
       this.renewals = grants.map((grant) => new Renewal(backend, grant, time, () => this.remainingMs() > 0));

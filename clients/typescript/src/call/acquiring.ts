@@ -1,21 +1,15 @@
 /** Acquires one or more keys in their order under one deadline, or gives all of them back, and runs work under them. */
 
-import { AsyncLocalStorage } from "node:async_hooks";
-
 import type { AcquireRequest, Backend, Cancel } from "../backend.js";
 import { LockLostError, TicketingError, forCaller } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
-import { IMMEDIATE_TIMEOUT_MS, type Plan, checkResult } from "../api/options.js";
+import { IMMEDIATE_TIMEOUT_MS, type Plan } from "../api/options.js";
+import { remainderOf } from "../api/result.js";
 import { Hold, deliver as markDelivered, grantsOf, isInWork, startRenewing, stopRenewing } from "../api/ticket.js";
 import type { Time, Timer } from "../lease/time.js";
+import { acquireUnder, enclosingGrants, isInWorkOf, runUnder } from "./nesting.js";
 
 const EARLIER_LOST = "an earlier key was lost while waiting for the next one";
-
-/** The number of enclosing grants that are remembered. Work that schedules itself would add one each time. */
-const NESTING_MAX = 64;
-
-/** The grants of the `withLock` calls in whose work the caller runs. */
-const enclosing = new AsyncLocalStorage<readonly Grant[]>();
 
 type HoldClass<H> = new (grants: readonly Grant[], backend: Backend, time: Time) => H;
 
@@ -29,13 +23,7 @@ export function acquire<H extends Hold>(
 ): Promise<H> {
   const { request, signal } = plan;
   signal?.throwIfAborted();
-  const outer = enclosing.getStore() ?? [];
-  /** Returns a description if the caller would wait for itself. That is not refused: the work may release the key. */
-  const nesting = (key: string) => {
-    const blocks = (own: Grant) => own.key === key && Math.min(own.limit, request.limit) === 1;
-    const isNested = outer.some((own) => blocks(own) && backend.held.has(own) && !own.loss);
-    return isNested ? `an enclosing withLock holds ${JSON.stringify(key)} itself` : undefined;
-  };
+  const outer = enclosingGrants();
   // Callbacks, not `await`: a client that is closing waits only for what is given back at once.
   return new Promise((resolve, reject) => {
     const grants: Grant[] = [];
@@ -106,17 +94,14 @@ export function acquire<H extends Hold>(
         const now = time.now();
         if (now >= each.deadline) each = { ...each, isImmediate: true, deadline: now + IMMEDIATE_TIMEOUT_MS };
       }
-      if (!each.isImmediate && nesting(key)) backend.logger?.warn(`ticketing: a nested acquire waits: ${nesting(key)}`);
       const index = grants.length;
-      const cancelThis = backend.acquire(each, (answer) => {
-        if (answer instanceof TicketingError) {
-          const isNested = answer.code === "timeout" && nesting(key);
-          return fail(isNested ? new TicketingError("timeout", nesting(key)) : forCaller(answer));
-        }
+      const answered = (answer: Grant | TicketingError) => {
+        if (answer instanceof TicketingError) return fail(forCaller(answer));
         answer.limit = request.limit;
         grants.push(answer);
         next();
-      });
+      };
+      const cancelThis = acquireUnder(outer, each, answered, backend, time);
       // The answer may have come already, and with it the call for the next key.
       if (grants.length === index) cancel = cancelThis;
     };
@@ -126,27 +111,31 @@ export function acquire<H extends Hold>(
   });
 }
 
-/** Does `work`, and releases the locks. A `job` must not resolve unless its work has. */
-export async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>, form?: "job"): Promise<T> {
+/** Does `work`, and releases the locks. It fails if they were lost, or released from outside the work. */
+export async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
   const grants = hold[grantsOf];
   let done: T;
-  hold[isInWork] = () => enclosing.getStore()?.includes(grants[0] as Grant) ?? false;
+  hold[isInWork] = () => isInWorkOf(grants[0] as Grant);
   try {
-    const outer = enclosing.getStore() ?? [];
-    done = await enclosing.run([...outer, ...grants].slice(-NESTING_MAX), work, hold);
-    checkResult(done);
+    done = await runUnder(grants, work, hold);
+    const remainder = remainderOf(done);
+    if (remainder) done = await remainder;
   } catch (error) {
     hold[isInWork] = undefined;
     // The error may end the process, and with it a release in the background.
     await hold.release().catch(() => {});
     const isAbort = (error as Error | undefined)?.name === "AbortError";
-    if (hold.loss === "released" && form !== "job" && (isAbort || error === hold.signal.reason)) return undefined as T;
-    if (!hold.loss || !isAbort) throw error;
-    throw Object.assign(new LockLostError("lock_lost", undefined, hold.signal.reason.message), { cause: error });
+    throw hold.loss && isAbort ? Object.assign(cutShortError(hold), { cause: error }) : error;
   }
   hold[isInWork] = undefined;
-  // Work that has blocked the event loop got no renewal and no signal. It is done, so only the deadline counts.
-  for (const grant of grants) grant.marginMs = 0;
+  for (const grant of grants) grant.workEnded();
   await hold.finish();
+  // Work that notices the signal may return before it is done.
+  if (hold.loss) throw cutShortError(hold);
   return done;
+}
+
+function cutShortError(hold: Hold): LockLostError {
+  if (hold.loss !== "released") return new LockLostError("lock_lost", undefined, hold.signal.reason.message);
+  return new LockLostError("lock_lost", "it was released from outside the work");
 }

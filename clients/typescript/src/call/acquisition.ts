@@ -41,8 +41,7 @@ export class Acquisition {
     private readonly attempts: Attempts,
     private readonly time: Time,
   ) {
-    // Only sticky locks and runs ask for a level.
-    const hasBacklog = request.retries && request.level === undefined;
+    const hasBacklog = request.retries && !request.holder && !request.isJob;
     this.claim = new Claim(request.key, (claim) => attempts.withdraw(claim), hasBacklog);
   }
 

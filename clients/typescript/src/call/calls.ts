@@ -74,8 +74,6 @@ export interface Query {
   readonly key: string;
   /** The op of its answer, unless that is a refusal. */
   readonly op: "k" | "d" | "h" | "S" | "U";
-  /** The protocol level that it needs. */
-  readonly level?: 3 | 4;
   /** The time for which the server may hold it. */
   readonly waitMs?: number;
   /** The time without an answer after which the connection is suspect. */
@@ -88,13 +86,15 @@ export interface Query {
   readonly isRelease?: boolean;
   /** True if it comes from the backlog. It outlasts any outage too, but closing the client ends it. */
   readonly isBacklogged?: boolean;
+  /** True for a release by name. If it arrived after its call has failed, it could end a grant that is in use again. */
+  readonly mustNotBeLate?: boolean;
   /** True if it changes nothing, so that its outcome is never unknown. */
   readonly isReadOnly?: boolean;
   /** It fails if no leader has had it for `ms`, or if the answer, due after `dueMs`, is that late. */
   readonly contact?: { readonly ms: number; readonly dueMs: number };
-  frame(owner: bigint, level: number, hasServed: boolean): Buffer;
-  /** Gets each answer, also a late one, with the time before its request was sent and the connection's level. */
-  replied?(reply: QueryReply, sentAt: ClockReading, level: number): void;
+  frame(owner: bigint, hasServed: boolean): Buffer;
+  /** Gets each answer, also a late one, with the time before its request was sent. */
+  replied?(reply: QueryReply, sentAt: ClockReading): void;
   /** Gets the first answer, or why there is none, and whether a try without an answer may have had effect. */
   answer(answer: QueryReply | TicketingError, wasTried?: boolean): void;
 }
@@ -104,6 +104,8 @@ export class QueryCall {
   /** The connection that has it. */
   session: Carrier | undefined;
   timer: Timer | undefined;
+  /** The time at which it fails. */
+  deadline = Infinity;
   /** The time since which no leader is known to have had it. */
   searchStart = 0;
   /** True if an earlier try may have had effect. */
@@ -113,8 +115,3 @@ export class QueryCall {
 }
 
 export type Call = AcquireCall | ReleaseCall | QueryCall;
-
-/** Returns the protocol level that a call needs, if that is above 2. */
-export function levelOf(call: Call): number {
-  return call instanceof ReleaseCall ? 0 : ((call instanceof QueryCall ? call.query : call.request).level ?? 0);
-}

@@ -9,9 +9,9 @@
 
 import { type AcquireEvent, react } from "./acquire-state.js";
 import { Acquisition, type Attempts } from "./acquisition.js";
-import type { AcquireRequest, Answer, Cancel, ReleaseOutcome } from "../backend.js";
+import { type AcquireRequest, type Answer, type Cancel, FINISH_TIMEOUT_MS, type ReleaseOutcome } from "../backend.js";
 import { Backlog, failureText } from "./backlog.js";
-import { AcquireCall, type Call, type Query, QueryCall, ReleaseCall, levelOf } from "./calls.js";
+import { AcquireCall, type Call, type Query, QueryCall, ReleaseCall } from "./calls.js";
 import { type DisconnectReason, InvalidArgumentError, TicketingError, isDistrust, unsentError } from "../errors.js";
 import type { QueryReply } from "../connection/frames.js";
 import type { Claim } from "./claim.js";
@@ -141,13 +141,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     }
     const call = new QueryCall(query);
     this.queries.add(call);
-    // The timer of a finish also keeps the process running, which the connections of a closed client do not.
-    if (timeoutMs !== Infinity || query.isRelease) {
-      call.timer = this.time.after(timeoutMs, () => {
-        const isUnknown = call.session !== undefined && !query.isReadOnly;
-        this.queryAnswered(call, isUnknown ? new TicketingError("indeterminate") : this.unserved());
-      });
-    }
+    this.limit(call, this.isClosing ? Math.min(timeoutMs, FINISH_TIMEOUT_MS) : timeoutMs);
     call.searchStart = this.time.now();
     this.awaitContact(call, call.searchStart);
     this.submit(call);
@@ -216,7 +210,8 @@ export class Dispatcher implements SessionEvents, Attempts {
       // Calls that were abandoned earlier get less time now.
       for (const call of [...this.acquires]) this.abandonAttempt(call);
       for (const call of [...this.queries]) {
-        if (!this.outlastsClosing(call.query)) this.queryAnswered(call, new TicketingError("closed"));
+        if (this.outlastsClosing(call.query)) this.limit(call, FINISH_TIMEOUT_MS);
+        else this.queryAnswered(call, new TicketingError("closed"));
       }
       this.drain();
     }
@@ -286,15 +281,18 @@ export class Dispatcher implements SessionEvents, Attempts {
 
   queryAnswered(call: QueryCall, answer: QueryReply | TicketingError): void {
     const isUnanswered = answer instanceof TicketingError && call.session !== undefined;
-    if (this.endQuery(call)) call.query.answer(answer, call.wasTried || isUnanswered);
+    if (this.endQuery(call)) {
+      const mustReset = answer instanceof TicketingError && call.query.mustNotBeLate;
+      if (mustReset) for (const session of this.routes.sessions()) session.endIfCarrying(call);
+      call.query.answer(answer, call.wasTried || isUnanswered);
+    }
     // Last, so that a client that is closing waits for the release that follows a look-up.
     this.endIfIdle();
   }
 
   unsupported(call: Call): void {
     if (call instanceof ReleaseCall) return this.releaseAnswered(call, call.wasTried ? "over" : "not_current");
-    const message = `the leader does not offer protocol level ${levelOf(call) || 2}: finish upgrading the servers`;
-    this.fail(call, new TicketingError("unsupported", undefined, message));
+    this.fail(call, new TicketingError("unsupported"));
   }
 
   suspect(session: Session): void {
@@ -415,6 +413,21 @@ export class Dispatcher implements SessionEvents, Attempts {
       if (isSilent && this.routes.announcesItself(former.index)) former.askIfLeading();
     };
     this.time.after(HEARSAY_TIMEOUT_MS, check, "background");
+  }
+
+  /**
+   * Fails a query after this time, unless it has an earlier limit. The timer also keeps the process running for a
+   * finish, which the connections of a closed client do not.
+   */
+  private limit(call: QueryCall, ms: number): void {
+    const deadline = this.time.now() + ms;
+    if (deadline >= call.deadline) return;
+    call.deadline = deadline;
+    call.timer?.cancel();
+    call.timer = this.time.after(ms, () => {
+      const isUnknown = call.session !== undefined && !call.query.isReadOnly;
+      this.queryAnswered(call, isUnknown ? new TicketingError("indeterminate") : this.unserved());
+    });
   }
 
   /** Fails the poll of a watch unless it is sent or answered soon after the time `from`. */

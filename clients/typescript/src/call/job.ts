@@ -7,7 +7,6 @@ import { type Shape, checkShape, refuseNull } from "../api/shape.js";
 import { type Attributes, type Command, Step } from "../backend.js";
 import { LABEL_BYTES_MAX, STICKY_SECONDS_MAX, keyFault, numberOf } from "../connection/frames.js";
 import { TicketingError } from "../errors.js";
-import type { Logger } from "../logger.js";
 
 /** The time for which a run is remembered at least, unless set. */
 export const REMEMBER_PERIOD_MS_MIN = 300_000;
@@ -34,8 +33,8 @@ const TIME_SECONDS_MAX = 253_402_300_799;
  */
 export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" | "label"> {
   /**
-   * Cancels the whole call, the work included: it aborts `ticket.signal`, and the run gets no record. To limit only
-   * the wait, use `waitMs`.
+   * Cancels the whole call, the work included: it aborts `ticket.signal`, and the run gets no record. If the work has
+   * ended, its record gets another 5 s. To limit only the wait, use `waitMs`.
    */
   readonly signal?: AbortSignal;
   /**
@@ -48,8 +47,8 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
   /** The time by which the next tick's or period's run may be late before the job is overdue: five minutes. */
   readonly graceMs?: number;
   /**
-   * The job runs in each period of this length: whole seconds, counted from 1970 in UTC. A call up to 5 s early,
-   * and at most a tenth of the period, belongs to the next one, and sleeps until that begins.
+   * The job runs in each period of this length: whole seconds up to 366 days, counted from 1970 in UTC. A call up to
+   * 5 s early, and at most a tenth of the period, belongs to the next one, and sleeps until that begins.
    */
   readonly perMs?: number;
   /**
@@ -69,8 +68,8 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
   /** Leaves a run that throws to the next caller. */
   readonly retryFailed?: boolean;
   /**
-   * The time that the work needs to stop. The lock counts as lost that long before its lease or maximum hold ends.
-   * Unless set, it is a third of the lease, but at most half of `maxHoldMs`.
+   * The time that the work needs to stop. The lock counts as lost that long before its lease or maximum hold ends,
+   * but not within this time from the start. Unless set, it is a third of the lease, but at most half of `maxHoldMs`.
    */
   readonly workBudgetMs?: number;
   /** The time after which the run is lost and its lease is no longer renewed, to bound work that hangs. */
@@ -112,7 +111,7 @@ export interface RunRecord extends Command {
 }
 
 /** Returns the run's record and the acquire of its key, or throws a `RangeError`. The wait starts at `now`. */
-export function planRun(key: string, options: OnceOptions, now: number, logger: Logger | undefined): [RunRecord, Plan] {
+export function planRun(key: string, options: OnceOptions, now: number): [RunRecord, Plan] {
   checkShape(options, SHAPE);
   const { schedule, tz, graceMs, perMs, at, id, rememberMs, atMostOnce, retryFailed, ...holds } = options;
   if (atMostOnce && retryFailed) throw new RangeError("atMostOnce and retryFailed exclude each other");
@@ -120,14 +119,11 @@ export function planRun(key: string, options: OnceOptions, now: number, logger: 
   const record = recordOf(key, options);
   const label = holds.label || cut(`${hostname()}:${process.pid}`, "");
   const waitMs = holds.waitMs ?? (schedule ? NAMING_WAIT_MS : Infinity);
-  const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now);
+  const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now, "block");
   // The default wait is one period, which may be longer than any valid `waitMs`.
   const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + perMs : request.deadline);
-  if (perMs && perMs > STICKY_SECONDS_MAX * 1000) {
-    const ends = "ends before its period does, after 366 days at most";
-    logger?.warn(`ticketing: the record of ${JSON.stringify(key)} ${ends}: it may run again`);
-  }
-  return [record, { ...planned, request: { ...request, deadline, level: 3 } }];
+  const isUnlimited = request.isUnlimited || waitMs !== holds.waitMs;
+  return [record, { ...planned, request: { ...request, deadline, isUnlimited, isJob: true } }];
 }
 
 /** Completes a record with the reply to its request `naming`. Also returns the default wait, until the next tick. */
@@ -164,6 +160,9 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
   if (perMs !== undefined && !(perMs > 0 && perMs % 1000 === 0)) {
     throw new RangeError(`perMs must be a positive whole number of seconds, not ${perMs}`);
   }
+  if (perMs && perMs > STICKY_SECONDS_MAX * 1000) {
+    throw new RangeError(`perMs must be at most 366 days, not ${perMs}: a longer period would outlast its record`);
+  }
   // With a schedule, the server's value replaces this.
   const usualMs = Math.max(2 * (perMs ?? 0), REMEMBER_PERIOD_MS_MIN);
   const ms = rememberMs ?? Math.min(usualMs, STICKY_SECONDS_MAX * 1000);
@@ -185,7 +184,6 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
   // A run may begin at any time in its period.
   const due = (Math.floor(nowMs / perMs) + 2) * (perMs / 1000);
   const earlyMs = checkTime(at) === undefined ? Math.max(0, Math.floor(nowMs / perMs) * perMs - calledAtMs) : 0;
-  if (due > TIME_SECONDS_MAX) return { ...record, name, earlyMs };
   return { ...record, name, earlyMs, due, ticks: periodTicks(period, perMs / 1000) };
 }
 
@@ -201,7 +199,7 @@ function namingOf(key: string, schedule: string, tz: unknown, nowMs: number, at:
     if (ms !== undefined) attributes[name] = String(Math.floor(ms / 1000));
   }
   const claim = new Uint8Array(16).fill(1);
-  return { op: "u", step: Step.Begin, key, name: "-", seconds: 1, claim, attributes, level: 4 };
+  return { op: "u", step: Step.Begin, key, name: "-", seconds: 1, claim, attributes };
 }
 
 function checkId(key: string, name: unknown): string {

@@ -6,15 +6,17 @@
  *
  * Work that has ended runs again unless it is recorded, so its finish is sent through an outage, even past the lease.
  * That is safe, because a leader refuses a finish whose grant has ended. For the same reason, a run outlasts `close`.
+ * Work that throws after `close` was probably cut short by it, so it gets no record, and the next caller runs it.
  *
  * A call that is early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then
  * continues as if it had been made on time.
  */
 
-import { IMMEDIATE_TIMEOUT_MS, type Plan, checkKey, checkResult, checkWork } from "../api/options.js";
+import { IMMEDIATE_TIMEOUT_MS, type Plan, checkKey, checkWork } from "../api/options.js";
+import { LazyResultError, remainderOf } from "../api/result.js";
 import { type Run, Ticket, abortWork, grantsOf, releaseBy } from "../api/ticket.js";
 import type { Attributes, Backend, Cancel, Command, ReleaseOutcome, StepReply } from "../backend.js";
-import { DETAILS, LEADER_CHECK_KEY, Step, promised } from "../backend.js";
+import { DETAILS, FINISH_TIMEOUT_MS, LEADER_CHECK_KEY, Step, promised } from "../backend.js";
 import { numberOf } from "../connection/frames.js";
 import { LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
@@ -23,8 +25,8 @@ import { acquire, holding } from "./acquiring.js";
 import { BUSY_PAUSE_MS_FIRST, BUSY_PAUSE_MS_MAX } from "./acquisition.js";
 import { type OnceOptions, type RunRecord, cut, named, planRun } from "./job.js";
 
-/** The time for which the finish is sent, unless the call's wait is longer. */
-const FINISH_TIMEOUT_MS = 600_000;
+/** The time for which the finish is still sent after the call's signal is aborted. */
+const FINISH_GRACE_MS = 5000;
 
 /** The time between a waiting call's checks for a leader, and for each check. So an outage is logged within 30 s. */
 const LEADER_CHECK_PAUSE_MS = 5000;
@@ -63,7 +65,7 @@ export async function once<T>(
 ): Promise<OnceOutcome<T>> {
   checkWork(work);
   const [calledAt, { logger }] = [time.read(), backend];
-  let [record, planned] = planRun(checkKey(key), options, time.now(), logger);
+  let [record, planned] = planRun(checkKey(key), options, time.now());
   const [started, { atMostOnce, retryFailed, signal }] = [time.now(), options];
   if (record.naming) [record, planned] = await nameRun(record, planned, options, backend, time);
   if (record.earlyMs > 0) await pause(Math.max(0, started + record.earlyMs - time.now()) + TIMER_SLACK_MS, signal);
@@ -88,14 +90,16 @@ export async function once<T>(
   };
   /** The record takes the place of the ticket's release. */
   const finish = async (outcome: RunOutcome, workError?: unknown) => {
+    grant.workEnded();
+    if (ticket.loss) return;
     const command = step(Step.Finish, outcome, { outcome });
     if (outcome === "failed" && retryFailed) {
       // No error may replace that of the work.
-      if (!ticket.loss) await ticket[releaseBy](() => reportForRetry(command, grant, backend)).catch(() => {});
+      await ticket[releaseBy](() => reportForRetry(command, grant, backend)).catch(() => {});
       return;
     }
     if (ticket.remainingMs() === 0) {
-      if (ticket.loss && ticket.loss !== "released") return;
+      if (ticket.loss || outcome === "failed") return;
       throw new TicketingError("not_recorded", "its ticket was released");
     }
     await ticket[releaseBy](async () => {
@@ -103,12 +107,14 @@ export async function once<T>(
       const warning = time.after(LEADER_CHECK_TIMEOUT_MS, () => logger?.warn(waiting), "background");
       const timeoutMs = Math.max(FINISH_TIMEOUT_MS, planned.request.deadline - started - record.earlyMs);
       try {
-        await send(backend, command, timeoutMs, signal).finally(() => warning.cancel());
+        await sendFinish(backend, time, command, timeoutMs, signal).finally(() => warning.cancel());
         isOpen = false;
         return "released";
       } catch (error) {
-        await new Promise((resolve) => backend.release(key, grant.token, resolve, grant));
+        const released = new Promise((resolve) => backend.release(key, grant.token, resolve, grant));
+        // A caller that has aborted has already waited for the finish.
         signal?.throwIfAborted();
+        await released;
         const cause = workError ?? error;
         throw Object.assign(new TicketingError("not_recorded", (error as Error).message), { cause });
       }
@@ -125,7 +131,7 @@ export async function once<T>(
     const { label, attributes = {} } = await send(backend, begin, grant.remainingMs(), signal);
     if (attributes.warning) warnOnce(backend, nameOf(record), attributes.warning);
     if (label !== undefined) {
-      const outcome = OUTCOMES.find((each) => each === attributes.outcome) ?? outcomeOf(label);
+      const outcome = OUTCOMES.find((each) => each === attributes.outcome) ?? "failed";
       const skipped = `ticketing: skipped ${nameOf(record)}, recorded as ${JSON.stringify(label)}`;
       logger?.[outcome === "ok" ? "debug" : "warn"](`${skipped}; ${howToRepeat(record)}`);
       return { ran: false, label, outcome };
@@ -144,19 +150,20 @@ export async function once<T>(
       signal?.addEventListener("abort", abort);
       try {
         value = await work(ticket);
+        value = await (remainderOf(value) ?? value);
       } catch (error) {
         signal?.removeEventListener("abort", abort);
-        if (!signal?.aborted) await finish("failed", error);
+        const isCutShort = signal?.aborted || (backend.isClosing && !(error instanceof LazyResultError));
+        if (!isCutShort) await finish("failed", error);
         throw error;
       }
       signal?.removeEventListener("abort", abort);
       // Work that notices the signal may return before it is done.
       signal?.throwIfAborted();
-      checkResult(value);
       await finish("ok");
       return { ran: true, value, outcome: "ok" } as const;
     };
-    return await holding(ticket, workAndFinish, "job");
+    return await holding(ticket, workAndFinish);
   } finally {
     await ticket.release().catch(() => {});
     allowClosing?.();
@@ -168,6 +175,22 @@ export async function once<T>(
 
 function send(backend: Backend, command: Command, timeoutMs: number, signal?: AbortSignal): Promise<StepReply> {
   return promised((answer) => backend.step(command, timeoutMs, answer), signal);
+}
+
+/** A shutdown during a short outage must not cost the record, so an abort ends the finish only after a grace. */
+async function sendFinish(backend: Backend, time: Time, finish: Command, timeoutMs: number, signal?: AbortSignal) {
+  const late = new AbortController();
+  let timer: Timer | undefined;
+  const startGrace = () => {
+    timer = time.after(FINISH_GRACE_MS, () => late.abort());
+  };
+  signal?.addEventListener("abort", startGrace);
+  try {
+    await send(backend, finish, timeoutMs, late.signal);
+  } finally {
+    signal?.removeEventListener("abort", startGrace);
+    timer?.cancel();
+  }
 }
 
 function warnOnce(backend: Backend, run: string, warning: string): void {
@@ -210,8 +233,7 @@ async function sendWhileBusy(command: Command, { request, signal }: Plan, backen
 /** Reports a failure, and leaves the run to the next caller. */
 async function reportForRetry(finish: Command, grant: Grant, backend: Backend): Promise<ReleaseOutcome> {
   try {
-    // Without its attributes this step would write a record, so a leader at level 3 gets a release instead.
-    await send(backend, { ...finish, attributes: { ...finish.attributes, retry: "" }, level: 4 }, IMMEDIATE_TIMEOUT_MS);
+    await send(backend, { ...finish, attributes: { ...finish.attributes, retry: "" } }, IMMEDIATE_TIMEOUT_MS);
     return "released";
   } catch (error) {
     // An earlier try of this step may have ended the grant.
@@ -227,12 +249,6 @@ function timeAttributes({ ticks, grace }: RunRecord): Attributes {
 
 function runOf({ name, due }: RunRecord, { attempt, last_success: lastSuccess }: Attributes): Run {
   return { id: name, attempt: numberOf(attempt), lastSuccess, due: due === undefined ? due : new Date(due * 1000) };
-}
-
-/** Reads the outcome from the end of a record's label, which is all that level 3 has. */
-function outcomeOf(label: string): RunOutcome {
-  if (/(^| )(ok|exit 0)$/.test(label)) return "ok";
-  return /(^| )started$/.test(label) ? "started" : "failed";
 }
 
 async function acquireJob(key: string, planned: Plan, backend: Backend, time: Time): Promise<Ticket> {

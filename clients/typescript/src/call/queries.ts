@@ -65,7 +65,7 @@ export function poll(key: string, version: bigint, limits: PollLimits, answer: A
     isReadOnly: true,
     ...(contactMs && { contact: { ms: contactMs, dueMs: version === 0n ? 0 : waitSeconds * 1000 } }),
     // Only an answer counts as contact with a new leader, and the long poll of a quiet key would bring none.
-    frame: (owner, _level, hasServed) => watchFrame(waitSeconds, owner, contactMs && !hasServed ? 0n : version, key),
+    frame: (owner, hasServed) => watchFrame(waitSeconds, owner, contactMs && !hasServed ? 0n : version, key),
     answer: (reply) => answer(errorOf(reply) ?? (reply as Holders)),
   };
 }
@@ -76,7 +76,6 @@ export function lookUp(release: Command, logger: Logger | undefined, answer: Ans
   return {
     key,
     op: "S",
-    level: 3,
     isLasting: true,
     isRelease: true,
     isReadOnly: true,
@@ -96,32 +95,29 @@ export function lookUp(release: Command, logger: Logger | undefined, answer: Ans
   };
 }
 
-/** The time before a command was sent, and the level of its connection. */
-type Sent = { readonly sentAt: ClockReading; readonly level: number };
-
-/** The answer to a command, and whether an earlier try may have had effect. */
-export type Executed<Op> = QueryReply & Sent & { readonly op: Op; readonly wasTried: boolean };
+/** The answer to a command, the time before it was sent, and whether an earlier try may have had effect. */
+export type Executed<Op> = QueryReply & { readonly op: Op; readonly sentAt: ClockReading; readonly wasTried: boolean };
 
 export function execution<Op extends Query["op"]>(command: Command, op: Op, answer: Answer<Executed<Op>>): Query {
   const isReadOnly = command.attributes?.schedule !== undefined;
-  let sent: Sent;
+  let sentAt: ClockReading;
   return {
     key: command.key,
     op,
-    level: command.level ?? 3,
     isLasting: true,
     isRelease: command.op === "x" || command.step === Step.Finish,
+    mustNotBeLate: command.op === "x",
     isReadOnly,
-    frame: (owner, level) => withAttributes(commandFrame(owner, command), command.attributes, level),
-    replied(_, sentAt, level) {
-      sent = { sentAt, level };
+    frame: (owner) => withAttributes(commandFrame(owner, command), command.attributes),
+    replied(_, at) {
+      sentAt = at;
     },
     answer(reply, wasTried = false) {
       if (reply instanceof TicketingError) {
         const isUnknown = wasTried && reply.definitive && !isReadOnly;
         return answer(isUnknown ? new TicketingError("indeterminate", reply.message) : reply);
       }
-      if (reply.op !== "b") return answer({ ...reply, ...sent, wasTried } as Executed<Op>);
+      if (reply.op !== "b") return answer({ ...reply, sentAt, wasTried } as Executed<Op>);
       const refused = namedRefusal(reply.attributes);
       if (refused) return answer(refused);
       if (reply.cause === "forbidden") return answer(forbiddenError(command));

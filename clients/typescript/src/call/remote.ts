@@ -12,7 +12,7 @@ import type {
   StepReply,
   StickyGrant,
 } from "../backend.js";
-import { slotOf } from "../connection/frames.js";
+import { numberOf } from "../connection/frames.js";
 import type { Dispatcher } from "./dispatcher.js";
 import { TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
@@ -32,6 +32,10 @@ export class Remote implements Backend {
     private readonly dispatcher: Dispatcher,
     readonly logger: Logger | undefined,
   ) {}
+
+  get isClosing(): boolean {
+    return this.dispatcher.isClosing;
+  }
 
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
     return this.dispatcher.acquire(request, answer);
@@ -57,7 +61,7 @@ export class Remote implements Backend {
       if (reply instanceof TicketingError) return answer(reply);
       this.noteDurability(reply);
       const passedMs = elapsed(reply.sentAt, this.dispatcher.time.read());
-      const slot = slotOf(reply, reply.level, !command.attributes);
+      const slot = numberOf(reply.attributes?.slot);
       answer({ token: reply.token, remainingMs: Math.max(0, reply.leftMs - passedMs), slot });
     });
     return this.dispatcher.ask(query, timeoutMs);

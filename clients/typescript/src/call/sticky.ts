@@ -13,6 +13,7 @@ import { FOREVER, STICKY_SECONDS_MAX } from "../connection/frames.js";
 import { ForbiddenError, HeldByNameError, LockLostError, TicketingError, reworded } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import type { Time } from "../lease/time.js";
+import { acquireUnder, enclosingGrants } from "./nesting.js";
 
 const HOLDER_BYTES_MAX = 64;
 
@@ -26,7 +27,8 @@ export function byName(op: "s" | "x", key: string, name: string, leaseMs?: numbe
   if (typeof name !== "string" || !/^[^ \n\ud800-\udfff]+$/u.test(name) || Buffer.byteLength(name) > HOLDER_BYTES_MAX) {
     throw new RangeError(`a holder has 1 to ${HOLDER_BYTES_MAX} bytes and no space or newline: "${name}"`);
   }
-  const command = { op, key: checkKey(key), name };
+  // The reply then has the slot, or the server's message about a refusal.
+  const command = { op, key: checkKey(key), name, ...(op === "s" && { attributes: DETAILS }) };
   if (leaseMs === undefined) return command;
   const seconds = leaseMs === Infinity ? FOREVER : wholeSeconds("leaseMs", leaseMs, 1, STICKY_SECONDS_MAX);
   return { ...command, seconds };
@@ -37,8 +39,8 @@ export async function acquireSticky(named: Command, options: StickyOptions, back
   if (!named.seconds) throw new RangeError("a sticky lock needs leaseMs: Infinity has no end");
   const shortOptions = { ...options, leaseMs: SHORT_LEASE_MS, retry: true };
   const { request: checked, signal } = plan(shortOptions, time.now());
-  const command = { ...named, label: options.label, attributes: checked.limit > 1 ? DETAILS : undefined };
-  let request: AcquireRequest = { ...checked, key: named.key, holder: named.name, level: 3 };
+  const command = { ...named, label: options.label };
+  let request: AcquireRequest = { ...checked, key: named.key, holder: named.name };
   const stick = (each: Command, ms: number) => promised<StickyGrant>((done) => backend.stick(each, ms, done), signal);
   const startOver = (error: unknown): undefined => {
     // The reason of a ticket's signal is a lost lock too.
@@ -65,7 +67,7 @@ export async function acquireSticky(named: Command, options: StickyOptions, back
       if (request.isImmediate) throw new TicketingError("timeout");
       request = { ...request, isImmediate: true, deadline: time.now() + IMMEDIATE_TIMEOUT_MS };
     }
-    const short = promised<Grant>((answer) => backend.acquire(request, answer), signal);
+    const short = promised<Grant>((answer) => acquireUnder(enclosingGrants(), request, answer, backend, time), signal);
     const converted = await short.then(convert).catch(startOver);
     if (converted) return converted;
   }

@@ -24,6 +24,9 @@ export const WAIT_SECONDS_MAX = 255;
 /** The maximum number of holders of a key. As a limit it stands for a shared lock. */
 export const HOLDERS_MAX = 1024;
 
+/** The protocol level that this client speaks. It treats a server that offers less as one of level 1. */
+export const LEVEL = 4;
+
 /** A release of token 0 with this key asks for the server's level. */
 export const HELLO_KEY = "\0level2";
 
@@ -127,14 +130,9 @@ export function numberOf(value: string | undefined): number | undefined {
   return value !== undefined && /^\d+$/.test(value) ? Number(value) : undefined;
 }
 
-/** Returns the slot of a grant. An exclusive request does not ask for it. */
-export function slotOf(reply: Addressed, level: number, isExclusive: boolean): number | undefined {
-  return isExclusive && level >= 4 ? 0 : numberOf(reply.attributes?.slot);
-}
-
-/** Puts attributes before a frame, if the connection's level has them. */
-export function withAttributes(frame: Buffer, attributes: Attributes | undefined, level: number): Buffer {
-  if (!attributes || level < 4) return frame;
+/** Puts attributes before a frame. */
+export function withAttributes(frame: Buffer, attributes: Attributes | undefined): Buffer {
+  if (!attributes) return frame;
   const lines = Object.entries(attributes).map(([name, value]) => `+${name}${value && ` ${value}`}\n`);
   return Buffer.concat([Buffer.from(lines.join("")), frame]);
 }

@@ -4,7 +4,7 @@
  * - A frozen client, whose acquires would each block their key for a lease. It pings, so the server can
  *   drop them.
  * - A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a
- *   quiet connection repeats its hello as a probe. Every server from level 2 on answers that at once,
+ *   quiet connection repeats its hello as a probe. A server answers that at once,
  *   without a commit and whatever the identity's rights. At level 1 the adapter's own probes do this job.
  * - A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so
  *   a server with a backlog keeps its connection. The silence is counted in ticks, so a blocked event loop
@@ -38,7 +38,6 @@ const PROBE = releaseFrame(0n, HELLO_KEY);
 
 /** A session, as its heartbeat sees it. */
 export interface Connection {
-  readonly level: number;
   readonly acquires: { readonly size: number };
   hasWatches(): boolean;
   isIdle(): boolean;
@@ -65,7 +64,7 @@ export class Heartbeat {
 
   /** Appends a ping unless the session pings anyway, and starts the heartbeat. */
   beforeAcquire(frames: Buffer[]): void {
-    if (this.connection.level >= 3 && !this.isPinging) {
+    if (!this.isPinging) {
       this.isPinging = true;
       frames.push(PING);
     }
@@ -74,7 +73,7 @@ export class Heartbeat {
 
   /** Notes a request whose reply may take long. */
   start(): void {
-    if (this.timer || this.connection.level < 2) return;
+    if (this.timer) return;
     this.quietTicks = PROBE_AFTER_TICKS - FIRST_PROBE_AFTER_TICKS;
     this.timer = this.time.after(TICK_MS, () => this.tick(), "background");
   }
@@ -115,7 +114,7 @@ export class Heartbeat {
   private tick(): void {
     const { connection } = this;
     this.timer = undefined;
-    this.isPinging = connection.level >= 3 && connection.acquires.size > 0;
+    this.isPinging = connection.acquires.size > 0;
     if (connection.acquires.size === 0 && !connection.hasWatches()) return;
     this.quietTicks += 1;
     if (this.quietTicks >= PROBE_AFTER_TICKS + ANSWER_TICKS) return connection.foundDead();

@@ -11,18 +11,19 @@
  */
 
 import { DETAILS, LEADER_CHECK_KEY, type ReleaseOutcome } from "../backend.js";
-import { AcquireCall, type Call, QueryCall, type ReleaseCall, levelOf } from "../call/calls.js";
+import { AcquireCall, type Call, QueryCall, type ReleaseCall } from "../call/calls.js";
 import { type DisconnectReason, TicketingError, isRefusal, namedRefusal, refusalError } from "../errors.js";
 import {
   HELLO_KEY,
+  LEVEL,
   MalformedFrame,
   type QueryReply,
   type Reply,
   ReplyDecoder,
   WAIT_SECONDS_MAX,
   claimedFrame,
+  numberOf,
   releaseFrame,
-  slotOf,
   withAttributes,
   withdrawFrame,
 } from "./frames.js";
@@ -103,10 +104,10 @@ interface SentQuery {
 }
 
 export class Session {
-  /** The protocol level; 0 while it is unknown. */
+  /** The protocol level in use: 1 or {@link LEVEL}, and 0 while it is unknown. */
   level = 0;
   private hasSentHello = false;
-  private wasOfferedLevel1 = false;
+  private wasOfferedLess = false;
   /** True if a release of token 0 is to be sent, whose answer shows whether the node leads. */
   private wantsCheck = false;
   private isAskedIfLeading = false;
@@ -165,18 +166,12 @@ export class Session {
         if (bytes >= WRITE_BYTES) break;
         // Its timer ends it in this moment.
         if (call instanceof AcquireCall && call.request.deadline <= now) continue;
-        const isTooOld = this.level < levelOf(call);
-        // Only the leader's level counts, as a follower may lag behind it.
-        if (isTooOld && !this.hasServed) {
-          if (this.releases.size === 0) frames.push(this.releaseFrame(LEADER_CHECK_KEY, 0n, undefined, now, at));
-          continue;
-        }
         queue.delete(call);
-        if (isTooOld || this.level1.refuses(call)) {
+        if (this.level1.refuses(call)) {
           unsupported.push(call);
           continue;
         }
-        if (call instanceof AcquireCall) heartbeat.beforeAcquire(frames);
+        if (call instanceof AcquireCall && !this.level1.isNeeded) heartbeat.beforeAcquire(frames);
         else if (call instanceof QueryCall && call.query.op === "h") heartbeat.start();
         const frame = this.frameOf(call, now, at);
         bytes += frame.length;
@@ -203,7 +198,16 @@ export class Session {
   }
 
   hasWatches(): boolean {
-    for (const { call } of this.queries.values()) if (call.query.op === "h") return true;
+    return this.hasQuery(({ query }) => query.op === "h");
+  }
+
+  /** Ends the connection if this query is unanswered on it. */
+  endIfCarrying(call: QueryCall): void {
+    if (this.hasQuery((each) => each === call)) this.endAsSilent();
+  }
+
+  private hasQuery(matches: (call: QueryCall) => boolean | undefined): boolean {
+    for (const { call } of this.queries.values()) if (matches(call)) return true;
     return false;
   }
 
@@ -233,7 +237,7 @@ export class Session {
     try {
       for (const reply of this.decoder.decode(bytes)) {
         if (this.endReason) return;
-        if (reply.op >= "a" && this.level < 2) throw new MalformedFrame("a level that was not offered");
+        if (reply.op >= "a" && this.level < LEVEL) throw new MalformedFrame("a level that was not offered");
         this.take(this.level1.translate(reply));
       }
     } catch (error) {
@@ -251,9 +255,10 @@ export class Session {
     this.level1.end();
     for (const { timers } of this.queries.values()) for (const timer of timers) timer.cancel();
     // After a plain close the kernel keeps sending. That is useful for a release, but an acquire could be granted
-    // after an outage, when its call has ended.
+    // after an outage, when its call has ended, and a release by name could arrive after the name has acquired again.
+    const mustDiscard = this.acquires.size > 0 || this.hasQuery(({ query }) => query.mustNotBeLate);
     const isRefused = isRefusal(reason) || reason.kind === "auth";
-    this.link.close(this.acquires.size > 0 && !isRefused ? "reset" : "orderly");
+    this.link.close(mustDiscard && !isRefused ? "reset" : "orderly");
     this.events.ended(this, reason);
   }
 
@@ -284,7 +289,7 @@ export class Session {
       claim.attempt += 1;
       claim.openAttempts += 1;
       frame = claimedFrame(wait, owner, claim.secret, claim.attempt, request);
-      if (request.limit > 1) frame = withAttributes(frame, DETAILS, this.level);
+      if (request.limit > 1) frame = withAttributes(frame, DETAILS);
     }
     this.events.acquireSent(call);
     return frame;
@@ -308,7 +313,7 @@ export class Session {
     this.queries.set(owner, { call, at, timers });
     call.session = this;
     this.events.querySent(call);
-    return call.query.frame(owner, this.level, this.hasServed);
+    return call.query.frame(owner, this.hasServed);
   }
 
   private suspect(replies: number, patienceMs: number): void {
@@ -383,9 +388,10 @@ export class Session {
     const hello = this.findRelease(0n, HELLO_KEY);
     if (hello) this.forgetRelease(hello);
     if (hello?.call) this.events.releaseAnswered(hello.call, "not_current");
-    if (level >= 2 || this.hasServed) return this.setLevel(level);
+    if (level >= LEVEL) return this.setLevel(LEVEL);
+    if (this.hasServed) return this.setLevel(1);
     // A follower may lag behind the leader, whose level alone counts and which alone answers a release.
-    this.wasOfferedLevel1 = true;
+    this.wasOfferedLess = true;
     this.checkLeader();
   }
 
@@ -403,7 +409,8 @@ export class Session {
     const { at } = call.sent;
     const term = { since: at, ms: leaseMs + Math.min(reply.waitedMs, elapsed(at, this.time.read())) };
     const grant = new Grant(call.sentUnder, token, leaseMs, term, this.time);
-    grant.slot = slotOf(reply, this.level, call.request.limit === 1);
+    // An exclusive request does not ask for its slot.
+    if (grant.claim.isStored) grant.slot = call.request.limit === 1 ? 0 : numberOf(reply.attributes?.slot);
     const error = this.singleServerError();
     // Here, because no other address knows this grant.
     if (error) this.giveBack(grant);
@@ -443,7 +450,7 @@ export class Session {
     }
     this.queries.delete(reply.owner);
     for (const timer of sent.timers) timer.cancel();
-    sent.call.query.replied?.(reply, sent.at, this.level);
+    sent.call.query.replied?.(reply, sent.at);
     this.events.queryAnswered(sent.call, reply);
     this.served();
   }
@@ -490,7 +497,7 @@ export class Session {
     }
     this.served();
     // A leader that knows only level 1 answers the hello like any release.
-    if (this.wasOfferedLevel1 || sent.key === HELLO_KEY) this.setLevel(1);
+    if (this.wasOfferedLess || sent.key === HELLO_KEY) this.setLevel(1);
     if (this.isAskedIfLeading && !this.endReason) this.events.foundLeading(this);
     this.isAskedIfLeading = false;
   }

@@ -37,7 +37,7 @@ export class Grant {
   private isLastTerm = false;
   /** The caller's maximum hold. */
   private hold: Term | undefined;
-  /** They are called when the lease ends early. */
+  /** They are called when the loss comes sooner than expected. */
   readonly listeners = new Set<() => void>();
   private lostBy: Loss | undefined;
   readonly key: string;
@@ -48,6 +48,10 @@ export class Grant {
   marginMs = 0;
   /** One work budget from the start of the work. During it, the margin does not apply to a maximum hold. */
   grace: Term | undefined;
+  /** True if it does not apply to the lease either, because a block or a job has declared that budget. */
+  hasFullGrace = false;
+  /** True while the default margin is suspended, because no renewal has had its chance and failed. */
+  awaitsTry = false;
   /** True if it was delivered to a caller that did not set `renew`. */
   lacksRenew = false;
   /** Returns what keeps renewals from a leader. */
@@ -113,7 +117,18 @@ export class Grant {
   /** Ends the lease now. */
   end(loss: Loss): void {
     this.lose(this.loss ?? loss);
-    for (const listener of [...this.listeners]) listener();
+    this.notify();
+  }
+
+  /** Lets the default margin apply. */
+  endTry(): void {
+    this.awaitsTry = false;
+    this.notify();
+  }
+
+  /** Work that has blocked the event loop got no renewal and no signal. It is done, so only the deadline counts. */
+  workEnded(): void {
+    this.marginMs = 0;
   }
 
   /** Ends, in the background, a grant that no caller has received. */
@@ -129,6 +144,10 @@ export class Grant {
     logger?.warn(`ticketing: lost ${JSON.stringify(this.key)} with token ${this.token}: ${text}`);
   }
 
+  private notify(): void {
+    for (const listener of [...this.listeners]) listener();
+  }
+
   private lose(loss: Loss): void {
     if (this.lostBy) return;
     this.lostBy = loss;
@@ -138,9 +157,11 @@ export class Grant {
     this.report(this.explanation);
   }
 
-  /** A lease that could have been renewed gets no grace: its margin is what protects the work in an outage. */
+  /** Returns the time for which the margin does not apply. */
   private graceLeftMs(): number {
-    return this.grace && !this.isExtendable() ? this.msLeftOf(this.grace) : 0;
+    if (!this.grace) return 0;
+    if (this.hasFullGrace || !this.isExtendable()) return this.msLeftOf(this.grace);
+    return this.awaitsTry ? Infinity : 0;
   }
 
   private msLeftOf(term: Term | undefined, now?: ClockReading): number {

@@ -3,6 +3,10 @@
  *
  * - If the leader fails, a renewal that starts after a third of the time until the lock is lost has two
  *   thirds to find the next.
+ * - If the process stalls past the default margin, nothing says that the cluster is out of reach. So that margin
+ *   applies only once a renewal has gone unanswered while the process ran. This is counted in ticks, and a stall is
+ *   one tick. It is safe, because the deadline still ends the lock. A holder that is cut off has used up its ticks
+ *   long before the margin, so it is told no later.
  * - If an operator releases the lock by force, a watch shows that the token is gone, and a renewal confirms
  *   it at once. The watch alone proves nothing, as a deposed leader may have answered it. Only exclusive
  *   locks are watched: n holders of a shared one would each receive n entries at every change.
@@ -23,6 +27,10 @@ const WATCH_PAUSE_MS = 100;
 
 /** The longest pause before a renewal that failed is retried. */
 const RETRY_PAUSE_MS = 200;
+
+/** The longest time that a renewal gets after a stall, which covers a new connection, and the ticks that count it. */
+const TRY_MS_MAX = 2000;
+const TRY_TICKS = 4;
 
 /** The time for which {@link soon} collects its callbacks. It is a small part of the default lease. */
 const COLLECT_MS = 250;
@@ -48,6 +56,9 @@ export function soon(backend: Backend, time: Time, start: () => void): Timer {
 export class Renewal {
   private timer: Timer | undefined;
   private watchTimer: Timer | undefined;
+  /** Is set from the first try of a renewal until one succeeds. */
+  private tryTimer: Timer | undefined;
+  private readonly hasDefaultMargin: boolean;
   private cancelRenewal: Cancel | undefined;
   private cancelPoll: Cancel | undefined;
   private isRenewing = false;
@@ -60,6 +71,7 @@ export class Renewal {
     private readonly time: Time,
     private readonly isWanted: () => boolean,
   ) {
+    this.hasDefaultMargin = grant.awaitsTry;
     this.schedule(0);
     if (grant.limit === 1) this.watchTimer = time.after(WATCH_AFTER_MS, () => this.startWatch(), "background");
   }
@@ -69,14 +81,17 @@ export class Renewal {
     this.timer?.cancel();
     this.cancelRenewal?.();
     this.stopWatch();
+    this.tryTimer?.cancel();
+    this.grant.endTry();
   }
 
   private schedule(pauseMs: number): void {
     const { grant } = this;
     // At the maximum hold no renewal is due. The timer then only reports the loss, so it must not be early.
-    const aheadMs = grant.isExtendable() ? ((grant.leaseMs - grant.marginMs) * 2) / 3 : -RETRY_PAUSE_MS;
-    const ms = grant.loss ? 0 : Math.max(pauseMs, grant.untilLostMs() - aheadMs);
-    this.timer = this.time.after(ms, () => this.renew(), "background");
+    const dueMs = grant.isExtendable()
+      ? grant.remainingMs() - grant.marginMs - ((grant.leaseMs - grant.marginMs) * 2) / 3
+      : grant.untilLostMs() + RETRY_PAUSE_MS;
+    this.timer = this.time.after(grant.loss ? 0 : Math.max(pauseMs, dueMs), () => this.renew(), "background");
   }
 
   private renew(): void {
@@ -84,11 +99,23 @@ export class Renewal {
     this.timer?.cancel();
     if (grant.loss || !this.isWanted()) return this.stop();
     this.isRenewing = true;
-    this.cancelRenewal = this.backend.renew(grant, grant.untilLostMs(), (error) => {
+    // A renewal that is answered in time leaves a third of the time until the next margin, and the try must fit in.
+    const tryMs = Math.min(TRY_MS_MAX, (grant.leaseMs - grant.marginMs) / 4);
+    if (this.hasDefaultMargin && !this.tryTimer) this.countTicks(TRY_TICKS, tryMs / TRY_TICKS);
+    const timeoutMs = Math.min(grant.untilLostMs(), Math.max(grant.remainingMs() - grant.marginMs, tryMs));
+    this.cancelRenewal = this.backend.renew(grant, timeoutMs, (error) => {
       this.isRenewing = false;
-      if (this.isStopped || error?.code === "closed") this.stop();
-      else this.schedule(error ? RETRY_PAUSE_MS * (0.5 + 0.5 * Math.random()) : 0);
+      if (this.isStopped || error?.code === "closed") return this.stop();
+      if (error) return this.schedule(RETRY_PAUSE_MS * (0.5 + 0.5 * Math.random()));
+      this.tryTimer?.cancel();
+      [this.tryTimer, grant.awaitsTry] = [undefined, this.hasDefaultMargin];
+      this.schedule(0);
     });
+  }
+
+  private countTicks(left: number, tickMs: number): void {
+    if (left === 0) this.grant.endTry();
+    else this.tryTimer = this.time.after(tickMs, () => this.countTicks(left - 1, tickMs), "background");
   }
 
   private startWatch(): void {

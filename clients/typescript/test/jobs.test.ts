@@ -1,13 +1,13 @@
-/** A job's record is true: under `close`, and whatever its options and its work. once.test.ts has the outages. */
+/** The options of a job that are refused, and jobs under `close`. endings.test.ts has the ways for work to end. */
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import test from "node:test";
 import { fileURLToPath } from "node:url";
 
-import { MemoryClient, type Ticket } from "../src/index.js";
-import { fourBytes, frame } from "./cluster.js";
-import { Service, until } from "./loopback.js";
+import { MemoryClient } from "../src/index.js";
+import { LEASE, fourBytes, frame } from "./cluster.js";
+import { Service } from "./loopback.js";
 
 const RUN = { id: "1", rememberMs: 3_600_000 };
 
@@ -15,6 +15,12 @@ function nothing(): void {}
 
 test("an id needs rememberMs", async () => {
   await assert.rejects(new MemoryClient().once("k", { id: "1" }, nothing), /RangeError: id needs rememberMs/);
+});
+
+test("a period that would outlast its record is refused, and the longest one is not", async () => {
+  const [client, perMs] = [new MemoryClient(), 366 * 86_400_000];
+  await assert.rejects(client.once("k", { perMs: perMs + 1000 }, nothing), /RangeError: perMs .* 366 days/);
+  assert((await client.once("k", { perMs }, nothing)).ran);
 });
 
 test("a time in seconds is refused, and a backfill is not", async () => {
@@ -27,36 +33,10 @@ test("a time in seconds is refused, and a backfill is not", async () => {
   }
 });
 
-test("a returned generator is refused and not recorded, and another iterable is a result", async () => {
-  const client = new MemoryClient({ logger: { debug: nothing, warn: nothing } });
-  for (const rows of [function* () {}, async function* () {}]) {
-    await assert.rejects(client.once<unknown>("k", RUN, () => rows()), /returned a generator/);
-    await assert.rejects(client.withLock<unknown>("k", {}, () => rows()), /returned a generator/);
-  }
-  assert((await client.once("k", RUN, () => new Set([1]).values())).ran);
-});
-
 test("a job may close its own client", async () => {
   const client = new MemoryClient();
   assert((await client.once("k", RUN, () => client.close())).ran);
-  await assert.rejects(client.acquire("k"), { code: "closed" });
-});
-
-test("a job whose ticket is released from outside does not look like a success", async () => {
-  for (const retryFailed of [false, true]) {
-    for (const end of [nothing, (signal: AbortSignal) => signal.throwIfAborted()]) {
-      const client = new MemoryClient({ logger: { debug: nothing, warn: nothing } });
-      const tickets: Ticket[] = [];
-      const call = client.once("k", { ...RUN, retryFailed }, async (ticket) => {
-        tickets.push(ticket);
-        await until(() => ticket.remainingMs() === 0);
-        end(ticket.signal);
-      });
-      await until(() => tickets.length > 0);
-      void tickets[0]?.release();
-      await assert.rejects(call, { name: "TicketingError" });
-    }
-  }
+  await assert.rejects(client.acquire("k", LEASE), { code: "closed" });
 });
 
 test("after the close, a process stays for a job's record, and not for a job that waits for nothing", async () => {
@@ -69,7 +49,7 @@ test("after the close, a process stays for a job's record, and not for a job tha
       await new Promise((resolve) => process.argv[3] === "hangs" || setTimeout(resolve, 100));
     }).then(() => { process.exitCode = 0; });`;
   const service = new Service(false, ({ op, owner, key }, socket) => {
-    if (op === "R") socket.write(frame("H", ["03"], ""));
+    if (op === "R") socket.write(frame("H", ["04"], ""));
     if (op === "a") socket.write(frame("g", [1n, owner, fourBytes(0)], key));
     if (op === "u") socket.write(frame("U", [owner, "0001"], key));
     return true;

@@ -6,11 +6,11 @@ import { inspect } from "node:util";
 
 import { type AcquireOptions, ForbiddenError } from "../src/index.js";
 import { TICKET_WATCHES_MAX } from "../src/call/remote.js";
-import { Cluster, type Peer, tokenOf } from "./cluster.js";
+import { Cluster, LEASE, type Peer, tokenOf } from "./cluster.js";
 
-/** Returns nodes at level 2, of which the first leads. */
+/** Returns nodes at level 4, of which the first leads. */
 function start(nodes = 1): [Cluster, Peer, Peer] {
-  const cluster = new Cluster(nodes, 2);
+  const cluster = new Cluster(nodes, 4);
   const peers = Array.from({ length: nodes }, (_, index) => cluster.connect(index));
   for (const peer of peers) peer.say("L", [], "a:1");
   const [first, last] = [peers[0], peers.at(-1)];
@@ -30,7 +30,7 @@ async function renewed(cluster: Cluster, peer: Peer, options: AcquireOptions = {
 
 test("a lease counts from its request and the time that it waited, without probes", async () => {
   const [cluster, peer] = start();
-  const asked = cluster.client.acquire("k", { waitMs: 60_000 });
+  const asked = cluster.client.acquire("k", { ...LEASE, waitMs: 60_000 });
   const request = peer.next("a");
   cluster.time.pass(40_000);
   assert.deepEqual(peer.take(), []);
@@ -94,7 +94,7 @@ test("a wait without end at an older leader asks anew after each frame's wait", 
 
 test("a retry waits through a busy server, but not through a missing right", async () => {
   const [cluster, peer] = start();
-  const busy = cluster.client.acquire("k", { waitMs: 3000, retry: true });
+  const busy = cluster.client.acquire("k", { ...LEASE, waitMs: 3000, retry: true });
   let attempts = 0;
   for (let ms = 0; ms <= 3000; ms += 10) {
     for (const request of peer.take()) {
@@ -105,7 +105,7 @@ test("a retry waits through a busy server, but not through a missing right", asy
   }
   await assert.rejects(busy, { code: "busy", message: /disk is full/ });
   assert(attempts >= 7 && attempts <= 11, `${attempts} attempts`);
-  const forbidden = cluster.client.acquire("k", { retry: true });
+  const forbidden = cluster.client.acquire("k", { ...LEASE, retry: true });
   peer.refuseFor(4, peer.next("a"));
   await assert.rejects(forbidden, ForbiddenError);
   assert.deepEqual(peer.take(), []);
@@ -114,13 +114,13 @@ test("a retry waits through a busy server, but not through a missing right", asy
 test("only a node that leads makes a call unsupported", async () => {
   const cluster = new Cluster(1, 1);
   const lagging = cluster.connect(0);
-  const asked = cluster.client.acquire("k", { shared: true });
+  const asked = cluster.client.acquire("k", { ...LEASE, shared: true });
   assert.equal(lagging.next("R").token, 0n);
   lagging.say("E", [], "no_leader");
   const leader = cluster.connect(0);
   leader.answer("N", leader.next("R"));
   await assert.rejects(asked, { code: "unsupported" });
-  leader.say("H", ["02"], "");
+  leader.say("H", ["04"], "");
   cluster.ask("k", 5);
   leader.next("a");
 });
@@ -146,7 +146,7 @@ test("a lease is renewed at a third, counts from the renewal, and stays lost", a
 
 test("a renewal that is answered after the lease has ended revives nothing", async () => {
   const [cluster, peer] = start();
-  const asked = cluster.client.acquire("k");
+  const asked = cluster.client.acquire("k", LEASE);
   peer.grant(7n, peer.next("a"));
   const ticket = await asked;
   cluster.time.pass(29_000);
@@ -224,7 +224,7 @@ test("few of many tickets watch, and all are renewed", async () => {
 
 test("earlier keys are renewed while a later one is awaited, and withdrawn at the close", async () => {
   const [cluster, peer] = start();
-  const asked = cluster.client.lockAll(["b", "a"], { waitMs: 60_000 });
+  const asked = cluster.client.lockAll(["b", "a"], { ...LEASE, waitMs: 60_000 });
   peer.grant(1n, peer.next("a"));
   cluster.time.pass(10_000);
   assert.deepEqual(peer.take().map(({ op, key }) => op + key), ["ab", "oa", "ra"]);

@@ -1,0 +1,65 @@
+/**
+ * Decides whether work has ended when it returns a value.
+ *
+ * Handles: `users.map(async ...)`, a generator or a stream, whose work would run after the release, or never. An array
+ * of promises is awaited. A lazy value is refused, because only the program knows how to consume it. Anything else is a
+ * result, and that includes the streams that an ordinary last statement returns: a response, a socket or a logger.
+ */
+
+/** The work returned a lazy value. Callers see a `RangeError`. */
+export class LazyResultError extends RangeError {}
+
+/** The lazy values that the language and the web's streams have, by their `Symbol.toStringTag`. */
+const LAZY_TAGS = new Map<unknown, string>([
+  ["Generator", "a generator"],
+  ["AsyncGenerator", "a generator"],
+  ["Iterator Helper", "a lazy iterator"],
+  ["ReadableStream", "a stream"],
+]);
+
+/** The members by which values are told apart. Libraries bring their own classes of streams and observables. */
+interface Traits {
+  readonly [Symbol.toStringTag]?: unknown;
+  readonly pipe?: unknown;
+  readonly subscribe?: unknown;
+  readonly readable?: unknown;
+  readonly destroyed?: unknown;
+  readonly writableLength?: unknown;
+  readonly writableEnded?: unknown;
+  readonly writableFinished?: unknown;
+  listenerCount?(event: string): number;
+}
+
+/** Returns a promise of the work's result if there is more to wait for. Throws if the value is lazy. */
+export function remainderOf<T>(value: T): Promise<T> | undefined {
+  if (typeof value !== "object" || value === null) return undefined;
+  if (Array.isArray(value)) return value.some(isThenable) ? (settleAll(value) as Promise<T>) : undefined;
+  const traits: Traits = value;
+  const kind = LAZY_TAGS.get(traits[Symbol.toStringTag]) ?? (typeof traits.pipe === "function" && lazyPipeOf(traits));
+  if (!kind) return undefined;
+  const remedy = "consume it inside the work, and await its end";
+  throw new LazyResultError(`the work returned ${kind}, which would run after the lock is released: ${remedy}`);
+}
+
+/** Waits for all, even if one fails, because the others still need the lock. */
+async function settleAll(values: readonly unknown[]): Promise<unknown> {
+  // A query builder runs again at each call of `then`, so the caller gets a promise in its place.
+  const promises = values.map((each) => (isThenable(each) ? Promise.resolve(each) : each));
+  for (const result of await Promise.allSettled(promises)) if (result.status === "rejected") throw result.reason;
+  return promises;
+}
+
+function isThenable(value: unknown): boolean {
+  return typeof (value as { then?: unknown } | null | undefined)?.then === "function";
+}
+
+/** Names a value that has a method `pipe`, if it has work left. */
+function lazyPipeOf(value: Traits): string | undefined {
+  if (typeof value.subscribe === "function") return "an observable";
+  if (value.destroyed || (value.writableFinished && !value.readable)) return undefined;
+  // `source.pipe(target)` returns the target, and listens there for as long as it writes.
+  if (value.listenerCount?.("unpipe")) return "a stream";
+  const isHttpMessage = "socket" in value;
+  if (isHttpMessage || ("read" in value && "write" in value)) return undefined;
+  return value.readable || value.writableLength || value.writableEnded ? "a stream" : undefined;
+}
