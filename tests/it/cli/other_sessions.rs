@@ -1,6 +1,6 @@
 //! Work in a session of its own ends with a stop, and a daemon does not.
 //!
-//! `tests/documents/machines_wrappers.py` has the wrappers that need root.
+//! `tests/programs` has the wrappers that need root.
 
 use std::process::{Command, Stdio};
 
@@ -116,16 +116,13 @@ fn a_forwarded_term_reaches_the_work_when_the_command_has_ended() {
 #[test]
 fn a_lock_that_is_lost_during_a_shutdown_stops_the_work() {
     let server = Server::single(&[]);
-    for (line, exit) in [
-        (SHIELDING, code::LEASE_OVER),
-        (BELOW_SHELL, code::LOCK_LOST),
-    ] {
+    for line in [SHIELDING, BELOW_SHELL] {
         let mut running = shutting_down(&server, line);
         let words = format!("job {}", running.said("token "));
         assert_eq!(ran("release", &server.address, &words).0, 0);
         running.said("cleaned");
         running.process.type_in("\n");
-        check_only_the_daemon_is_left(&mut running, exit);
+        check_only_the_daemon_is_left(&mut running, code::LEASE_OVER);
     }
 }
 

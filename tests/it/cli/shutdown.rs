@@ -1,4 +1,6 @@
 //! A program that catches TERM leads its own shutdown, and its children get TERM later.
+//!
+//! `tests/programs` has the same with real programs, beside their results without a lock.
 
 use std::process::{Command, Stdio};
 
@@ -27,7 +29,10 @@ fn start(server: &Server, flags: &str, line: &str, then: &str) -> Running {
     let dir = TempDir::new().expect("it can be made");
     // In a process of its own, or another test's fork could keep the file open for writing.
     let mut copy = Command::new("sh");
-    copy.args(["-c", r#"cp "$(command -v bash)" program"#]);
+    copy.args([
+        "-c",
+        r#"cp "$(command -v bash)" program && ln program make"#,
+    ]);
     assert!(copy.current_dir(&dir).status().expect("sh runs").success());
     let mut command = lock(&server.address, &Vec::from_iter(flags.split(' ')));
     command.args(["job", "--", "sh", "-c", line]);
@@ -59,6 +64,65 @@ fn the_children_get_term_when_the_program_has_exited_or_no_longer_catches_it() {
         }
         assert_eq!((running.code(), running.count("cleaned")), (exit, 1));
     }
+}
+
+#[test]
+fn a_shutdown_below_a_shell_has_no_time_limit() {
+    let server = Server::single(&[]);
+    let script = r#"sh -c "$PARENT""#;
+    for program in [PROGRAM, script] {
+        let (flags, line) = (
+            "--renew --kill-after=0.1",
+            format!("cd . && {program}; exit"),
+        );
+        let mut running = start(&server, flags, &line, "echo finished; exit");
+        running.process.signal(Signal::TERM);
+        running.said("stopping");
+        std::thread::sleep(3 * A_MOMENT);
+        running.process.type_in("\n");
+        assert_eq!((running.code(), running.count("finished")), (143, 1));
+    }
+}
+
+#[test]
+fn a_second_term_reaches_every_process() {
+    let server = Server::single(&[]);
+    // The program continues after TERM. Its children are in its session, or in another one.
+    for start_child in ["sh", "setsid sh"] {
+        let program = format!(
+            r#"trap 'echo; echo stopping' TERM; {start_child} -c "$CHILD" &
+            while kill -0 $! 2>&-; do wait; done"#
+        );
+        for line in [
+            r#"exec ./program -c "$THEN""#,
+            r#"./program -c "$THEN"; exit"#,
+        ] {
+            let mut running = start(&server, PATIENT, line, &program);
+            running.process.signal(Signal::TERM);
+            running.said("stopping");
+            std::thread::sleep(2 * A_MOMENT);
+            assert_eq!(running.count("cleaned"), 0, "{line}");
+            running.process.signal(Signal::TERM);
+            running.code();
+            assert_eq!(running.count("cleaned"), 1, "{line}");
+        }
+    }
+}
+
+#[test]
+fn a_recipe_of_make_gets_term_only_from_make() {
+    let server = Server::single(&[]);
+    // A second TERM would end the recipe while it reads its line.
+    let make = r#"exec 3<&0; trap 'trap - TERM; kill $!; wait; exit 3' TERM
+        sh -c "trap 'trap - TERM; echo; echo stopping; head -n 1; echo finished; exit' TERM
+            sh -c 'echo child \$\$; exec sleep 600'" <&3 & wait"#;
+    let mut running = start(&server, PATIENT, r#"exec ./make -c "$THEN""#, make);
+    running.process.signal(Signal::TERM);
+    running.said("stopping");
+    std::thread::sleep(2 * A_MOMENT);
+    running.process.type_in("\n");
+    running.code();
+    assert_eq!(running.count("finished"), 1);
 }
 
 #[test]

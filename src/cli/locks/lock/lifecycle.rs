@@ -7,6 +7,7 @@
 //!   a session in order to shield it. Signals for other sessions are *deferred* until the command's
 //!   own session is empty, or its time to finish has expired. The first process alone would not do:
 //!   the shell of `-c` dies at once. Waiting is safe, because the end of the lease cuts it short;
+//! - a second forwarded TERM ends the deferring and all shields, so it reaches every process;
 //! - when the lease is about to end the command gets TERM, and KILL when its time for an end is
 //!   over; its own exit code is replaced by [`EXIT_LEASE_OVER`];
 //! - halfway to any KILL, no member is [shielded](super::shield) from its TERM any more;
@@ -28,6 +29,10 @@ use rustix::process::Signal;
 use super::end_policy::{EndPolicy, EndSchedule};
 use crate::cli::exit::{EXIT_LEASE_OVER, signal_code};
 
+/// A TERM that follows the first more closely is the same request: `timeout` signals its child, and
+/// then its whole group.
+const SAME_TERM_WITHIN: Duration = Duration::from_millis(250);
+
 /// An observation of the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommandEvent {
@@ -35,7 +40,8 @@ pub(super) enum CommandEvent {
     Signal(Signal),
     /// The process that holds the lock is gone.
     Orphaned,
-    /// The command's first process ended, with this code.
+    /// The command's first process ended, with this code. While signals are deferred, this comes
+    /// only when the [leaders](super::shield::leaders) of the shutdown have ended too.
     Ended(u8),
     /// Other processes of the command run, or none does; sent once the first one has ended.
     OthersRun(bool),
@@ -93,6 +99,9 @@ pub(super) struct Lifecycle {
     was_stopped: bool,
     /// Halfway to the first KILL that was scheduled.
     shields_until: Duration,
+    /// When the first TERM was forwarded.
+    first_term: Option<Duration>,
+    has_second_term: bool,
 }
 
 impl Lifecycle {
@@ -104,6 +113,8 @@ impl Lifecycle {
             phase: CommandPhase::Runs,
             was_stopped: false,
             shields_until: Duration::MAX,
+            first_term: None,
+            has_second_term: false,
         }
     }
 
@@ -117,6 +128,10 @@ impl Lifecycle {
 
     /// True while work in other sessions must get no signal.
     pub(super) fn is_deferring(&self) -> bool {
+        self.is_shutting_down() && !self.has_second_term
+    }
+
+    fn is_shutting_down(&self) -> bool {
         matches!(
             self.phase,
             CommandPhase::ShutsDown | CommandPhase::SessionFinishes { .. }
@@ -125,7 +140,7 @@ impl Lifecycle {
 
     /// True while a program may shield its descendants from TERM.
     pub(super) fn allows_shields(&self, now: Duration) -> bool {
-        now < self.shields_until
+        now < self.shields_until && !self.has_second_term
     }
 
     /// True if the command did not end by itself, but because of its lease.
@@ -135,7 +150,7 @@ impl Lifecycle {
 
     /// Moves the end of the lease to this time.
     pub(super) fn set_lease_end(&mut self, lease_end: Duration) {
-        if self.phase == CommandPhase::Runs || self.is_deferring() {
+        if self.phase == CommandPhase::Runs || self.is_shutting_down() {
             self.schedule = self.policy.schedule(lease_end);
         }
     }
@@ -147,8 +162,12 @@ impl Lifecycle {
                 Some(CommandEffect::KillAll(signal_code(Signal::KILL.as_raw())))
             }
             (CommandEvent::Signal(signal), phase) => {
-                if signal == Signal::TERM && phase == CommandPhase::Runs {
-                    self.phase = CommandPhase::ShutsDown;
+                if signal == Signal::TERM {
+                    let first = *self.first_term.get_or_insert(now);
+                    self.has_second_term = now >= first + SAME_TERM_WITHIN;
+                    if phase == CommandPhase::Runs {
+                        self.phase = CommandPhase::ShutsDown;
+                    }
                 }
                 Some(CommandEffect::PassOn(signal))
             }
@@ -445,6 +464,18 @@ mod tests {
             ];
             check(after_forwarded_term(), &story);
         }
+    }
+
+    #[test]
+    fn a_second_term_spares_nothing_unless_it_comes_with_the_first() {
+        let mut lifecycle = after_forwarded_term();
+        for (at, is_patient) in [(249, true), (250, false)] {
+            lifecycle.step(ms(at), CommandEvent::Signal(Signal::TERM));
+            let found = (lifecycle.allows_shields(ms(at)), lifecycle.is_deferring());
+            assert_eq!(found, (is_patient, is_patient));
+        }
+        lifecycle.set_lease_end(ms(40_000));
+        assert_eq!(lifecycle.step(ms(34_499), CommandEvent::Tick), None);
     }
 
     #[test]

@@ -11,9 +11,10 @@
 //! threads work, so the threads are counted too.
 
 use std::collections::HashMap;
-use std::ffi::CStr;
-use std::fs;
-use std::io;
+use std::ffi::{CStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader};
+use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::DirEntryExt as _;
 
 use rustix::process::{Pid, Signal, getpgid, getpid, getsid};
@@ -174,10 +175,17 @@ pub(super) fn read_process(pid: Pid) -> Option<Process> {
     parse(&fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?)
 }
 
-/// Returns the file name of a process's executable, if this process may see it.
-pub(super) fn executable(pid: Pid) -> Option<String> {
-    let path = fs::read_link(format!("/proc/{}/exe", pid.as_raw_nonzero())).ok()?;
-    Some(path.file_name()?.to_string_lossy().into_owned())
+/// Returns the file name of a process's executable. The kernel hides that for another user's
+/// process, and for one with capabilities, so the first word of the command line stands in.
+pub(super) fn executable(process: &Process) -> Option<String> {
+    let folder = format!("/proc/{}", process.pid.as_raw_nonzero());
+    let path = fs::read_link(format!("{folder}/exe")).ok().or_else(|| {
+        let words = BufReader::new(File::open(format!("{folder}/cmdline")).ok()?);
+        Some(OsString::from_vec(words.split(0).next()?.ok()?).into())
+    })?;
+    // A login shell has a dash before its name.
+    let name = path.file_name()?.to_string_lossy();
+    Some(name.trim_start_matches('-').to_owned())
 }
 
 /// Reads `/proc/PID/stat`: the id, the name in brackets, the state, then numbers.

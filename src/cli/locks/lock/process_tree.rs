@@ -35,7 +35,7 @@ use super::clock::SharedInstant;
 use super::leftovers::Leftovers;
 use super::process_table::{self, Poller, Process};
 use super::sessions::Sessions;
-use super::shield::{self, Delayed};
+use super::shield::{self, Delayed, Shield, Shielded};
 use super::wrappers;
 use crate::cli::exit::{EXIT_FAILURE, signal_code};
 
@@ -88,6 +88,8 @@ pub(super) struct ProcessTree {
     /// The sessions of its wrappers, which stay its own when a wrapper has exited.
     wrapped: Vec<Pid>,
     delayed: Delayed,
+    /// The members that lead their own shutdown after a forwarded TERM.
+    leaders: Vec<Pid>,
 }
 
 impl ProcessTree {
@@ -116,6 +118,7 @@ impl ProcessTree {
             sessions: Sessions::new(own, !leads_group),
             wrapped: Vec::new(),
             delayed: Delayed::default(),
+            leaders: Vec::new(),
         })
     }
 
@@ -179,6 +182,22 @@ impl ProcessTree {
         self.wrapped.extend(found);
     }
 
+    /// Notes the members that will [lead their shutdown](shield::leaders), before they get TERM.
+    pub(super) fn note_leaders(&mut self) {
+        let mut members = self.sessions.members();
+        members.retain(|it| self.is_in(Scope::OwnSession, it));
+        let first = self.sessions.find(self.root);
+        self.leaders
+            .extend(shield::leaders(&members, first, shield_of));
+    }
+
+    /// True while one of those members runs.
+    pub(super) fn has_leaders(&mut self) -> bool {
+        (self.leaders)
+            .retain(|&id| process_table::read_process(id).is_some_and(|it| !it.is_zombie));
+        !self.leaders.is_empty()
+    }
+
     /// Makes the work that the command has left behind because of a signal a member, and sends it
     /// `signal` if it is in `scope`.
     pub(super) fn stop_abandoned_work(&mut self, scope: Scope, signal: Signal) {
@@ -205,8 +224,10 @@ impl ProcessTree {
             return;
         }
         self.read();
-        let mut shielded = self.shielded();
-        shielded.retain(|_| are_allowed);
+        let shielded = match are_allowed {
+            true => self.shielded(),
+            false => Shielded::default(),
+        };
         let due = self.delayed.take_due(&self.sessions.members(), &shielded);
         self.send(&due, Scope::All, None, Signal::TERM);
     }
@@ -269,10 +290,8 @@ impl ProcessTree {
         }
     }
 
-    fn shielded(&self) -> Vec<Pid> {
-        shield::shielded(&self.sessions.members(), |member| {
-            shield::shields(member, || process_table::executable(member.pid))
-        })
+    fn shielded(&self) -> Shielded {
+        Shielded::among(&self.sessions.members(), shield_of)
     }
 
     /// Delays TERM for the shielded. Programs expect every other signal to reach all processes.
@@ -285,7 +304,7 @@ impl ProcessTree {
     ) {
         if signal == Signal::TERM {
             let shielded = self.shielded();
-            for process in processes.extract_if(.., |it| shielded.contains(&it.pid)) {
+            for process in processes.extract_if(.., |it| shielded.contains(it.pid)) {
                 group = group.filter(|&id| process.group != Some(id));
                 if self.is_in(scope, &process) {
                     self.delayed.add(process.pid);
@@ -298,16 +317,20 @@ impl ProcessTree {
     /// Signals each parent before its children. Otherwise a script could see its child die, and run
     /// its next line.
     fn send(&self, processes: &[Process], scope: Scope, group: Option<Pid>, signal: Signal) {
+        let relay_of = |process: &Process| {
+            let relay = (processes.iter()).find(|it| wrappers::relays(it, process, signal));
+            relay.filter(|_| signal == Signal::TERM || !self.sessions.is_in_first_session(process))
+        };
+        // A signal to the group would also reach the child of a wrapper in it, which then gets two.
+        let is_relayed = |it: &Process| it.group == group && relay_of(it).is_some();
+        let group = group.filter(|_| !processes.iter().any(is_relayed));
         if let Some(group) = group {
             // An error means that the group has ended.
             let _ = kill_process_group(group, signal);
         }
         let began = SharedInstant::now();
         for process in processes {
-            if !self.sessions.is_in_first_session(process)
-                && let Some(relay) =
-                    (processes.iter()).find(|it| wrappers::relays(it, process, signal))
-            {
+            if let Some(relay) = relay_of(process) {
                 // The signal has woken the wrapper, which sleeps again once it has passed it on.
                 while began.elapsed() < RELAY_TIME_MAX
                     && process_table::read_process(relay.pid).is_some_and(|it| it.is_busy)
@@ -338,6 +361,10 @@ impl ProcessTree {
             self.sessions.observe(now, &all, root);
         }
     }
+}
+
+fn shield_of(process: &Process) -> Option<Shield> {
+    Shield::of(process, process_table::executable)
 }
 
 /// Kills all descendants of this process and waits for them.

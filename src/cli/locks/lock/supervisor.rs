@@ -143,6 +143,8 @@ struct Supervisor {
     lifecycle: Lifecycle,
     stop_signal: Signal,
     started: SharedInstant,
+    /// The exit code of the first process, until the lifecycle gets it.
+    ended: Option<u8>,
     woken: Receiver<()>,
     to_parent: Channel,
     to_launch: Channel,
@@ -184,6 +186,7 @@ impl Supervisor {
             lifecycle,
             stop_signal: args.signal,
             started,
+            ended: None,
             woken,
             to_parent,
             to_launch,
@@ -239,7 +242,10 @@ impl Supervisor {
                 }
             }
         }
-        if let Some(code) = self.processes.reap() {
+        self.ended = self.processes.reap().or(self.ended);
+        // The shell of `-c` dies of TERM at once. The program under it must still get its time.
+        let is_shutting_down = self.lifecycle.is_deferring() && self.processes.has_leaders();
+        if let Some(code) = self.ended.take_if(|_| !is_shutting_down) {
             self.handle(CommandEvent::Ended(code));
         }
         self.processes.poll();
@@ -277,6 +283,7 @@ impl Supervisor {
                 if signal == Signal::TERM {
                     self.processes.include_work();
                     self.processes.note_wrappers();
+                    self.processes.note_leaders();
                     self.processes.signal(scope, self.stop_signal);
                 } else {
                     self.processes.signal(scope, signal);

@@ -22,6 +22,10 @@ fn wraps(parent: &Process, child: &Process) -> bool {
 /// Returns true if `parent` signals `child` when it gets this signal. A second one could cut the
 /// child's cleanup short.
 pub(super) fn relays(parent: &Process, child: &Process, signal: Signal) -> bool {
+    // The orphans that `tini` adopts get nothing from it, and hardly lead a group.
+    if matches!(&*parent.name, "tini" | "tini-static") && child.group == Some(child.pid) {
+        return child.parent == Some(parent.pid) && signal == Signal::TERM;
+    }
     wraps(parent, child)
         && match signal {
             _ if parent.name == "sudo" => signal != Signal::CONT,
