@@ -44,7 +44,7 @@ const FOR_BASH: [&str; 9] = [
     "set +o pipefail; ./job |& cat",
     "[[ -e job ]] && echo there",
     "[ a == a ] && echo equal",
-    "set -o pipefail; ./job | cat",
+    r"set -o pipefail; source ./activate; ./job | cat; echo 'a\nb'",
     "echo ${RANDOM:+set} $((RANDOM * 0 + 10#08)) {a,b}",
     "cat <(./job) <<<text",
 ];
@@ -108,7 +108,9 @@ fn a_line_that_would_hide_a_failure_is_refused_and_its_neighbours_run_in_silence
         command.current_dir(&dir);
         result_of(command)
     };
-    let pipe = ["-c 'set -o pipefail; ", "`-- sh -c`"];
+    let pipe = ["Begin it with `set -o pipefail;`", "`set +o pipefail;`"];
+    let early = ["Begin it with `set +o pipefail;`", "`set -o pipefail;`"];
+    let deep = format!("{}false | cat >dump{}", "( ".repeat(65), " )".repeat(65));
     for (line, advice) in [
         ("false | cat >new && mv new dump", pipe),
         (
@@ -116,7 +118,14 @@ fn a_line_that_would_hide_a_failure_is_refused_and_its_neighbours_run_in_silence
             pipe,
         ),
         ("echo \"$(false | cat)\" >dump", pipe),
-        ("sleep 0.1 >dump &", ["`wait`", "`setsid -f`"]),
+        ("sleep 0.1 >dump &", ["`wait $!`", "`setsid -f`"]),
+        ("if yes | grep -q y; then :>dump; fi", early),
+        ("yes | head -1 >dump", early),
+        (
+            "set -o pipefail; yes | grep -q y || :>dump",
+            ["`set +o pipefail;`", "`>/dev/null`"],
+        ),
+        (&deep, ["64 levels", "`-- sh -c`"]),
     ] {
         let (exit, _, error) = run(&["-c", line]);
         assert_eq!(exit, code::USAGE, "{line}: {error}");
@@ -131,6 +140,12 @@ fn a_line_that_would_hide_a_failure_is_refused_and_its_neighbours_run_in_silence
         ("case b in a|b) exit 3;; esac", 3),
         ("ssh() { :; }; ssh host 'a | b'", 0),
         ("true & true & wait", 0),
+        ("(exit 3) & wait $!", 3),
+        ("/usr/bin/setsid true &", 0),
+        ("set +o pipefail; yes | grep -q y", 0),
+        ("set -o pipefail; seq 100000 | grep 1 >/dev/null", 0),
+        ("set -o pipefail; grep -q good dump && false | cat", 1),
+        (&format!("{}exit 4{}", "( ".repeat(64), " )".repeat(64)), 4),
     ] {
         assert_eq!(
             run(&["-c", line]),
@@ -140,6 +155,30 @@ fn a_line_that_would_hide_a_failure_is_refused_and_its_neighbours_run_in_silence
     }
     assert_eq!(run(&["--", "sh", "-c", "false | cat"]).0, 0);
     assert_eq!(std::fs::read_to_string(backup).unwrap(), "good");
+}
+
+#[test]
+fn a_line_with_the_advised_prefix_does_what_it_did_without() {
+    let server = Server::single(&[]);
+    let lines = include_str!("lines_with_pipes.txt").lines();
+    for line in lines.filter(|line| !line.starts_with('#')) {
+        let (_, _, refusal) = result_of(lock(&server.address, &["job", "-c", line]));
+        let prefix = refusal.split('`').nth(1).expect(line);
+        let advised = format!("{prefix} {line}");
+        for shell in ["/bin/sh", "/bin/bash"] {
+            let observe = |mut command: Command| {
+                let dir = TempDir::new().unwrap();
+                command.env("SHELL", shell).current_dir(&dir);
+                let (exit, out, _) = result_of(command);
+                // A missing file for `.` is 2 in dash, and 1 in bash.
+                (exit.min(1), out)
+            };
+            let mut direct = clean(Command::new(shell));
+            direct.args(["-c", line]);
+            let wrapped = lock(&server.address, &["job", "-c", &advised]);
+            assert_eq!(observe(wrapped), observe(direct), "{shell}: {advised}");
+        }
+    }
 }
 
 #[test]

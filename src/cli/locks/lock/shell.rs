@@ -5,57 +5,109 @@
 //!
 //! Handles: *a pipe that hides a failure.* Setting `pipefail` for every line would be no cure,
 //! because `| head` and `| grep -q` then fail by chance. So the line must choose.
+//!
+//! Handles: *a line that changes its meaning when it gets that choice,* because dash lacks the
+//! option. `set +o pipefail;` is dash's only behaviour, so it is cut off. For `set -o pipefail`,
+//! bash imitates dash. Every other `/bin/sh` has the option.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use super::shell_syntax::{Host, scan};
-use crate::cli::output::shell_word;
+use super::shell_syntax::{DEPTH_MAX, Host, scan};
 
 const SH: &str = "/bin/sh";
 
 /// The directory in which crontabs name bash. It is searched before `PATH`.
 const BASH_DIRECTORY: &str = "/bin";
 
-/// Refuses a line that would report a success for work that has failed, or was never done.
+const WITHOUT_PIPEFAIL: &[u8] = b"set +o pipefail;";
+
+/// Gives bash the `echo` of dash. With `-O xpg_echo` instead, `--posix` would make it print `-n`.
+const ECHO_OF_DASH: &str = r#"echo() { local IFS=' '; case ${1-} in -n) shift; printf %b "$*";; *) printf '%b\n' "$*";; esac; }; "#;
+
+/// The shell that a line is written for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dialect {
+    Sh,
+    DashWithPipefail,
+    Bash,
+}
+
+/// Refuses a line that would report a success for work that has failed, or was never done. The
+/// error does not quote the line, which may contain a password.
 pub(super) fn check(line: &OsStr) -> Result<(), String> {
-    let line = line.to_string_lossy();
-    let found = scan(&line);
-    if found.ends_in_background {
-        return Err(
-            "the line ends with a job in the background, which would be killed. Remove the `&`, \
-             or `wait` for the job. To leave a daemon running, start it with `setsid -f`"
-                .to_owned(),
-        );
-    }
-    if found.hides_failure {
-        return Err(format!(
-            "the line has a pipe, which hides a failure of the command before it. To ignore such \
-             failures, begin it with `set +o pipefail;`, or use `-- sh -c`. Otherwise write: -c {}",
-            shell_word(&format!("set -o pipefail; {line}"))
-        ));
-    }
-    // Other shells, such as BusyBox's, understand most of bash's syntax.
-    if bash().is_none() && sh_is_dash() && found.needs_bash(&ThisHost) {
-        return Err(format!(
+    let text = line.to_string_lossy();
+    let found = scan(&text);
+    Err(if found.is_too_deep {
+        format!(
+            "the line nests more than {DEPTH_MAX} levels deep, so it cannot be checked. Put it in \
+             a script, or use `-- sh -c`"
+        )
+    } else if found.ends_in_background {
+        "the line ends with a job in the background, which would be killed. Remove the `&`, or \
+         add `wait $!` after it. To leave a daemon running, start it with `setsid -f`"
+            .to_owned()
+    } else if found.may_miss_match {
+        "the line has a pipe into `grep -q` under pipefail, so a match can count as a failure: \
+         grep stops reading, which kills the command before it. Write `set +o pipefail;` instead, \
+         or replace `-q` with `>/dev/null`"
+            .to_owned()
+    } else if found.hides_failure {
+        let advice = match found.has_early_reader {
+            true => {
+                "Begin it with `set +o pipefail;`, so that only the last part counts. `set -o \
+                 pipefail;` makes every part count, but `grep -q` and `head` stop reading early, \
+                 which fails the part before them"
+            }
+            false => {
+                "Begin it with `set -o pipefail;` if every part must succeed, as in `dump | gzip`, \
+                 or with `set +o pipefail;` if only the last part counts, as in any shell"
+            }
+        };
+        format!("the line has a pipe, which hides a failure of the command before it. {advice}")
+    } else if dialect(line).0 != Dialect::Sh && bash().is_none() && sh_is_dash() {
+        // Other shells, such as BusyBox's, understand most of bash's syntax.
+        format!(
             "the line has syntax that only bash has, which {SH} may misread. Install bash, or use \
              `-- sh -c`"
-        ));
-    }
-    Ok(())
+        )
+    } else {
+        return Ok(());
+    })
 }
 
 /// Returns the program and the arguments that run `line`.
 pub(super) fn words(line: &OsStr) -> Vec<OsString> {
-    let wants_bash = users_bash().is_some() || scan(&line.to_string_lossy()).needs_bash(&ThisHost);
-    match wants_bash.then(bash).flatten() {
+    let (dialect, for_sh) = dialect(line);
+    let wants_bash = users_bash().is_some() || dialect == Dialect::Bash;
+    match bash() {
         // bash would read ~/.bashrc if it seems to be started by sshd.
-        Some(bash) => vec![bash.into(), "--norc".into(), "-c".into(), line.into()],
-        None => vec![SH.into(), "-c".into(), line.into()],
+        Some(bash) if wants_bash => vec![bash.into(), "--norc".into(), "-c".into(), line.into()],
+        Some(bash) if dialect == Dialect::DashWithPipefail => {
+            let line = OsString::from_iter([ECHO_OF_DASH.as_ref(), line]);
+            // `--posix` lets a failed `.` end the line, and `+B` leaves `{1,3}` as it is.
+            let options = ["--norc", "--posix", "+B", "-c"].map(OsString::from);
+            [&[bash.into()], &options[..], &[line]].concat()
+        }
+        _ => vec![SH.into(), "-c".into(), for_sh.into()],
     }
+}
+
+/// Returns the dialect of `line`, and the part of it that `/bin/sh` needs.
+fn dialect(line: &OsStr) -> (Dialect, &OsStr) {
+    let rest = (line.as_bytes().trim_ascii_start()).strip_prefix(WITHOUT_PIPEFAIL);
+    let rest = rest.map_or(line, OsStr::from_bytes);
+    let text = rest.to_string_lossy();
+    let dialect = match scan(&text) {
+        found if found.needs_bash(&ThisHost) => Dialect::Bash,
+        found if found.names_pipefail && sh_is_dash() => Dialect::DashWithPipefail,
+        _ => Dialect::Sh,
+    };
+    (dialect, rest)
 }
 
 /// Returns `SHELL` if it names bash. A container may have inherited a path that it lacks.

@@ -9,6 +9,9 @@
 //!
 //! Handles: *a line that exits 0 although its work has failed or is killed.* A pipeline has the
 //! exit code of its last command, and `job &` has none of the job's.
+//!
+//! Handles: *a match that counts as none.* `grep -q` exits at its first match, and the writer then
+//! dies of PIPE. Under `pipefail`, `if zcat log | grep -q X` is false once the log is long enough.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -59,7 +62,7 @@ const IDLE_COMMANDS: [&str; 7] = ["}", "done", "fi", "esac", "disown", "echo", "
 const SEPARATORS: [char; 10] = [' ', '\t', '\n', ';', '&', '|', '<', '>', '(', ')'];
 
 /// The maximum depth of quotes and substitutions, which bounds the stack.
-const DEPTH_MAX: usize = 64;
+pub(super) const DEPTH_MAX: usize = 64;
 
 /// The names that mean something to `/bin/sh` on this host, and so need no bash.
 pub(super) trait Host {
@@ -75,6 +78,14 @@ pub(super) trait Host {
 pub(super) struct Findings<'a> {
     /// True if it has a pipe, and has not set or unset `pipefail` before.
     pub(super) hides_failure: bool,
+    /// True if it has a pipe into `head` or `grep -q`, which stop reading early.
+    pub(super) has_early_reader: bool,
+    /// True if it has a pipe into `grep -q` while `pipefail` is set.
+    pub(super) may_miss_match: bool,
+    /// True if it sets or unsets `pipefail`, which dash lacks.
+    pub(super) names_pipefail: bool,
+    /// True if it nests more deeply than [`DEPTH_MAX`], so that its rest is unread.
+    pub(super) is_too_deep: bool,
     /// True if its last job runs in the background, and not as a daemon.
     pub(super) ends_in_background: bool,
     bash: BashUse<'a>,
@@ -103,7 +114,7 @@ pub(super) fn scan(line: &str) -> Findings<'_> {
         rest: line,
         ..Scanner::default()
     };
-    let _ = scanner.commands();
+    scanner.found.is_too_deep = scanner.commands().is_break();
     scanner.found
 }
 
@@ -119,8 +130,10 @@ struct Scanner<'a> {
     defined: Vec<&'a str>,
     /// The delimiters of the here-documents that begin on the next line, as they are written.
     here_documents: Vec<&'a str>,
-    /// True if the current shell has set or unset `pipefail`.
-    has_chosen_pipefail: bool,
+    /// The state of `pipefail`, if the current shell has set or unset it.
+    pipefail: Option<bool>,
+    /// True if the current command reads from a pipe.
+    is_piped: bool,
     found: Findings<'a>,
 }
 
@@ -173,14 +186,16 @@ impl<'a> Scanner<'a> {
 
     /// Reads commands in a shell of their own, whose options end with it.
     fn subshell(&mut self) -> Scan {
-        let outer = self.has_chosen_pipefail;
+        let outer = (self.pipefail, self.is_piped);
         self.nested(Self::commands)?;
-        self.has_chosen_pipefail = outer;
+        (self.pipefail, self.is_piped) = outer;
         Continue(())
     }
 
     /// Reads the operator that ends a command of these `words`, or a pattern of `case`.
     fn separator(&mut self, words: &[&str], is_pattern: bool) -> Scan {
+        // A pipeline continues on the line after its `|`.
+        self.is_piped &= words.is_empty() && self.rest.starts_with('\n');
         if self.eat("\n") {
             return self.here_documents();
         }
@@ -188,10 +203,13 @@ impl<'a> Scanner<'a> {
             .into_iter()
             .find(|it| self.eat(it))
         {
-            Some("|" | "|&") => {
-                self.found.hides_failure |= !is_pattern && !self.has_chosen_pipefail;
+            Some("|" | "|&") if !is_pattern => {
+                self.is_piped = true;
+                self.found.hides_failure |= self.pipefail.is_none();
             }
-            Some("&") => self.found.ends_in_background |= !words.contains(&"setsid"),
+            Some("&") => {
+                self.found.ends_in_background |= words.iter().all(|it| file_name(it) != "setsid");
+            }
             Some(_) => {}
             None => drop(self.next()),
         }
@@ -235,9 +253,16 @@ impl<'a> Scanner<'a> {
         if words.is_empty() && !IDLE_COMMANDS.contains(&word) {
             self.found.ends_in_background = false;
         }
-        let is_pipefail = is_pipefail_option(words, word);
-        self.has_chosen_pipefail |= is_pipefail;
-        self.bash_if(is_pipefail || is_bash_argument(words, word));
+        if let Some(is_set) = pipefail_option(words, word) {
+            (self.pipefail, self.found.names_pipefail) = (Some(is_set), true);
+        }
+        if self.is_piped {
+            let is_quiet = is_quiet_option_of_grep(words, word);
+            self.found.may_miss_match |= is_quiet && self.pipefail == Some(true);
+            self.found.has_early_reader |=
+                is_quiet || words.is_empty() && file_name(word) == "head";
+        }
+        self.bash_if(is_bash_argument(words, word));
         words.push(word);
         Continue(())
     }
@@ -442,12 +467,30 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit())
 }
 
-/// Returns true if `word` is the option in `set -o pipefail`, `set +o pipefail` or the like.
-fn is_pipefail_option(before: &[&str], word: &str) -> bool {
-    let is_option = |flag: &str| flag.starts_with(['-', '+']) && flag.contains('o');
-    matches!(before, ["set", .., flag] if is_option(flag))
-        && word.trim_matches(['\'', '"']) == "pipefail"
-        && !before.contains(&"--")
+fn file_name(word: &str) -> &str {
+    word.rsplit_once('/').map_or(word, |(_, name)| name)
+}
+
+/// Returns the new state if `word` is the option in `set -o pipefail`, `set +o pipefail` or the like.
+fn pipefail_option(before: &[&str], word: &str) -> Option<bool> {
+    let ["set", .., flag] = before else {
+        return None;
+    };
+    let is_option = flag.starts_with(['-', '+']) && flag.contains('o') && !before.contains(&"--");
+    (is_option && word.trim_matches(['\'', '"']) == "pipefail").then(|| flag.starts_with('-'))
+}
+
+/// Returns true if `word` is the option in `grep -q`, `grep -Eq`, `grep --quiet` or the like.
+fn is_quiet_option_of_grep(before: &[&str], word: &str) -> bool {
+    let is_grep = |it: &&str| matches!(file_name(it), "grep" | "egrep" | "fgrep" | "zgrep");
+    let is_quiet = match word.strip_prefix('-') {
+        Some("-quiet" | "-silent") => true,
+        // A pattern or a file may follow `-e` or `-f` in the same word.
+        Some(letters) => letters.matches(['q', 'e', 'f', '-']).next() == Some("q"),
+        None => false,
+    };
+    let is_pattern = before.last() == Some(&"-e") || before.contains(&"--");
+    is_quiet && !is_pattern && before.first().is_some_and(is_grep)
 }
 
 /// Returns true if only bash's builtin takes `word` after these words.

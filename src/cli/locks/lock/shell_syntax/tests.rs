@@ -30,7 +30,6 @@ const FOR_BASH: &str = r#"
     if [[ -e flag ]]; then ./job; fi
     ! { pushd app; }
     [ "$(date +%u)" == 1 ] && ./job
-    set -euo pipefail; a | b
     sleep $RANDOM
     sleep $((RANDOM % 60))
     sleep $(( (1 + $RANDOM) % 60 ))
@@ -68,6 +67,7 @@ const FOR_BASH: &str = r#"
 
 const FOR_SH: &str = r#"
     echo 'a\nb'
+    set -euo pipefail; a | b
     ./job >>log 2>&1
     ./job 2>&1>log
     ./job >&2 2>&- 3>&$fd
@@ -148,6 +148,7 @@ const ENDS_IN_BACKGROUND: &str = r#"
     job & disown
     job & echo $! >pid; exit 0
     job & pid=$!
+    ./not-setsid job &
 "#;
 
 const IS_SOUND: &str = r#"
@@ -174,6 +175,8 @@ const IS_SOUND: &str = r#"
     tunnel & job; kill $!
     helper & job
     nohup setsid daemon >log 2>&1 &
+    /usr/bin/setsid daemon &
+    job & wait $!
 "#;
 
 #[test]
@@ -188,6 +191,30 @@ fn a_pipe_without_pipefail_and_a_last_job_in_the_background_are_found() {
             let found = (found.hides_failure, found.ends_in_background);
             assert_eq!(found, expected, "{line}");
         }
+    }
+}
+
+#[test]
+fn a_reader_that_stops_early_is_found_only_after_a_pipe() {
+    for (line, is_early, may_miss) in [
+        ("if zcat log | grep -q X; then alert; fi", true, true),
+        ("a | LC_ALL=C /bin/grep -iqE X", true, true),
+        ("a |\n egrep X --quiet", true, true),
+        ("a | grep \"$(b; c)\" -q", true, true),
+        ("a | (grep -q X)", true, true),
+        ("a | head -1", true, false),
+        ("set +o pipefail; a | grep -q X", true, false),
+        ("grep -q X file && a | b", false, false),
+        ("a | b; grep -q X file; head file", false, false),
+        ("a | b\ngrep -q X file", false, false),
+        ("a | while read f; do grep -q X $f; done", false, false),
+        ("a | grep -e -q -equal --unique -- -q", false, false),
+        ("a | grep X >/dev/null | wget -q head", false, false),
+    ] {
+        let line = format!("set -o pipefail; {line}");
+        let found = scan(&line);
+        let found = (found.has_early_reader, found.may_miss_match);
+        assert_eq!(found, (is_early, may_miss), "{line}");
     }
 }
 
@@ -218,6 +245,7 @@ fn a_line_that_is_cut_anywhere_or_deeply_nested_is_read_to_an_end() {
         }
     }
     for opening in ["( ", "$( ", "\"${a:-", "$(("] {
-        assert!(!needs_bash(&opening.repeat(20_000)), "{opening}");
+        assert!(scan(&opening.repeat(20_000)).is_too_deep, "{opening}");
+        assert!(!scan(&opening.repeat(30)).is_too_deep, "{opening}");
     }
 }
