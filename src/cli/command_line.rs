@@ -138,7 +138,13 @@ fn parse_and_dispatch() -> Result<(), CliError> {
             Some(refusal) if error.kind() == ErrorKind::DisplayHelp => {
                 Err(CliError::usage(refusal))
             }
-            _ => refuse(&error),
+            _ => match slips::key_with_dash(&words, &error) {
+                Some(advice) => {
+                    let line = in_one_line(&error.to_string());
+                    Err(CliError::usage(format!("{line}: {advice}")))
+                }
+                None => refuse(&error),
+            },
         },
     }
 }

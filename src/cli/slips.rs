@@ -7,16 +7,19 @@
 //!
 //! No rule looks at the file system. A dead mount would hang it, and a missing program is no slip:
 //! it may appear during the wait.
+//!
+//! No refusal quotes a word of the command. The shell has expanded it, so it may be a password.
 
 use std::ffi::OsString;
 
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
 use strsim::damerau_levenshtein;
 
-use super::output::shell_word;
-
 /// The maximum number of typing errors in a flag for which the right one is suggested.
 const TYPOS_MAX: usize = 2;
+
+const KEY_WITH_DASH: &str = "for a key that begins with a dash, write `-- KEY -- COMMAND`";
 
 /// Returns the refusal of `words`, which `definition` has parsed into `matches`.
 pub(super) fn refusal(
@@ -38,27 +41,35 @@ pub(super) fn refusal(
     if let Some(refusal) = value_of_switch(subcommand, until_program) {
         return Some(refusal);
     }
-    let (program, key) = (command.first()?, matches.get_one::<String>("key")?);
+    let (first, key) = (command.first()?, matches.get_one::<String>("key")?);
     let is_separated = own.last().is_some_and(|word| word == "--");
-    if !is_separated && own.iter().any(|word| word == "--") {
-        return Some(format!(
-            "no key stands before `--`, so {key:?} was read as the key. Is a variable unset? \
-             Write `KEY -- COMMAND`"
-        ));
+    let is_key_separated = !is_separated && own.iter().any(|word| word == "--");
+    // No program begins with a dash, so `-- -k -- COMMAND` does not come from an unset variable.
+    if is_key_separated && key.starts_with('-') {
+        return match command {
+            [separator, program, ..] if separator == "--" => {
+                advice_for_program(subcommand, program, true)
+            }
+            _ => Some(KEY_WITH_DASH.to_owned()),
+        };
     }
-    if let Some(advice) = advice_for_program(subcommand, program, is_separated) {
-        return Some(format!(
-            "{program:?} was read as the command to run under the key {key:?}. {advice}"
-        ));
+    if is_key_separated {
+        let refusal = "no key stands before `--`, so the program was read as the key. Is a \
+                       variable unset? Write `KEY -- COMMAND`";
+        return Some(refusal.to_owned());
     }
-    (!is_separated).then(|| {
-        let quoted = |words: &[String]| Vec::from_iter(words.iter().map(|it| shell_word(it)));
-        let (own, command) = (quoted(own).join(" "), quoted(command).join(" "));
-        format!(
-            "the command must follow `--`. If the key is {key:?} and the program is {program:?}, \
-             write: ticketing {own} -- {command}"
-        )
+    advice_for_program(subcommand, first, is_separated).or_else(|| {
+        (!is_separated).then(|| {
+            format!("the command must follow `--`: write `ticketing {name} [FLAGS] KEY -- COMMAND`")
+        })
     })
+}
+
+/// Returns a sentence to add to the parser's `error`, if it has taken a key for a flag.
+pub(super) fn key_with_dash(words: &[OsString], error: &clap::Error) -> Option<&'static str> {
+    let flag = error.get(ContextKind::InvalidArg)?.to_string();
+    let is_short_flag = error.kind() == ErrorKind::UnknownArgument && !flag.starts_with("--");
+    (is_short_flag && runs_command(arguments(words).first()?)).then_some(KEY_WITH_DASH)
 }
 
 /// Returns the refusal of a `-h` that was meant for the command, as in `-c pg_dump -h db`. The help
@@ -119,22 +130,22 @@ fn value_of_switch(subcommand: &Command, words: &[String]) -> Option<String> {
     })
 }
 
-/// Returns what to write instead, if `word` does not look like a program.
+/// Returns the fault and what to write instead, if `word` does not look like a program.
 fn advice_for_program(subcommand: &Command, word: &str, is_separated: bool) -> Option<String> {
     let advice = if word.trim().is_empty() {
-        "Remove it: it may be an unset variable, or a space after a backslash"
+        "is blank. Remove it: it may be an unset variable, or a space after a backslash"
     } else if word.starts_with(is_dash) && !is_separated {
-        return Some(advice_for_flag(subcommand, word));
+        &format!("begins with a dash. {}", advice_for_flag(subcommand, word))
     } else if word.starts_with(is_dash) {
-        "Write the flags and the key, then one `--`, and then the command. If it is a path, begin \
-         it with ./"
+        "begins with a dash. Write the flags and the key, then one `--`, and then the command. If \
+         it is a path, begin it with ./"
     } else if is_assignment(word) {
-        "To set a variable, write `-- env NAME=value COMMAND`, or pass a shell line with -c. If it \
-         is a path, begin it with ./"
+        "looks like NAME=value. To set a variable, write `-- env NAME=value COMMAND`, or pass a \
+         shell line with -c. If it is a path, begin it with ./"
     } else {
         return None;
     };
-    Some(advice.to_owned())
+    Some(format!("the word that was read as the command {advice}"))
 }
 
 /// Returns what to write in place of a `word` that begins with a dash.
@@ -180,8 +191,6 @@ fn is_dash(character: char) -> bool {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use clap::error::ErrorKind;
-
     use self::Verdict::{Help, Refused, Runs};
     use super::*;
     use crate::cli::command_line::definition;
@@ -198,18 +207,18 @@ mod tests {
     #[rustfmt::skip]
     const EXAMPLES: &[(&str, Verdict)] = &[
         // A command without `--`.
-        ("lock k ./a.sh", Refused("write: ticketing lock k -- ./a.sh")),
-        ("lock k -q sh -c a;b --wait=5", Refused("ticketing lock k -q -- sh -c 'a;b' --wait=5")),
-        ("lock k git log -- file", Refused("ticketing lock k -- git log -- file")),
-        ("lock k ./a.sh -h db", Refused("ticketing lock k -- ./a.sh -h db")),
+        ("lock k ./a.sh", Refused("write `ticketing lock [FLAGS] KEY -- COMMAND`")),
+        ("lock k -q sh -c a;b --wait=5", Refused("must follow `--`")),
+        ("lock k git log -- file", Refused("must follow `--`")),
+        ("lock k ./a.sh -h db", Refused("must follow `--`")),
         ("lock k -- git log -- file", Runs),
         ("lock k -- ./a.sh --renew true -h", Runs),
         // A first word that cannot be a program.
-        ("once --per 1d k --forgett", Refused("\"--forgett\" was read as the command")),
+        ("once --per 1d k --forgett", Refused("read as the command begins with a dash")),
         ("once --per 1d k --forgett", Refused("write --forget")),
         ("lock k --wiat=5 ./a.sh", Refused("write --wait")),
         ("lock k -q --frobnicate -- ./a.sh", Refused("`ticketing lock --help`")),
-        ("lock k -cat", Refused("\"-cat\" was read as the command")),
+        ("lock k -cat", Refused("begins with a dash")),
         ("lock k \u{2013}wait 5 ./a.sh", Refused("write --wait, with plain hyphens")),
         ("lock k \u{2212}\u{2212}renew ./a.sh", Refused("write --renew, with plain hyphens")),
         ("lock k \u{2014} ./a.sh", Refused("Write `--`, with plain hyphens")),
@@ -219,7 +228,7 @@ mod tests {
         ("lock k --  ./a.sh", Refused("unset variable")),
         ("lock k \u{a0}\r ./a.sh", Refused("a space after a backslash")),
         ("lock k -- TZ=Europe/Berlin ./a.sh", Refused("env NAME=value")),
-        ("lock k _a1= ./a.sh", Refused("\"_a1=\" was read as the command")),
+        ("lock k _a1= ./a.sh", Refused("looks like NAME=value")),
         ("lock k -- ./-x", Runs),
         ("lock k -- ./day=1/a.sh", Runs),
         ("lock k -- 1=a", Runs),
@@ -257,12 +266,17 @@ mod tests {
         ("lock k -c job --help ./a.sh", Help),
         ("acquire k -h x", Help),
         // An unset key.
-        ("once --per 1d -- bash ./a.sh", Refused("so \"bash\" was read as the key")),
+        ("once --per 1d -- bash ./a.sh", Refused("so the program was read as the key")),
         ("once --per 1d -- bash -c ./a.sh", Refused("Is a variable unset?")),
         ("once --id k -- bash ./a.sh", Refused("Write `KEY -- COMMAND`")),
         ("lock -q -- bash ./a.sh", Refused("no key stands before `--`")),
         ("lock -- k -- ./a.sh", Refused("no key stands before `--`")),
         ("lock sync -- ./a.sh", Runs),
+        // A key with a dash.
+        ("lock -q -- -100123 -- ./a.sh -- file", Runs),
+        ("lock -- -k ./a.sh", Refused("write `-- KEY -- COMMAND`")),
+        ("lock -- -k --", Refused("write `-- KEY -- COMMAND`")),
+        ("lock -- -k -- -- ./a.sh", Refused("begins with a dash")),
         ("lock -c ./a.sh -- -k", Runs),
         ("once --id 1 --forget -- -k", Runs),
         ("acquire -- sync", Runs),

@@ -16,6 +16,7 @@ use wire::{
 
 use super::problem::{Code, Problem};
 use crate::input::duration::{self, Unit};
+use crate::input::key::{Literal, check_name};
 use crate::input::text;
 
 /// Most characters of an unknown field's name that an error repeats.
@@ -178,6 +179,17 @@ impl Fields {
             },
             Some(_) => Err(bad(format_args!("`{name}` must be a string"))),
         }
+    }
+
+    /// Returns the key, id or holder of an acquire; `None` if it is absent.
+    pub(super) fn name(&self, field: &str) -> Result<Option<String>, Problem> {
+        let literal = Literal {
+            is_given: self.flag("literal")? == Some(true),
+            spelling: r#""literal": true"#,
+        };
+        self.text(field, |name| {
+            check_name(name, literal).map(|()| name.to_owned())
+        })
     }
 
     /// Returns a field of any type as text; `None` if it is absent.

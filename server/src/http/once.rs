@@ -57,6 +57,7 @@ pub(super) async fn begin(
         "lease",
         "wait",
         "label",
+        "literal",
     ];
     let fields = Fields::of_body(body, &known)?;
     let (now, arrived) = (SystemTime::now(), Instant::now());

@@ -25,7 +25,6 @@ use super::problem::{Code, Problem};
 use super::relay::Caller;
 use super::shared::Shared;
 use super::{once, sticky};
-use crate::input::key::check_name;
 
 const DESCRIPTION: &str = include_str!("openapi.json");
 
@@ -143,11 +142,11 @@ fn ready(shared: &Shared) -> Result<Bytes, Problem> {
 
 async fn acquire(shared: &Shared, caller: &Arc<Caller>, body: &[u8]) -> Result<Value, Problem> {
     let known = [
-        "key", "lease", "wait", "label", "limit", "claim", "attempt", "holder", "urgent",
+        "key", "lease", "wait", "label", "limit", "claim", "attempt", "holder", "urgent", "literal",
     ];
     let fields = Fields::of_body(body, &known)?;
-    fields.required("key", check_name)?;
-    fields.text("holder", check_name)?;
+    fields.name("key")?;
+    fields.name("holder")?;
     let is_urgent = fields.flag("urgent")? == Some(true);
     let gateway = &shared.gateway;
     let outcome = match fields.has("holder") {

@@ -16,7 +16,6 @@ use super::outcomes::{problem, run_problem};
 use super::problem::{Code, Problem};
 use super::relay::Caller;
 use crate::input::duration::has_calendar_unit;
-use crate::input::key::check_name;
 use crate::schedule::NamedRun;
 
 const NEEDS_REMEMBER: &str = "`id` needs `remember`, because the same id runs again once its \
@@ -52,7 +51,7 @@ impl RunPlan {
         fields: &Fields,
         now: SystemTime,
     ) -> Result<Self, Problem> {
-        fields.required("key", check_name)?;
+        fields.name("key")?;
         fields.exclude("id", &["per", "schedule", "tz", "grace"])?;
         fields.exclude("per", &["schedule", "tz"])?;
         let key = fields.required("key", str::parse::<Key>)?;
@@ -104,7 +103,7 @@ fn by_id_or_period(
             "months and years vary in length: use `schedule` instead of `per`",
         ));
     }
-    let id = fields.text("id", |id| check_name(id).map(|()| id.to_owned()))?;
+    let id = fields.name("id")?;
     // A longer period would outlast its record, and run twice.
     let period = fields.seconds("per", 1..=u64::from(STICKY_SECONDS_MAX))?;
     let run = match (id, period) {

@@ -10,27 +10,32 @@
 //! Only acquires are checked. The wire protocol allows these keys, so a lock with one can exist,
 //! and it must stay possible to inspect, renew and release it.
 
+use super::placeholder;
+
 const ZERO_WIDTH_NON_JOINER: char = '\u{200c}';
 const ZERO_WIDTH_JOINER: char = '\u{200d}';
 
-/// Checks a key, an id or a holder name with [`check_visible`] and [`check_expanded`].
-pub fn check_name(text: &str) -> Result<(), String> {
-    check_visible(text)?;
-    check_expanded(text)
+/// The caller's option that accepts a real name such as `fn:$LATEST`, which no rule can tell from a
+/// variable.
+#[derive(Clone, Copy, Debug)]
+pub struct Literal {
+    /// True if the caller has used it.
+    pub is_given: bool,
+    /// How the caller writes it.
+    pub spelling: &'static str,
 }
 
-/// Refuses a name that has a variable of a shell or a template, or that is enclosed in quotes. The
-/// error does not quote the text.
-pub fn check_expanded(name: &str) -> Result<(), String> {
+/// Refuses a key, an id or a holder name that fails [`check_visible`]. Unless it is `literal`, it
+/// must also have no variable, and no quotes around it. The error does not quote the text.
+pub fn check_name(name: &str, literal: Literal) -> Result<(), String> {
+    check_visible(name)?;
     let is_quote = |it| matches!(it, '"' | '\'' | '\u{2018}'..='\u{201f}');
     // `"public"."users"` begins and ends with a quote, but is not enclosed.
     let is_quoted = (name.strip_prefix(is_quote)).is_some_and(|rest| rest.ends_with(is_quote))
         && !name.trim_matches(is_quote).contains('"');
-    let mut parts = name.split(|it: char| !it.is_alphanumeric() && it != '$');
-    let is_variable = |part: &str| {
-        (part.strip_prefix('$')).is_some_and(|rest| rest.starts_with(char::is_alphabetic))
-    };
-    let fault = if ["${", "$(", "{{"].iter().any(|it| name.contains(it)) || parts.any(is_variable) {
+    let fault = if literal.is_given {
+        return Ok(());
+    } else if placeholder::has_variable(name) {
         "it has a variable that was not expanded: write the value, or define the variable where it \
          is expanded"
     } else if is_quoted {
@@ -38,7 +43,8 @@ pub fn check_expanded(name: &str) -> Result<(), String> {
     } else {
         return Ok(());
     };
-    Err(fault.to_owned())
+    let option = literal.spelling;
+    Err(format!("{fault}. If this is the real name, add {option}"))
 }
 
 /// Refuses a key or a holder name with a control character, an invisible character, or whitespace

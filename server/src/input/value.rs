@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::placeholder;
 use super::text::{self, QUOTES};
 
 /// Reads a switch in any case.
@@ -50,7 +51,7 @@ fn path_fault(path: &Path) -> Option<&'static str> {
     } else if path.exists() {
         // The rest can be meant, and then it works already.
         None
-    } else if text.contains("/$") || text.contains("${") || text.contains("$(") {
+    } else if text.contains("/$") || placeholder::has_variable(&text) {
         Some("a variable in it was not expanded: write the full path")
     } else if text.contains(" #") || text.contains("\t#") {
         Some("the comment would be part of the path: put it on a line of its own")
@@ -90,6 +91,7 @@ mod tests {
             ("$HOME/data", "not expanded"),
             ("%d/auth-token", "not expanded"),
             ("/data/$(POD_NAME)", "not expanded"),
+            ("/data/{{ node }}", "not expanded"),
             ("/data\r", "line break"),
             (" /data", "space"),
             ("/data # the volume", "comment"),

@@ -15,7 +15,6 @@ use wire::HolderName;
 use super::claim_file::ClaimFile;
 use super::durations::{check_short_lease, parse_sticky_lease};
 use super::lock_request::{LockRequest, LockRequestArgs, Renewal, WaitStyle};
-use super::names::{check_name, parse_keys};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
@@ -78,9 +77,10 @@ pub fn run(args: &AcquireArgs) -> Result<(), CliError> {
 }
 
 async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
-    let keys = parse_keys(&args.key, &[])?;
+    let names = args.request.names();
+    let keys = names.parse_keys(&args.key, &[])?;
     match (&args.holder, args.request.has_lease()) {
-        (Some(holder), true) => check_name("--holder", holder.as_str())?,
+        (Some(holder), true) => names.check("--holder", holder.as_str())?,
         (None, true) => check_short_lease(args.request.lease())?,
         (Some(_), false) => {
             return Err(CliError::usage(

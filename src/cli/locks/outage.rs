@@ -28,6 +28,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Longer than an election.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Returns how long an outage lasts before it is reported.
+pub(super) fn patience() -> Duration {
+    if is_watched() {
+        REPORT_WATCHED_AFTER
+    } else {
+        REPORT_AFTER
+    }
+}
+
 /// Prints one line for each long outage. `busy` gets the cause of each busy reply to the acquire.
 pub(super) async fn report(
     connect: &ConnectArgs,
@@ -35,11 +44,7 @@ pub(super) async fn report(
     key: &Key,
     mut busy: watch::Receiver<Option<BusyCause>>,
 ) -> Infallible {
-    let patience = if is_watched() {
-        REPORT_WATCHED_AFTER
-    } else {
-        REPORT_AFTER
-    };
+    let patience = patience();
     // `None` once the current outage has been reported.
     let mut served = Some(Instant::now());
     loop {

@@ -170,6 +170,7 @@ fn ctrl_c_during_the_wait_stops_the_script() {
     script.said("ready");
     node.kill();
     script.process.type_in("done\n");
+    script.said("ticketing: the command has ended with 0");
     script.said("ticketing: still waiting for a server");
     assert!(assert_stops(script).contains("not known to be recorded"));
 }

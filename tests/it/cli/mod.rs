@@ -6,6 +6,7 @@ mod conformance;
 mod connect;
 mod ctrl_c;
 mod dev;
+mod dry_run;
 mod examples;
 mod failing_examples;
 mod failovers;

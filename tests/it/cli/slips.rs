@@ -52,13 +52,15 @@ impl Host {
 fn a_slip_is_refused_and_uses_up_no_run() {
     let host = Host::new();
     for (rest, word) in [
-        ("job ./a.sh 'a b'", " job -- ./a.sh 'a b'"),
-        ("job --forgett", "\"--forgett\""),
-        ("job \u{2013}wait 5 -- ./a.sh", "\"\u{2013}wait\""),
-        ("job -- \"$UNSET\" ./a.sh", "\"\""),
-        ("job -- DAY=1 ./a.sh", "\"DAY=1\""),
-        ("job -- TZ=Europe/Berlin ./a.sh", "\"TZ=Europe/Berlin\""),
-        ("job -- -c true", "\"-c\" was read as the command"),
+        ("job ./a.sh 'a b'", "must follow `--`"),
+        ("job --wiat", "write --wait"),
+        ("job \u{2013}wait 5 -- ./a.sh", "write --wait"),
+        ("job -- \"$UNSET\" ./a.sh", "is blank"),
+        ("job -- DAY=1 ./a.sh", "NAME=value"),
+        ("job -- TZ=Europe/Berlin ./a.sh", "NAME=value"),
+        ("job -- -c true", "begins with a dash"),
+        ("-100123 -- ./a.sh", "`-- KEY -- COMMAND`"),
+        ("-- -100123 ./a.sh", "`-- KEY -- COMMAND`"),
         ("-- job -c true", "no key stands before `--`"),
         ("$UNSET -- sh ./a.sh", "Is a variable unset?"),
         ("--label $UNSET job -- sh ./a.sh", "Is a variable unset?"),
@@ -67,8 +69,7 @@ fn a_slip_is_refused_and_uses_up_no_run() {
         ("--quiet true -- ./a.sh", "Write only --quiet"),
         ("job -c pg_dump -h db shop", "\"-h\""),
         ("job -c df -h", "\"-h\""),
-        ("job --output table -- ./a.sh", "--output"),
-        ("job --once -- ./a.sh", "\"--once\""),
+        ("job --once -- ./a.sh", "begins with a dash"),
     ] {
         for call in ["once --id 1 --remember 1d --at-most-once", "lock"] {
             let (code, out, error) = host.run(&format!("\"$0\" {call} {rest}"));
@@ -81,18 +82,27 @@ fn a_slip_is_refused_and_uses_up_no_run() {
 }
 
 #[test]
-fn the_corrected_line_works() {
+fn no_message_shows_a_password_in_the_command() {
     let host = Host::new();
-    for (wrong, printed) in [
-        ("lock -q job sh -c 'echo \"$0\"' \"it's\"", "it's\n"),
-        ("lock job -c './a.sh | sed \"s/r/'\\''/\"'", "'an\n"),
+    for rest in [
+        "job -c 'mysql -phunter2 | gzip'",
+        "job -c 'mysql -phunter2 &'",
+        "job -c mysql -phunter2",
+        "job mysql -phunter2",
+        "$UNSET mysql hunter2",
+        "job -- PGPASSWORD=hunter2 psql",
+        "$UNSET -- PGPASSWORD=hunter2 psql",
+        "job -- $UNSET -phunter2",
+        "job $UNSET --password=hunter2",
+        "--password=hunter2 job -- mysql",
+        "job -- 'mysql -phunter2'",
+        "job --dry-run -- 'mysql -phunter2'",
     ] {
-        let (code, _, error) = host.run(&format!("\"$0\" {wrong}"));
-        assert_eq!(code, code::USAGE, "{error}");
-        let (_, line) = error.split_once("write: ").expect("it has a line");
-        let line = (line.strip_prefix("ticketing ")).map_or(format!("lock job {line}"), Into::into);
-        let ended = host.run(&format!("\"$0\" {line}"));
-        assert_eq!(ended, (0, printed.into(), String::new()), "{line}");
+        for call in ["once --id 1 --remember 1d", "lock"] {
+            let (code, out, error) = host.run(&format!("\"$0\" {call} {rest}"));
+            assert!(code != 0 && !error.is_empty(), "{rest}");
+            assert!(!(out + &error).contains("hunter2"), "{rest}: {error}");
+        }
     }
 }
 
@@ -106,6 +116,7 @@ fn a_line_that_only_resembles_a_slip_runs_in_silence() {
         ("job -- ./day=1/a.sh", "ran\n"),
         ("sh -- ./a.sh", "ran\n"),
         ("-c ./a.sh -- -job", "ran\n"),
+        ("-- -100123 -- printenv -- TICKETING_KEY", "-100123\n"),
         (
             "'{user}:42' --also 'Outer$Inner' --also 'HOST$' -- ./a.sh",
             "ran\n",
@@ -128,6 +139,9 @@ fn an_unexpanded_or_quoted_name_is_refused() {
         "v${N}",
         "{{.Values.key}}",
         "db_$env",
+        "v$VERSION",
+        "%BUILD_ID%",
+        "fn:$LATEST",
         "\"k\"",
         "\u{201c}k\u{201d}",
     ] {
@@ -142,8 +156,24 @@ fn an_unexpanded_or_quoted_name_is_refused() {
             let line = line.replace("NAME", &format!("'{name}'"));
             let (code, out, error) = host.run(&format!("\"$0\" {line}"));
             assert_eq!((code, out.as_str()), (code::USAGE, ""), "{line}: {error}");
-            assert!(error.contains(&format!("{name:?}")), "{line}: {error}");
+            let is_helpful = error.contains(&format!("{name:?}")) && error.contains("--literal");
+            assert!(is_helpful, "{line}: {error}");
         }
+    }
+}
+
+#[test]
+fn a_real_name_that_looks_unexpanded_is_accepted_as_literal() {
+    let host = Host::new();
+    for (line, exit) in [
+        ("once --id 'v$N_1' --remember 1d '$SYS/broker' -- ./a.sh", 0),
+        ("lock 'fn:$LATEST' --also '\"k\"' -- ./a.sh", 0),
+        ("acquire --holder '$me' --lease 1h 'hub/$Default/0'", 0),
+        ("lock 'job\u{200b}' -- ./a.sh", code::USAGE),
+    ] {
+        let (code, out, error) =
+            host.run(&format!("\"$0\" {}", line.replacen(' ', " --literal ", 1)));
+        assert_eq!((code, out.is_empty()), (exit, exit != 0), "{line}: {error}");
     }
 }
 

@@ -172,11 +172,20 @@ fn an_unexpanded_name_cannot_be_acquired_but_can_be_released() {
     for (route, body, says) in [
         ("acquire", json!({"key": "deploy/$STAGE"}), "not expanded"),
         ("acquire", json!({"key": "\"deploy\""}), "in quotes"),
+        ("acquire", sticky("v$VERSION", "me"), "not expanded"),
         ("acquire", sticky("k", "$(POD_NAME)"), "`holder` is invalid"),
         ("once", json!({"key": "{{job}}", "per": 60}), "not expanded"),
     ] {
         let detail = problem(caller.post(route, body), 400, "bad_request");
-        assert!(detail.contains(says), "{detail}");
+        let has_escape = detail.contains("\"literal\": true");
+        assert!(detail.contains(says) && has_escape, "{detail}");
+    }
+    let run = json!({"key": "$SYS/broker", "id": "%BUILD_ID%", "remember": 60});
+    for (route, mut body) in [("acquire", sticky("fn:$LATEST", "v$POD")), ("once", run)] {
+        body["literal"] = true.into();
+        ok(caller.post(route, body.clone()));
+        body["key"] = "k\t".into();
+        problem(caller.post(route, body), 400, "bad_request");
     }
     for meant in ["{user}:42", "Outer$Inner", "HOST$", "\"public\".\"users\""] {
         ok(caller.post("acquire", sticky(meant, meant)));

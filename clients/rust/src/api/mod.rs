@@ -2,6 +2,7 @@
 
 pub(crate) mod acquire;
 pub(crate) mod client;
+mod dry_run;
 pub(crate) mod election;
 pub(crate) mod environment;
 pub(crate) mod once;

@@ -453,7 +453,7 @@ async fn sleep_if_early(dispatcher: &Dispatcher, run: &CheckedRun) -> Result<(),
     Ok(())
 }
 
-fn begin_attributes(run: &CheckedRun) -> Attributes {
+pub(super) fn begin_attributes(run: &CheckedRun) -> Attributes {
     let tick = run.tick;
     // A step without any attribute counts as one of level 3, which removes the due time.
     let mut attributes = Attributes::default().with(name::DETAILS, "");

@@ -13,6 +13,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -35,8 +36,9 @@ pub(in crate::cli) const NAME: &str = "lock-launch";
 pub(in crate::cli::locks) struct CommandArgs {
     /// Run this line in place of COMMAND: with bash if SHELL names it or the line needs it, and
     /// otherwise with /bin/sh. Use it for a line with |, > or &&: outside the quotes, those also
-    /// act if the command is not run. A line with a pipe must begin with `set -o pipefail;`. In a
-    /// crontab, write \% for %
+    /// act if the command is not run. A line with a pipe must begin with `set -o pipefail;` if
+    /// every part must succeed, or `set +o pipefail;` if only the last counts. In a crontab, write
+    /// \% for %
     #[arg(short = 'c', long = "command", value_name = "LINE", conflicts_with = "command",
           value_parser = OsStringValueParser::new().try_map(check_line))]
     line: Option<OsString>,
@@ -57,11 +59,31 @@ impl CommandArgs {
         checked.map_err(CliError::usage)
     }
 
+    /// Returns the error of a program that could not be started now.
+    pub(super) fn check_program(&self) -> Result<(), CliError> {
+        let program = self.words().into_iter().next().unwrap_or_default();
+        not_found::check(&program).map_err(|error| refused(&program, &error))
+    }
+
+    /// Returns the shell that runs the line, or `none`.
+    pub(super) fn shell(&self) -> String {
+        match (&self.line, &self.words()[..]) {
+            (Some(_), [shell, _, posix, ..]) if posix == "--posix" => {
+                format!("{} --posix", shell.display())
+            }
+            (Some(_), [shell, ..]) => shell.display().to_string(),
+            _ => "none".to_owned(),
+        }
+    }
+
     /// Returns the program and its arguments.
     pub(super) fn words(&self) -> Vec<OsString> {
         match &self.line {
             Some(line) => shell::words(line),
-            None => self.command.clone(),
+            // The parser keeps the second `--` of `-- KEY -- COMMAND`.
+            None => (self.command.strip_prefix(&["--".into()]))
+                .unwrap_or(&self.command)
+                .to_vec(),
         }
     }
 }
@@ -145,5 +167,11 @@ fn refused(program: &OsString, error: &io::Error) -> CliError {
         _ => (EXIT_CANNOT_EXECUTE, None),
     };
     let hint = hint.map(|hint| format!(". {hint}")).unwrap_or_default();
-    CliError::new(code, format!("{}: {error}{hint}", program.display()))
+    // A whole line in place of the program may contain a password.
+    let name = program.to_string_lossy();
+    let name = match name.split_once(char::is_whitespace) {
+        Some((first, _)) if !Path::new(program).exists() => format!("{first} ...").into(),
+        _ => name,
+    };
+    CliError::new(code, format!("{name}: {error}{hint}"))
 }

@@ -52,7 +52,6 @@ use self::launch::CommandArgs;
 use self::nesting::{HELD_VARIABLE, WantedLocks};
 use self::supervised::SupervisedCommand;
 use super::lock_request::{LockRequest, LockRequestArgs, Renewal, WaitStyle};
-use super::names::parse_keys;
 use crate::cli::admin_client::ADMIN_TOKEN_VARIABLE;
 use crate::cli::connect::{AUTH_TOKEN_VARIABLE, ConnectArgs};
 use crate::cli::diagnosis::obstacle;
@@ -94,7 +93,11 @@ pub struct LockArgs {
     /// time to stop the command]
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     work_budget: Option<Duration>,
-    /// The lock's name
+    /// Check the arguments, the connection and this identity's rights, and print the shell. Nothing
+    /// is locked or started
+    #[arg(long)]
+    dry_run: bool,
+    /// The lock's name. If it begins with a dash, write `-- KEY -- COMMAND`
     key: String,
     #[command(flatten)]
     command: CommandArgs,
@@ -139,6 +142,7 @@ impl LockArgs {
             also: Vec::new(),
             hold_at_least: None,
             work_budget: None,
+            dry_run: false,
             key,
             command,
         }
@@ -259,6 +263,10 @@ pub fn run(args: &LockArgs) -> Result<(), CliError> {
 }
 
 async fn run_locked(args: &LockArgs, job: &mut LockedJob<'_>) -> Result<(), CliError> {
+    if args.dry_run {
+        job.check_locks(WaitStyle::Interactive).await?;
+        return job.end_dry_run(&format!("key {}", args.key));
+    }
     let tickets = job.acquire(WaitStyle::Interactive).await?;
     let until = SharedInstant::now() + args.hold();
     let end = job.run_command(&tickets, &[]).await?;
@@ -296,7 +304,7 @@ pub(super) struct LockedJob<'a> {
 impl<'a> LockedJob<'a> {
     /// Checks the arguments, and catches signals from now on.
     pub(super) fn new(args: &'a LockArgs) -> Result<Self, CliError> {
-        let keys = parse_keys(&args.key, &args.also)?;
+        let keys = args.request.names().parse_keys(&args.key, &args.also)?;
         let budget = args.budget()?;
         args.command.check()?;
         let wanted = WantedLocks {
@@ -317,8 +325,8 @@ impl<'a> LockedJob<'a> {
         })
     }
 
-    /// Waits for the locks.
-    pub(super) async fn acquire(&mut self, style: WaitStyle<'_>) -> Result<TicketSet, CliError> {
+    /// Returns the request for the locks, and the signals that end a wait for it.
+    fn request<'s>(&'s mut self, style: WaitStyle<'s>) -> (LockRequest<'s>, &'s mut Signals) {
         let args = self.args;
         let request = LockRequest {
             flags: &args.request,
@@ -333,7 +341,32 @@ impl<'a> LockedJob<'a> {
             held_by_parent: self.wanted.held_by_parent(),
             style,
         };
-        let tickets = request.acquire(&mut self.signals).await?;
+        (request, &mut self.signals)
+    }
+
+    /// Returns the refusal that [`Self::acquire`] would get, and locks nothing.
+    pub(super) async fn check_locks(&mut self, style: WaitStyle<'_>) -> Result<(), CliError> {
+        let (request, signals) = self.request(style);
+        tokio::select! {
+            biased;
+            signal = signals.next() => Err(CliError::silent(signal.exit_code())),
+            checked = request.dry_run() => checked,
+        }
+    }
+
+    /// Checks that the command could start, and prints `name` and the shell.
+    pub(super) fn end_dry_run(&self, name: &str) -> Result<(), CliError> {
+        self.args.command.check_program()?;
+        say!("{name}");
+        say!("shell {}", self.args.command.shell());
+        Ok(())
+    }
+
+    /// Waits for the locks.
+    pub(super) async fn acquire(&mut self, style: WaitStyle<'_>) -> Result<TicketSet, CliError> {
+        let args = self.args;
+        let (request, signals) = self.request(style);
+        let tickets = request.acquire(signals).await?;
         if let Err(error) = args
             .check_lease_left(&tickets)
             .and(args.check_hold_left(&tickets))

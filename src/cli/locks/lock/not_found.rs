@@ -1,17 +1,20 @@
-//! Explains why `exec` has reported a missing file.
+//! Explains why `exec` has reported a missing file, and predicts that for a dry run.
 //!
 //! Handles: *a program that exists, and is still "not found".* The kernel gives the same error if
 //! the script's interpreter is missing. It also takes the CR of a Windows line end for a part of
 //! the interpreter's name.
 //!
-//! This needs no time limit, because it touches only what the failed `exec` has just read.
+//! This needs no time limit, because it touches only what the `exec` reads.
 
 use std::env;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 
 /// Where `execvp` searches if `PATH` is unset.
 const DEFAULT_PATH: &str = match cfg!(target_env = "musl") {
@@ -21,6 +24,19 @@ const DEFAULT_PATH: &str = match cfg!(target_env = "musl") {
 
 /// How much of a script Linux reads to find its interpreter.
 const HEAD_BYTES_MAX: u64 = 256;
+
+/// Returns the error that an `exec` of `program` would give, as far as the files show it.
+pub(super) fn check(program: &OsStr) -> io::Result<()> {
+    let mut error = Errno::NOENT;
+    for path in program_paths(program).iter().filter(|it| it.exists()) {
+        if !path.is_file() || access(path, Access::EXEC_OK).is_err() {
+            error = Errno::ACCESS;
+        } else if interpreter_of(path).is_none_or(|it| it.exists()) {
+            return Ok(());
+        }
+    }
+    Err(error.into())
+}
 
 /// Returns a sentence with the cause or the remedy, unless `program` is simply missing.
 pub(super) fn hint(program: &OsStr) -> Option<String> {
@@ -40,7 +56,7 @@ pub(super) fn hint(program: &OsStr) -> Option<String> {
     })
 }
 
-/// Returns the paths that the `exec` has tried for `word`, in order.
+/// Returns the paths that an `exec` tries for `word`, in order.
 fn program_paths(word: &OsStr) -> Vec<PathBuf> {
     if word.as_bytes().contains(&b'/') {
         return vec![word.into()];

@@ -7,6 +7,7 @@ use wire::{HOLDERS_MAX, HolderName, Limit};
 
 use crate::cli::locks::durations::{parse_lease, parse_wait};
 use crate::cli::locks::holder;
+use crate::cli::locks::names::NameArgs;
 
 const LEASE_DEFAULT: Duration = Duration::from_secs(30);
 
@@ -52,6 +53,8 @@ pub(in crate::cli::locks) struct CommonLockArgs {
     /// Suppress messages about waiting and contention; errors are still printed
     #[arg(long, short)]
     quiet: bool,
+    #[command(flatten)]
+    pub(in crate::cli::locks) names: NameArgs,
 }
 
 impl LockRequestArgs {
@@ -65,6 +68,10 @@ impl LockRequestArgs {
             urgent: false,
             no_retry: false,
         }
+    }
+
+    pub(in crate::cli::locks) fn names(&self) -> NameArgs {
+        self.common.names
     }
 
     pub(super) fn retries(&self) -> bool {

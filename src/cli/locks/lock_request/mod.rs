@@ -6,6 +6,8 @@
 //! That answer is waited for, up to 1.5 s after the wait. If the leader crashes the request is
 //! repeated on the next one, and a busy server is retried until the wait has expired.
 
+#[cfg(target_os = "linux")]
+mod dry_run;
 mod flags;
 mod refusal;
 
@@ -86,11 +88,7 @@ pub(super) struct LockRequest<'a> {
 impl LockRequest<'_> {
     /// Waits for the locks. Without them, leaves nothing queued. A signal ends the wait.
     pub(super) async fn acquire(&self, signals: &mut Signals) -> Result<TicketSet, CliError> {
-        if !self.flags.retries() && self.flags.wait > Duration::from_secs(u8::MAX.into()) {
-            return Err(CliError::usage(
-                "--wait must be 0 to 255 seconds with --no-retry: a longer wait needs retries",
-            ));
-        }
+        self.check_wait()?;
         self.wait_for(signals, async |busy_cause| {
             let wait = self.reach_server().await?;
             let request = self.client.lock_all(self.keys, self.budget);
@@ -111,6 +109,15 @@ impl LockRequest<'_> {
             request.detailed().await
         })
         .await
+    }
+
+    fn check_wait(&self) -> Result<(), CliError> {
+        if !self.flags.retries() && self.flags.wait > Duration::from_secs(u8::MAX.into()) {
+            return Err(CliError::usage(
+                "--wait must be 0 to 255 seconds with --no-retry: a longer wait needs retries",
+            ));
+        }
+        Ok(())
     }
 
     /// Waits for the only key under the name `holder`, as [`Self::acquire`] does.

@@ -68,7 +68,12 @@ pub struct OnceArgs {
     /// Delete the run's record, so that the next caller runs the command again
     #[arg(long)]
     pub(super) forget: bool,
-    /// The job's name, which is also the key of its lock
+    /// Check the arguments, the connection and this identity's rights, and print the run's name and
+    /// the shell. Nothing is locked, recorded or started
+    #[arg(long, conflicts_with = "operator")]
+    pub(super) dry_run: bool,
+    /// The job's name, which is also the key of its lock. If it begins with a dash, write
+    /// `-- KEY -- COMMAND`
     pub(super) key: String,
     #[command(flatten)]
     pub(super) command: CommandArgs,

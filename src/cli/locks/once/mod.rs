@@ -25,13 +25,12 @@ mod zone;
 
 use std::time::{Duration, SystemTime};
 
-use client::{Begun, Error, FOREVER, Once, RunDecision, RunOutcome};
+use client::{Error, FOREVER, Once, RunDecision, RunOutcome};
 use tokio::time::sleep;
 
 pub use self::args::OnceArgs;
 use super::lock::{LockArgs, LockedJob, SharedInstant};
 use super::lock_request::{LockRequestArgs, WaitStyle};
-use super::names::check_name;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::{EXIT_LEASE_OVER, EXIT_NOT_ACQUIRED};
@@ -57,8 +56,8 @@ pub fn run(args: &OnceArgs) -> Result<(), CliError> {
     let mut run = args.naming.run_at(now)?;
     run.check_remembered().map_err(CliError::usage)?;
     run.wait = args.wait.or(run.wait);
-    check_name("the key", &args.key)?;
-    check_name("--id", &run.id)?;
+    args.common.names.check("the key", &args.key)?;
+    args.common.names.check("--id", &run.id)?;
     block_on(run_once(args, &run, record_of(&run.id)?.as_str()))
 }
 
@@ -74,8 +73,29 @@ async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), C
         args.command.clone(),
     );
     let mut job = LockedJob::new(&lock)?;
-    let result = run_or_skip(args, &mut job, &request, run, record, called).await;
+    let result = match args.dry_run {
+        true => dry_run(args, &mut job, &request, run, record).await,
+        false => run_or_skip(args, &mut job, &request, run, record, called).await,
+    };
     result.map_err(|error| job.note_ctrl_c(error))
+}
+
+async fn dry_run(
+    args: &OnceArgs,
+    job: &mut LockedJob<'_>,
+    request: &LockRequestArgs,
+    run: &NamedRun,
+    record: &str,
+) -> Result<(), CliError> {
+    job.check_locks(WaitStyle::Scheduled { record }).await?;
+    let (client, key) = (
+        job.client.clone(),
+        args.key.parse().map_err(CliError::usage)?,
+    );
+    let once = args.describe(run, &request.label(std::process::id(), None));
+    let checked = begin(args, job, client.check_run(key, once)).await;
+    checked.map_err(|error| error.context(&format!("{record:?}")))?;
+    job.end_dry_run(&format!("run {record}"))
 }
 
 async fn run_or_skip(
@@ -147,11 +167,11 @@ async fn unless_signalled<T>(
 }
 
 /// Waits for the reply to the begin, and words its error. A signal ends the wait.
-async fn begin(
+async fn begin<T>(
     args: &OnceArgs,
     job: &mut LockedJob<'_>,
-    begun: impl Future<Output = Result<Begun, Error>>,
-) -> Result<Begun, CliError> {
+    begun: impl Future<Output = Result<T, Error>>,
+) -> Result<T, CliError> {
     let error = match unless_signalled(job, begun).await? {
         Ok(begun) => return Ok(begun),
         Err(error) => error,

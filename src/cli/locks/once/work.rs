@@ -6,6 +6,7 @@
 //! Handles: a command that exits 0 while its work still runs, and is then killed. The run is
 //! reported as failed. But some commands leave a helper behind on purpose, so the record is final.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use client::{Error, Key, RunOutcome, Ticket};
@@ -101,7 +102,7 @@ async fn finish(
             _ => ticket.finish_run(outcome).await,
         }
     };
-    let failure = match await_leader(args, job, &key, finished).await {
+    let failure = match await_leader(args, job, &key, code, finished).await {
         Ok(Ok(())) if outcome == LEFTOVERS_OUTCOME => {
             return Err(notices::counts_as_failed(record));
         }
@@ -127,6 +128,7 @@ async fn await_leader(
     args: &OnceArgs,
     job: &mut LockedJob<'_>,
     key: &Key,
+    code: u8,
     finish: impl Future<Output = Result<(), Error>>,
 ) -> Result<Result<(), Error>, Received> {
     let signalled = async {
@@ -138,12 +140,19 @@ async fn await_leader(
             }
         }
     };
+    // Otherwise the wait looks like a command that hangs.
+    let notice = async {
+        sleep(outage::patience()).await;
+        complain!("the command has ended with {code}: waiting for the cluster to record that");
+        std::future::pending::<Infallible>().await
+    };
     // A finish is never refused as busy.
     let (_, busy) = watch::channel(None);
     tokio::select! {
         biased;
         reply = finish => Ok(reply),
         signal = signalled => Err(signal),
+        never = notice => match never {},
         never = outage::report(&args.connect, &job.client, key, busy) => match never {},
     }
 }
