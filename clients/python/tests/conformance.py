@@ -86,6 +86,9 @@ def acquire(client, instruction):
     names = {"wait_s": "wait", "lease_s": "lease", "max_hold_s": "max_hold"}
     names.update({name: name for name in ("label", "retry", "renew")})
     options = {name: instruction[field] for field, name in names.items() if field in instruction}
+    if "lease" not in options and not options.get("renew"):
+        # The kit checks the default lease, which a call gets only if it has a budget.
+        options["work_budget"] = 0
     limit = instruction.get("limit", 1)
     if limit > 1:
         options.update({"shared": True} if limit == SHARED else {"permits": limit})

@@ -1,4 +1,4 @@
-"""A proxy in front of a real server, in which a release by name gets stuck."""
+"""Proxies in front of a real server."""
 
 import asyncio
 import contextlib
@@ -51,3 +51,28 @@ class DelayingProxy:
             if data.startswith(b"d"):
                 self._answered.set()
             downstream.write(data)
+
+
+class OutageProxy(DelayingProxy):
+    """It forwards everything, but closes all connections from :meth:`cut` until :meth:`restore`."""
+
+    is_cut = False
+
+    def cut(self):
+        self.is_cut = True
+        for upstream in self._upstreams:
+            upstream.close()
+
+    def restore(self):
+        self.is_cut = False
+
+    async def _serve(self, requests, downstream):
+        with contextlib.closing(downstream), contextlib.suppress(OSError, asyncio.CancelledError):
+            replies, upstream = await asyncio.open_connection("127.0.0.1", self._port)
+            self._upstreams.append(upstream)
+            await asyncio.gather(self._copy(requests, upstream), self._copy(replies, downstream))
+
+    async def _copy(self, reader, writer):
+        with contextlib.closing(writer):
+            while not self.is_cut and (data := await reader.read(4096)) and not self.is_cut:
+                writer.write(data)

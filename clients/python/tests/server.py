@@ -3,8 +3,11 @@
 import asyncio
 import base64
 import hashlib
+import os
+import socket
 import ssl
 import struct
+import subprocess
 from pathlib import Path
 
 HEADER_BYTES = {ord("A"): 10, ord("R"): 8, ord("a"): 32, ord("r"): 33, ord("w"): 32, ord("o"): 17, ord("p"): 0}
@@ -167,6 +170,16 @@ class Server:
 
 def _proof(auth_token):
     return base64.urlsafe_b64encode(hashlib.sha256(auth_token + b"aB3dEf_g").digest()).rstrip(b"=") + b"\n"
+
+
+def start_server(**settings):
+    """Starts a real single server, whose auth token is ``secret``. Returns its process and its port."""
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        port = unused.getsockname()[1]
+    command = [os.environ["SERVER_BINARY"], "serve", "--port", str(port), "--admin-bind", "off"]
+    environment = {"AUTH_TOKEN": "secret", "ALLOW_VOLATILE_STATE": "true", **settings}
+    return subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL), port
 
 
 async def until(condition):

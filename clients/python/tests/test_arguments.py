@@ -1,5 +1,6 @@
 """Arguments of the wrong type. The blocking client passes them to the checks of the asyncio client."""
 
+import asyncio
 import unittest
 from collections.abc import Callable
 from datetime import timedelta
@@ -8,7 +9,7 @@ from fractions import Fraction
 from functools import partial
 
 from ticketing.blocking import Client
-from ticketing.testing import BlockingMemoryClient
+from ticketing.testing import BlockingMemoryClient, MemoryClient
 
 
 class Arguments(unittest.TestCase):
@@ -17,7 +18,7 @@ class Arguments(unittest.TestCase):
         self.addCleanup(self.client.close)
 
     def test_a_duration_that_is_not_a_number_is_named(self) -> None:
-        client, ticket = self.client, self.client.acquire("held")
+        client, ticket = self.client, self.client.acquire("held", lease=30)
         self.addCleanup(ticket.release)
         calls: list[tuple[Callable[..., object], str]] = [
             (partial(client.acquire, "k", renew=True), "wait lease work_budget max_hold"),
@@ -61,3 +62,18 @@ class Arguments(unittest.TestCase):
 
     def test_a_lease_above_250_seconds_suggests_renew(self) -> None:
         self.assertRaisesRegex(ValueError, "renew=True", self.client.acquire, "k", lease=251)
+
+    def test_a_bare_acquire_must_say_how_long_it_needs(self) -> None:
+        words, client = "work_budget=.*lease=.*renew=True", self.client
+        for name, key in (("acquire", "k"), ("try_acquire", "k"), ("acquire_all", ["k", "l"])):
+            for options in ({}, {"renew": False}, {"lease": None, "work_budget": None, "shared": True}):
+                self.assertRaisesRegex(ValueError, words, getattr(client, name), key, **options)
+                self.assertRaisesRegex(ValueError, words, asyncio.run, getattr(MemoryClient(), name)(key, **options))
+            self.assertEqual(client.holders("k"), [])
+            for options, lease in (({"work_budget": 1}, 30), ({"lease": 200}, 200), ({"renew": True}, 30)):
+                ticket = getattr(client, name)(key, **options)
+                self.assertEqual(ticket._ticket._grants[0].lease_s, lease)
+                ticket.release()
+
+    def test_no_block_runs_without_its_lock(self) -> None:
+        self.assertFalse(hasattr(self.client, "try_lock") or hasattr(MemoryClient, "try_lock"))

@@ -82,10 +82,3 @@ class Runs(unittest.IsolatedAsyncioTestCase):
             self.assertIsNone(await job())
             with self.assertRaises(ticketing.RunFailed):
                 await job()
-
-    async def test_the_message_of_a_forbidden_run_is_shown(self):
-        async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
-            for options in ({"per": 60, "at": 0}, {"schedule": "@daily", "tz": "UTC"}):
-                server.replies = [(b"+message set ALLOW_VOLATILE_STATE\nb", b"\4")]
-                with self.assertRaisesRegex(ticketing.Forbidden, "set ALLOW_VOLATILE_STATE$"):
-                    await client.once("job", **options)(fail)()

@@ -1,21 +1,18 @@
-"""What blocks and tickets do by default: renewal, the margin, releases from outside, and mistakes that are refused."""
+"""What blocks and tickets do by default: renewal, the margin, and mistakes that are refused."""
 
 import asyncio
-import contextlib
-import functools
 import gc
 import logging
 import threading
 import unittest
-from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import ticketing
 import ticketing.blocking
-from ticketing.testing import BlockingMemoryClient, MemoryClient
+from ticketing.testing import MemoryClient
 
 from .server import Server, until
-from .test_renewal import clock_at
+from .test_renewal import clock_at, unanswered
 from .test_runtime import PATIENCE, in_thread
 
 
@@ -30,13 +27,13 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
 
             await client.wait_ready(60)
             with clock_at(0.0) as now:
-                async with client.lock("a"), client.try_lock("b") as ticket, client.lock_all(["c", "d"]):
+                async with client.lock("a"), client.lock("b", wait=0) as ticket, client.lock_all(["c", "d"]):
                     await work()
                     await until(lambda: ticket.remaining() == 30)
 
     async def test_every_kind_of_blocking_block_renews(self) -> None:
         def hold() -> None:
-            with client.lock("a", wait=60), client.try_lock("b") as _, client.lock_all(["c", "d"]):
+            with client.lock("a", wait=60), client.lock("b", wait=0), client.lock_all(["c", "d"]):
                 client.locked("locked")(lambda: done.wait(PATIENCE))()
 
         async with Server(level=4) as server:
@@ -54,6 +51,7 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
     async def assert_lost_at(self, seconds: float, client: ticketing.Client, **options: object) -> None:
         with clock_at(0.0) as now, self.assertRaises(ticketing.LockLost):
             async with client.lock("a", wait=60, **options) as ticket:
+                unanswered(ticket)
                 now.return_value = seconds - 0.01
                 self.assertIsNone(ticket.loss)
                 now.return_value = seconds
@@ -71,7 +69,7 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
             await self.assert_lost_at(30, client, renew=False)
             await self.assert_lost_at(30, client, renew=True, work_budget=0)
             with clock_at(0.0) as now:
-                ticket = await client.acquire("bare")
+                ticket = await client.acquire("bare", lease=30)
                 now.return_value = 29.0
                 self.assertEqual(ticket.remaining(), 1)
 
@@ -103,141 +101,13 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
         warning.assert_not_called()
 
 
-class Releases(unittest.IsolatedAsyncioTestCase):
-    async def asyncSetUp(self) -> None:
-        self.client = MemoryClient()
-        self.addAsyncCleanup(self.client.close)
-        self.warning = mock.Mock()
-        patch = mock.patch.object(logging.getLogger("ticketing"), "warning", self.warning)
-        patch.start()
-        self.addCleanup(patch.stop)
-
-    async def test_a_block_stops_before_the_next_holder_starts_and_raises_nothing(self) -> None:
-        async def work(block: contextlib.AbstractAsyncContextManager) -> None:
-            async with block as ticket:
-                entered.set_result(ticket)
-                try:
-                    await asyncio.Event().wait()
-                finally:
-                    events.append("stopped")
-
-        async def succeed() -> None:
-            async with self.client.lock("a", wait=60):
-                events.append("started")
-
-        for kind in ("lock", "try_lock", "elect"):
-            block = await self.client.elect("a", "me") if kind == "elect" else getattr(self.client, kind)("a")
-            events, entered = [], asyncio.get_running_loop().create_future()
-            working, successor = asyncio.ensure_future(work(block)), asyncio.ensure_future(succeed())
-            ticket = await entered
-            self.assertIs(await ticket.release(), ticketing.ReleaseOutcome.RELEASED)
-            await successor
-            self.assertEqual(events, ["stopped", "started"])
-            await working
-            self.assertIs(ticket.loss, ticketing.Loss.RELEASED)
-        self.warning.assert_not_called()
-
-    async def test_a_block_may_release_its_own_ticket_and_continue(self) -> None:
-        for wrap in (lambda call: call, functools.partial(asyncio.wait_for, timeout=60), asyncio.gather):
-            continued = False
-            async with self.client.lock("a") as ticket:
-                await wrap(ticket.release())
-                await asyncio.sleep(0)
-                continued = True
-            self.assertEqual((continued, ticket.loss), (True, None))
-
-    async def test_resigning_hides_no_other_cancellation(self) -> None:
-        async def lead() -> None:
-            async with leadership:
-                await asyncio.Event().wait()
-
-        leadership = await self.client.elect("a", "me")
-        leading = asyncio.ensure_future(lead())
-        await asyncio.sleep(0)
-        leading.cancel()
-        await leadership.resign()
-        with self.assertRaises(asyncio.CancelledError):
-            await leading
-
-    async def test_a_job_whose_ticket_is_released_does_not_look_like_a_success(self) -> None:
-        @self.client.once("job", per=3600, at=0)
-        async def job() -> None:
-            entered.set_result(ticketing.current_ticket())
-            await asyncio.Event().wait()
-
-        entered = asyncio.get_running_loop().create_future()
-        running = asyncio.ensure_future(job())
-        await (await entered).release()
-        with self.assertRaises(ticketing.LockLost):
-            await asyncio.wait_for(running, 60)
-
-    def test_a_blocking_block_gets_the_signal_from_another_thread_only(self) -> None:
-        with BlockingMemoryClient() as client, ThreadPoolExecutor() as pool:
-            for enter in (lambda: client.lock("a"), lambda: client.elect("a", "me")):
-                with enter() as ticket:
-                    pool.submit(ticket.release)
-                    self.assertTrue(ticket.wait_lost(60))
-            with client.lock("a") as ticket:
-                ticket.release()
-                self.assertIsNone(ticket.loss)
-            leadership = client.elect("a", "me")
-            self.assertIs(leadership.resign(), ticketing.ReleaseOutcome.RELEASED)
-            self.assertTrue(leadership.loss)
-        self.warning.assert_not_called()
-
-
-class Futures(unittest.IsolatedAsyncioTestCase):
-    async def test_a_returned_task_runs_under_the_lock(self) -> None:
-        async with MemoryClient() as client:
-
-            @client.locked("a")
-            async def start() -> asyncio.Future:
-                return asyncio.ensure_future(client.holders("a"))
-
-            self.assertEqual(await (await start()), [(1, "")])
-            self.assertEqual(await client.holders("a"), [])
-
-    async def test_a_blocking_function_waits_for_its_future_and_cannot_wait_for_one_of_asyncio(self) -> None:
-        with BlockingMemoryClient() as client, ThreadPoolExecutor() as pool:
-            for decorate in (client.locked("a"), client.lock("a")):
-                self.assertTrue(decorate(lambda: pool.submit(client.holders, "a"))().result(0))
-                self.assertRaises(ZeroDivisionError, decorate(lambda: pool.submit(lambda: 1 / 0)))
-                self.assertRaisesRegex(TypeError, "asyncio client", decorate(asyncio.get_running_loop().create_future))
-
-
-class Tries(unittest.IsolatedAsyncioTestCase):
-    async def test_a_try_that_discards_its_ticket_is_refused_even_if_the_lock_is_free(self) -> None:
-        async with MemoryClient() as client:
-            with self.assertRaisesRegex(TypeError, "as ticket"):
-                async with client.try_lock("a"):
-                    pass
-            self.assertEqual((await client.acquire("a")).token, 1)
-        with BlockingMemoryClient() as client, self.assertRaisesRegex(TypeError, "as ticket"), client.try_lock("a"):
-            pass
-
-    def test_a_try_is_no_decorator(self) -> None:
-        with BlockingMemoryClient() as client:
-            for each in (client, MemoryClient()):
-                self.assertRaisesRegex(TypeError, r"locked\(key, wait=0\)", each.try_lock("a"), print)
-
-    async def test_a_try_that_keeps_its_ticket_works(self) -> None:
-        async with MemoryClient() as client, contextlib.AsyncExitStack() as stack:
-            self.assertTrue(await stack.enter_async_context(client.try_lock("a")))
-            async with client.try_lock("a") as ticket:
-                self.assertIsNone(ticket)
-        with BlockingMemoryClient() as client, contextlib.ExitStack() as stack:
-            self.assertTrue(stack.enter_context(client.try_lock("a")))
-            with client.try_lock("a") as self.ticket:
-                self.assertIsNone(self.ticket)
-
-
 class SingleServers(unittest.IsolatedAsyncioTestCase):
     async def test_one_in_a_list_is_refused_and_gets_its_grant_back(self) -> None:
         for level in (1, 4):
             async with Server(level=level) as one, Server(level=level) as other:
                 async with ticketing.Client([one.address, other.address]) as client:
                     with self.assertRaisesRegex(ValueError, r"^127.0.0.1:\d+ is a single server") as refusal:
-                        await client.acquire("a", wait=60, retry=True)
+                        await client.acquire("a", wait=60, retry=True, lease=30)
                     await until(lambda one=one, other=other: one.released or other.released)
                 self.assertTrue(refusal.exception.is_definitive)
                 self.assertEqual(one.asked + other.asked, ["a"])
@@ -247,10 +117,10 @@ class SingleServers(unittest.IsolatedAsyncioTestCase):
         async with Server(level=4) as one, Server(level=4) as other:
             both = [one.address, other.address]
             async with ticketing.Client([one.address, one.address]) as client:
-                await client.acquire("repeated", wait=60)
+                await client.acquire("repeated", wait=60, lease=30)
             with mock.patch("ticketing._api.settings.DEV_ADDRESSES", ",".join(both)):
                 async with ticketing.Client(both[::-1]) as client:
-                    await client.acquire("default", wait=60)
+                    await client.acquire("default", wait=60, lease=30)
             one.announced = other.announced = one.address
             async with ticketing.Client(both) as client:
-                await client.acquire("cluster", wait=60)
+                await client.acquire("cluster", wait=60, lease=30)

@@ -2,12 +2,14 @@
 
 import asyncio
 import contextlib
+import math
 import struct
 import unittest
 from unittest import mock
 
 import ticketing
 from ticketing._call import sticky
+from ticketing._connection import sockets
 from ticketing._connection.wire import Cause
 
 from . import server as _server
@@ -66,8 +68,8 @@ class Acquires(unittest.IsolatedAsyncioTestCase):
                 self.assertEqual(server.requests, [("s", 60, ALL_ONES, 2, b"a")])
 
     async def test_the_message_of_a_refusal_is_asked_for_and_shown(self):
-        async with scripted((b"+message set ALLOW_VOLATILE_STATE\nb", b"\4")) as (server, client):
-            with self.assertRaisesRegex(ticketing.Forbidden, "set ALLOW_VOLATILE_STATE$"):
+        async with scripted((b"+cause volatile\n+message set ALLOW_VOLATILE_STATE\nb", b"\4")) as (server, client):
+            with self.assertRaisesRegex(ticketing.Error, "set ALLOW_VOLATILE_STATE$"):
                 await client.acquire_sticky("a", "me", 60, wait=60)
             self.assertEqual(server.attributes, ["details"])
 
@@ -115,3 +117,25 @@ class Releases(unittest.IsolatedAsyncioTestCase):
                 await client.close()
                 with self.assertRaises(error):
                     await call
+
+    async def test_a_release_that_fails_resets_its_connection_so_that_it_cannot_arrive_later(self):
+        async with scripted(HELD, SILENCE) as (server, client):
+            backend = client._binding.backend()
+            command = sticky.by_name("x", "a", "me")._replace(token=7)
+            with mock.patch.object(sockets, "reset_on_close", wraps=sockets.reset_on_close) as reset:
+                self.assertEqual(await backend.look_up(b"a", b"me", math.inf), 7)
+                with self.assertRaises(ticketing.Indeterminate):
+                    await backend.unstick(command, asyncio.get_running_loop().time() + 0.05)
+            reset.assert_called_once()
+            await _server.until(lambda: len(server.writers) == 2)
+
+    async def test_only_a_connection_with_an_unanswered_release_by_name_is_reset_when_it_ends(self):
+        for replies, resets in (([HELD, SILENCE], 1), ([SILENCE], 0), ([HELD, DONE], 0)):
+            async with scripted(*replies) as (server, client):
+                with mock.patch.object(sockets, "reset_on_close") as reset:
+                    call = asyncio.ensure_future(client.release_sticky("a", "me"))
+                    await _server.until(lambda: not server.replies)
+                    await client.wait_ready(60)
+                    call.cancel()
+                    await client.close()
+                self.assertEqual(reset.call_count, resets)

@@ -53,17 +53,17 @@ class Locks(unittest.IsolatedAsyncioTestCase):
                 await client.acquire("a", **durations)
         for key in ("", "a b", "a\n", "é" * 65):
             with self.assertRaises(ValueError):
-                await client.acquire(key)
+                await client.acquire(key, lease=30)
         await client.close()
         with self.assertRaises(ticketing.Closed):
-            await client.acquire("a")
+            await client.acquire("a", lease=30)
 
     async def test_the_blocking_client_works_in_threads(self):
         def work(address):
             with ticketing.blocking.Client([address]) as client:
                 with client.lock("a") as ticket:
                     self.assertFalse(ticket.wait_lease_over(0.01))
-                ticket = client.acquire("b")
+                ticket = client.acquire("b", lease=30)
                 return ticket.release(), client.release("b", ticket.token)
 
         async with Server() as server:
@@ -80,6 +80,6 @@ class Locks(unittest.IsolatedAsyncioTestCase):
             with self.assertLogs("ticketing", "DEBUG") as log:
                 async with ticketing.Client([follower.address], follow_leader=True) as client:
                     await client.wait_ready(60)
-                    await client.acquire("a", wait=60)
+                    await client.acquire("a", wait=60, lease=30)
             self.assertEqual(leader.asked, ["a"])
             self.assertIn(f"DEBUG:ticketing.connection:connected to {leader.address}", log.output)

@@ -30,19 +30,19 @@ def counting(loop):
 
 def count_blocking(address):
     with ticketing.blocking.Client([address]) as client:
-        client.acquire("a", wait=60).release()
+        client.acquire("a", wait=60, lease=30).release()
         with counting(client._client._binding.loop()) as counts:
             for _ in range(LOCKS):
-                client.acquire("a", wait=60).release()
+                client.acquire("a", wait=60, lease=30).release()
     return counts
 
 
 async def count_asyncio(address):
     async with ticketing.Client([address]) as client:
-        await (await client.acquire("a", wait=60)).release()
+        await (await client.acquire("a", wait=60, lease=30)).release()
         with counting(asyncio.get_running_loop()) as counts:
             for _ in range(LOCKS):
-                await (await client.acquire("a", wait=60)).release()
+                await (await client.acquire("a", wait=60, lease=30)).release()
     return counts
 
 
@@ -73,9 +73,9 @@ class Cost(unittest.IsolatedAsyncioTestCase):
         program = """
             import tracemalloc
             client = ticketing.blocking.Client(ADDRESSES)
-            client.acquire("a", wait=60).release()
+            client.acquire("a", wait=60, lease=30).release()
             tracemalloc.start()
-            client.acquire("a", wait=60).release()
+            client.acquire("a", wait=60, lease=30).release()
             _, peak = tracemalloc.get_traced_memory()
             assert peak < 128 * 1024, peak
         """
@@ -87,7 +87,7 @@ class Cost(unittest.IsolatedAsyncioTestCase):
             with mock.patch("ticketing._connection.session.READ_BYTES_MAX", 50):
                 async with Server(level=4, tls=tls) as server, ticketing.Client([server.address], tls=tls) as client:
                     keys = ["k" * length for length in range(1, 129)]
-                    tickets = await asyncio.gather(*(client.acquire(key, wait=60) for key in keys))
+                    tickets = await asyncio.gather(*(client.acquire(key, wait=60, lease=30) for key in keys))
                     self.assertEqual({ticket.key: ticket.token for ticket in tickets}, server.held)
                     await asyncio.gather(*(ticket.release() for ticket in tickets))
 
@@ -115,7 +115,7 @@ class Cost(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_release_is_sent_after_the_ticket_has_ended_and_outlasts_its_caller(self):
         async with Server(level=4) as server, ticketing.Client([server.address]) as client:
-            ticket, left = await client.acquire("a", wait=60), []
+            ticket, left = await client.acquire("a", wait=60, lease=30), []
             (session,) = client._binding.backend()._connections._sessions
             with mock.patch.object(session, "write", lambda _: left.append(ticket.remaining())):
                 call = asyncio.ensure_future(ticket.release())

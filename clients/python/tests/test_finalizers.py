@@ -49,7 +49,7 @@ class Finalizers(unittest.IsolatedAsyncioTestCase):
     async def test_a_global_may_close_at_shutdown_and_its_release_names_the_cause(self):
         program = """
             class Guard:
-                ticket = client.acquire("a", wait=30)
+                ticket = client.acquire("a", wait=30, lease=30)
                 def __del__(self, close=client.close):
                     try:
                         self.ticket.release()
@@ -62,9 +62,9 @@ class Finalizers(unittest.IsolatedAsyncioTestCase):
 
     async def test_in_the_clients_thread_a_release_continues_and_other_calls_are_refused(self):
         program = """
-            kept, dropped = client.acquire("kept", wait=30), client.acquire("dropped", wait=30)
+            kept, dropped = client.acquire("kept", wait=30, lease=30), client.acquire("dropped", wait=30, lease=30)
             collect_in_the_clients_thread(dropped.release)
-            collect_in_the_clients_thread(lambda: client.acquire("refused"))
+            collect_in_the_clients_thread(lambda: client.acquire("refused", lease=30))
             kept.renew()
         """
         server, errors = await self.run_program(program)
@@ -74,7 +74,7 @@ class Finalizers(unittest.IsolatedAsyncioTestCase):
 
     async def test_in_the_clients_thread_a_close_ends_that_thread(self):
         program = """
-            client.acquire("a", wait=30).release()
+            client.acquire("a", wait=30, lease=30).release()
             [thread] = [each for each in threading.enumerate() if each.name == "ticketing"]
             collect_in_the_clients_thread(client.close)
             thread.join()
@@ -84,7 +84,7 @@ class Finalizers(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_release_does_not_wait_for_ever_for_a_thread_that_waits_for_its_caller(self):
         program = """
-            ticket, lock = client.acquire("a", wait=30), threading.Lock()
+            ticket, lock = client.acquire("a", wait=30, lease=30), threading.Lock()
             with lock:
                 client._runner.submit(lock.acquire)
                 ticketing._runner.CLEANUP_TIMEOUT, usual = 0.1, ticketing._runner.CLEANUP_TIMEOUT

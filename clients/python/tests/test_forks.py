@@ -47,7 +47,7 @@ class ForksWithoutHooks(unittest.IsolatedAsyncioTestCase):
                 if in_child():
                     def work(key):
                         barrier.wait()
-                        client.acquire(key, wait=60).release()
+                        client.acquire(key, wait=60, lease=30).release()
                     barrier = threading.Barrier(8)
                     threads = [threading.Thread(target=work, args=[key]) for key in "abcdefgh"]
                     [thread.start() for thread in threads]
@@ -121,7 +121,7 @@ class ForksWithoutHooks(unittest.IsolatedAsyncioTestCase):
             loop.run_until_complete(client.wait_ready(60))
             (inherited,) = [connection.dup() for connection in ticketing._connection.sockets._SOCKETS]
             if in_child():
-                ticket = loop.run_until_complete(client.acquire("child", wait=60))
+                ticket = loop.run_until_complete(client.acquire("child", wait=60, lease=30))
                 loop.run_until_complete(ticket.release())
                 inherited.shutdown(socket.SHUT_RDWR)
                 with mock.patch.object(loop, "_run_once", wraps=loop._run_once) as turn:
@@ -150,7 +150,7 @@ class ForksWithoutHooks(unittest.IsolatedAsyncioTestCase):
             if in_child():
                 os.closerange(3, 50)
                 files = [os.open("/dev/zero", os.O_RDONLY) for _ in range(50)]
-                ticketing.blocking.Client(ADDRESSES).acquire("child", wait=60).release()
+                ticketing.blocking.Client(ADDRESSES).acquire("child", wait=60, lease=30).release()
                 assert all(os.read(file, 1) for file in files)
                 os._exit(0)
         """
@@ -159,7 +159,7 @@ class ForksWithoutHooks(unittest.IsolatedAsyncioTestCase):
     async def test_a_child_lets_go_of_the_session_of_its_parent(self) -> None:
         program = """
             client = ticketing.blocking.Client(ADDRESSES)
-            ticket = client.acquire("parent", wait=60)
+            ticket = client.acquire("parent", wait=60, lease=30)
             if fork():
                 signal.alarm(0)
                 client.close()

@@ -37,7 +37,7 @@ class Probes(unittest.IsolatedAsyncioTestCase):
     async def test_a_pause_of_the_client_counts_as_one_tick(self):
         async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             server.granting.clear()
-            call = asyncio.ensure_future(client.acquire("a", wait=200))
+            call = asyncio.ensure_future(client.acquire("a", wait=200, lease=30))
             await until(lambda: server.asked)
             server.is_silent = True
             with mock.patch.object(heartbeat, "TICK", 0.05):
@@ -56,7 +56,7 @@ class Remedies(unittest.IsolatedAsyncioTestCase):
     async def test_a_lost_acquire_names_retry(self):
         async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             server.granting.clear()
-            call = asyncio.ensure_future(client.acquire("a", wait=60))
+            call = asyncio.ensure_future(client.acquire("a", wait=60, lease=30))
             await until(lambda: server.asked)
             server.writers[0].close()
             with self.assertRaisesRegex(ticketing.Indeterminate, "pass retry=True"):

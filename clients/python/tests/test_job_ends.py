@@ -1,11 +1,10 @@
-"""A job's record is true: through an outage, under ``close``, and whatever its function takes and returns."""
+"""A job's record is true: through an outage, under ``close``, and whatever its function takes."""
 
 import asyncio
 import functools
 import pickle
 import threading
 import unittest
-from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import ticketing
@@ -61,12 +60,6 @@ class Outages(unittest.IsolatedAsyncioTestCase):
             with self.assertRaisesRegex(ticketing.NotRecorded, "no longer held" if outage == 45 else "no answer"):
                 await call
 
-    async def test_cancelling_ends_it(self) -> None:
-        server, call = await self.start()
-        call.cancel()
-        await asyncio.wait([call])
-        self.assertEqual((call.cancelled(), steps(server), server.released), (True, 2, ["job"]))
-
     async def test_a_slow_clock_runs_nothing_and_frees_the_key(self) -> None:
         async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
             server.replies = [SLOW_CLOCK]
@@ -105,7 +98,7 @@ class Closing(unittest.IsolatedAsyncioTestCase):
             waiter = asyncio.ensure_future(client.once("waiter", **RUN)(fail)())
             await until(lambda: "waiter" in server.asked)
             await client.close()
-            for call in (waiter, client.acquire("late")):
+            for call in (waiter, client.acquire("late", lease=30)):
                 with self.assertRaises((ticketing.Closed, ticketing.Indeterminate)):
                     await call
             self.assertEqual([await self.next_renewals(server) for _ in range(2)], [{"job"}, {"job"}])
@@ -121,7 +114,7 @@ class Closing(unittest.IsolatedAsyncioTestCase):
             job = in_thread(client.once("job", lease=3, **RUN)(working))
             await until(lambda: working.called)
             self.assertIsNone(await in_thread(client.close))
-            self.assertIsInstance(await in_thread(lambda: client.acquire("late")), ticketing.Closed)
+            self.assertIsInstance(await in_thread(lambda: client.acquire("late", lease=30)), ticketing.Closed)
             self.assertEqual(await self.next_renewals(server), {"job"})
             done.set()
             self.assertIs(await job, True)
@@ -140,9 +133,6 @@ class Functions(unittest.TestCase):
         self.client = BlockingMemoryClient()
         self.addCleanup(self.client.close)
 
-    def record(self) -> list[str]:
-        return [holder.label for holder in self.client.holders("job@1")]
-
     def test_an_id_needs_remember(self) -> None:
         self.assertRaisesRegex(ValueError, "remember=", self.client.once, "job", id="1")
 
@@ -157,6 +147,16 @@ class Functions(unittest.TestCase):
         async def sync(tenant: str) -> None: ...
 
         self.assertRaisesRegex(TypeError, "tenant", MemoryClient().once("sync", per=60), sync)
+
+    def test_a_function_for_at_alone_covers_one_parameter(self) -> None:
+        def sync(tenant: str, sent_at: float) -> str:
+            return tenant
+
+        options = {"per": 60, "at": lambda tenant, sent_at: sent_at}
+        self.assertRaisesRegex(TypeError, "differ in tenant or sent_at ", self.client.once("sync", **options), sync)
+        job = self.client.once(lambda tenant, _: f"sync/{tenant}", **options)(sync)
+        self.assertEqual([job(tenant, 0) for tenant in "aba"], ["a", "b", None])
+        self.client.once("bound", per=60, at=lambda task, sent_at: sent_at)(lambda self, sent_at: None)
 
     def test_self_and_star_args_pass_and_so_does_a_function_for_the_key_the_id_or_at(self) -> None:
         for function in (lambda self, *args, **options: 0, lambda cls: 0, functools.partial(lambda x: 0, x=1), dict):
@@ -180,33 +180,3 @@ class Functions(unittest.TestCase):
         self.assertEqual(self.client.once("job", on_skip=str, **RUN)(lambda: 1)(), "me failed")
         other = self.client.once("other", **RUN)(lambda: 1)
         self.assertEqual([other(), other()], [1, None])
-
-    def test_a_returned_generator_is_refused(self) -> None:
-        def rows():
-            yield 1
-
-        for work in (lambda: rows(), lambda: (row for row in [1])):
-            self.assertRaisesRegex(TypeError, "generator", self.client.once("job", **RUN)(work))
-        self.assertRaisesRegex(TypeError, "generator rows", self.client.locked("job")(lambda: rows()))
-        self.assertEqual(self.record(), [])
-
-    def test_a_run_lasts_until_its_future_is_done(self) -> None:
-        with ThreadPoolExecutor() as pool:
-            future = self.client.once("other", **RUN)(lambda: pool.submit(self.client.holders, "other"))()
-            self.assertTrue(future.result(0))
-            self.assertRaises(ZeroDivisionError, self.client.once("job", **RUN)(lambda: pool.submit(lambda: 1 / 0)))
-        self.assertEqual(self.record(), ["me failed"])
-
-    def test_a_run_lasts_until_its_task_is_done(self) -> None:
-        async def start() -> asyncio.Future:
-            return asyncio.ensure_future(fail())
-
-        async def run() -> None:
-            async with MemoryClient() as client:
-                with self.assertRaises(KeyError):
-                    await client.once("job", **RUN)(start)()
-                self.assertEqual((await client.leader("job@1")).label, "me failed")
-            pending = asyncio.get_running_loop().create_future()
-            self.assertRaisesRegex(TypeError, "asyncio client", self.client.once("job", **RUN)(lambda: pending))
-
-        asyncio.run(run())

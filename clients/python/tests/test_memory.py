@@ -7,7 +7,6 @@ import logging
 import math
 import os
 import socket
-import subprocess
 import time
 import unittest
 import unittest.mock
@@ -19,7 +18,7 @@ import ticketing.blocking
 from ticketing.testing import BlockingMemoryClient, MemoryClient
 
 from .proxy import DelayingProxy
-from .server import until
+from .server import start_server, until
 
 RELEASED = ticketing.ReleaseOutcome.RELEASED
 
@@ -29,14 +28,14 @@ class Cases:
 
     async def test_a_held_lock_is_no_error_for_a_try(self):
         async with await self.client() as client:
-            async with client.try_lock("a") as first, client.try_lock("a") as second:
-                self.assertEqual((first.token, second), (1, None))
-            self.assertEqual((await client.try_acquire("a")).token, 2)
+            async with client.lock("a", wait=0) as first:
+                self.assertEqual((first.token, await client.try_acquire("a", lease=30)), (1, None))
+            self.assertEqual((await client.try_acquire("a", lease=30)).token, 2)
 
     async def test_waiters_are_served_in_order_and_a_cancelled_one_is_skipped(self):
         async with await self.client() as client:
-            holder = await client.acquire("a")
-            first, second, third = (asyncio.ensure_future(client.acquire("a", wait=60)) for _ in range(3))
+            holder = await client.acquire("a", lease=30)
+            first, second, third = (asyncio.ensure_future(client.acquire("a", wait=60, lease=30)) for _ in range(3))
             await asyncio.sleep(0)
             first.cancel()
             await asyncio.wait([first])
@@ -52,7 +51,7 @@ class Cases:
 
             @client.locked(lambda order: f"order-{order}")
             async def ship(order):
-                return ticketing.current_ticket().key, await client.try_acquire(f"order-{order}")
+                return ticketing.current_ticket().key, await client.try_acquire(f"order-{order}", lease=30)
 
             self.assertEqual(await ship(7), ("order-7", None))
             self.assertEqual(await client.holders("order-7"), [])
@@ -61,15 +60,15 @@ class Cases:
 
     async def test_readers_share_permits_are_counted_and_a_waiting_writer_is_not_overtaken(self):
         async with await self.client() as client:
-            readers = [await client.acquire("a", shared=True, label=name) for name in ("one", "two")]
+            readers = [await client.acquire("a", shared=True, label=name, lease=30) for name in ("one", "two")]
             self.assertEqual(await client.holders("a"), [(1, "one"), (2, "two")])
-            writer = asyncio.ensure_future(client.acquire("a", wait=None, retry=True))
+            writer = asyncio.ensure_future(client.acquire("a", wait=None, retry=True, lease=30))
             await asyncio.sleep(0)
-            self.assertIsNone(await client.try_acquire("a", shared=True))
+            self.assertIsNone(await client.try_acquire("a", shared=True, lease=30))
             for reader in readers:
                 await reader.release()
             self.assertEqual((await writer).token, 3)
-            permits = [await client.try_acquire("b", permits=2) for _ in range(3)]
+            permits = [await client.try_acquire("b", permits=2, lease=30) for _ in range(3)]
             self.assertEqual([permit is not None for permit in permits], [True, True, False])
 
     async def test_the_next_candidate_leads_when_the_leader_resigns_or_is_deposed(self):
@@ -106,7 +105,7 @@ class Cases:
                     await client.acquire("a", **options)
             for keys in ([], "ab", [f"k{number}" for number in range(17)]):
                 with self.assertRaisesRegex((ValueError, TypeError), "keys"):
-                    await client.acquire_all(keys)
+                    await client.acquire_all(keys, lease=30)
 
     async def test_a_ticket_that_does_not_watch_learns_of_a_forced_release_only_when_it_asks(self):
         async with await self.client() as client:
@@ -128,25 +127,25 @@ class Cases:
     async def test_a_nested_acquire_is_named_and_another_task_is_not_blamed(self):
         async with await self.client() as client, client.lock("a", lease=250):
             with self.assertRaisesRegex(ticketing.LockTimeout, "others"):
-                await asyncio.ensure_future(client.acquire("a", wait=0))
+                await asyncio.ensure_future(client.acquire("a", wait=0, lease=30))
             with self.assertRaisesRegex(ticketing.LockTimeout, "holds 'a' itself"):
-                await client.acquire("a", wait=0)
+                await client.acquire("a", wait=0, lease=30)
             with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.Error):
-                await client.acquire("a", wait=1)
+                await client.acquire("a", wait=1, lease=30)
             self.assertIn("holds 'a' itself", log.output[0])
 
     async def test_a_nested_read_lock_behind_a_writer_is_named(self):
         async with await self.client() as client, client.lock("a", lease=250, shared=True):
             # An inner lock that has ended must not hide the outer one.
-            await (await client.acquire("a", shared=True)).release()
-            writer = asyncio.ensure_future(client.acquire("a", wait=None, retry=True))
+            await (await client.acquire("a", shared=True, lease=30)).release()
+            writer = asyncio.ensure_future(client.acquire("a", wait=None, retry=True, lease=30))
             await self.settle(client)
             with self.assertRaisesRegex(ticketing.LockTimeout, "others"):
-                await asyncio.ensure_future(client.acquire("a", wait=0, shared=True))
+                await asyncio.ensure_future(client.acquire("a", wait=0, shared=True, lease=30))
             with self.assertRaisesRegex(ticketing.LockTimeout, "holds 'a' itself.*behind any writer"):
-                await client.acquire("a", wait=0, shared=True)
+                await client.acquire("a", wait=0, shared=True, lease=30)
             with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.Error):
-                await client.acquire("a", wait=2, shared=True)
+                await client.acquire("a", wait=2, shared=True, lease=30)
             self.assertRegex(log.output[0], "nested acquire waits.*behind any writer")
             writer.cancel()
 
@@ -161,8 +160,8 @@ class Cases:
     async def test_a_ticket_that_is_collected_without_a_release_is_logged(self):
         async with await self.client() as client:
             with self.assertLogs("ticketing", "WARNING") as log:
-                await (await client.acquire("released")).release()
-                await client.acquire("dropped")
+                await (await client.acquire("released", lease=30)).release()
+                await client.acquire("dropped", lease=30)
                 await until(lambda: gc.collect() >= 0 and log.output)
             self.assertRegex("".join(log.output), "^WARNING:ticketing:lost 'dropped'.*garbage collected[^:]*$")
 
@@ -170,9 +169,9 @@ class Cases:
         async with await self.client(MAX_WAITERS="1") as client:
             end = await self.make_busy(client, "a")
             with self.assertRaises(ticketing.Busy) as caught:
-                await client.acquire("a", wait=60)
+                await client.acquire("a", wait=60, lease=30)
             self.assertEqual((caught.exception.cause, caught.exception.is_definitive), ("limit", True))
-            retrying = asyncio.ensure_future(client.acquire("a", wait=60, retry=True))
+            retrying = asyncio.ensure_future(client.acquire("a", wait=60, retry=True, lease=30))
             await end()
             await retrying
 
@@ -230,7 +229,7 @@ class Cases:
         async with await self.client() as client:
             # The second call is still queued when the first converts, or has a short grant of its own by then.
             for key, mode in (("a", {}), ("b", {"permits": 2})):
-                blocker = await client.acquire(key)
+                blocker = await client.acquire(key, lease=30)
                 reader = asyncio.ensure_future(client.acquire_sticky(key, "me", 600, wait=60, shared=True))
                 await self.settle(client)
                 stricter = asyncio.ensure_future(client.acquire_sticky(key, "me", 600, wait=60, **mode))
@@ -243,7 +242,7 @@ class Cases:
     async def test_racing_acquires_of_one_name_take_one_permit(self):
         async with await self.client() as client:
             for key, permits in (("a", 2), ("b", 1)):
-                blocker = await client.acquire(key)
+                blocker = await client.acquire(key, lease=30)
                 calls = (client.acquire_sticky(key, "me", 600, wait=60, permits=permits) for _ in range(2))
                 racing = asyncio.gather(*calls)
                 await self.settle(client)
@@ -253,14 +252,14 @@ class Cases:
 
     async def test_a_sticky_acquire_that_is_cancelled_in_the_queue_leaves_nothing_held(self):
         async with await self.client() as client:
-            blocker = await client.acquire("a")
+            blocker = await client.acquire("a", lease=30)
             call = asyncio.ensure_future(client.acquire_sticky("a", "me", math.inf, wait=None))
             await self.settle(client)
             call.cancel()
             await asyncio.wait([call])
             await self.settle(client)
             await blocker.release()
-            self.assertEqual((await client.acquire("a", wait=0)).token, 2)
+            self.assertEqual((await client.acquire("a", wait=0, lease=30)).token, 2)
 
     async def test_one_caller_runs_a_job_for_each_id_and_the_others_get_its_label(self):
         async with await self.client() as client:
@@ -288,15 +287,15 @@ class Cases:
 
     async def test_a_permit_has_the_lowest_free_slot_and_keeps_it(self):
         async with await self.client() as client:
-            first, second = [await client.acquire("a", permits=3) for _ in range(2)]
+            first, second = [await client.acquire("a", permits=3, lease=30) for _ in range(2)]
             grants = [first, second, await client.acquire_sticky("a", "me", 60, permits=3)]
             await first.release()
             grants += [await client.acquire_sticky("a", "me", 60, permits=3), await client.renew_sticky("a", "me")]
-            grants += [await client.acquire("a", permits=3), await client.acquire("b")]
+            grants += [await client.acquire("a", permits=3, lease=30), await client.acquire("b", lease=30)]
             grants += [await client.acquire_sticky("c", "me", 60)]
             self.assertEqual([grant.slot for grant in grants], [0, 1, 2, 2, 2, 0, 0, 0])
             await second.release()
-            self.assertEqual((await client.acquire_all(["a", "d"], permits=3)).slots, {"a": 1, "d": 0})
+            self.assertEqual((await client.acquire_all(["a", "d"], permits=3, lease=30)).slots, {"a": 1, "d": 0})
 
     async def test_a_run_knows_its_id_attempt_last_success_and_due_time(self):
         async def work(fails):
@@ -437,15 +436,9 @@ async def succeed():
 @unittest.skipUnless("SERVER_BINARY" in os.environ, "clients/test names the server")
 class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
     async def client(self, **settings):
-        with socket.socket() as unused:
-            unused.bind(("127.0.0.1", 0))
-            port = str(unused.getsockname()[1])
-        command = [os.environ["SERVER_BINARY"], "serve", "--port", port, "--admin-bind", "off"]
-        quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-        environment = {"AUTH_TOKEN": "secret", "ALLOW_VOLATILE_STATE": "true", **settings}
-        self.server = await asyncio.create_subprocess_exec(*command, env=environment, **quiet)
+        self.server, port = start_server(**settings)
         self.addAsyncCleanup(self.kill)
-        self.port = int(port)
+        self.port = port
         client = ticketing.Client([f"127.0.0.1:{port}"], auth_token="secret")
         await client.wait_ready(60)
         return client
@@ -497,17 +490,16 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
             self.assertEqual(await client.holders("a"), [(token, "")])
 
     async def kill(self):
-        if self.server.returncode is None:
-            self.server.kill()
-        await self.server.wait()
+        self.server.kill()
+        self.server.wait()
 
     async def force_release(self, client, key):
         for holder in await client.holders(key):
             await client.release(key, holder.token)
 
     async def make_busy(self, client, key):
-        holder = await client.acquire(key)
-        waiter = asyncio.ensure_future(client.acquire(key, wait=60))
+        holder = await client.acquire(key, lease=30)
+        waiter = asyncio.ensure_future(client.acquire(key, wait=60, lease=30))
         await client.holders(key)
 
         async def end():
@@ -518,7 +510,7 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
 
     async def acquire_without_an_answer(self, client, key):
         async with client.lock(key):
-            call = asyncio.ensure_future(client.acquire(key, wait=60))
+            call = asyncio.ensure_future(client.acquire(key, wait=60, lease=30))
             await client.holders(key)
             await self.kill()
             await call
@@ -538,7 +530,7 @@ class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
 
     async def acquire_without_an_answer(self, client, key):
         client.fail_next("indeterminate")
-        await client.acquire(key)
+        await client.acquire(key, lease=30)
 
     async def test_a_conversion_is_refused_if_the_name_has_got_a_less_strict_grant(self):
         async with MemoryClient() as client:
@@ -554,13 +546,6 @@ class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
                 await client.acquire_sticky("a", "me", 600, permits=2)
             self.assertEqual(await client.holders("a"), [(2, "")])
 
-    async def test_an_expired_lease_cancels_the_block(self):
-        async with MemoryClient() as client:
-            with self.assertRaises(ticketing.LockLost):
-                async with client.lock("a"):
-                    client.expire("a")
-                    await asyncio.Event().wait()
-
     async def test_the_lost_signal_says_why_and_a_loss_is_final(self):
         async with MemoryClient() as client:
             for end, loss in ((client.expire, ticketing.Loss.EXPIRED), (client.force_release, ticketing.Loss.REFUSED)):
@@ -571,7 +556,7 @@ class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
                 self.assertIs(await ticket.lost(), loss)
                 with self.assertRaisesRegex(ticketing.LockLost, loss.value):
                     await ticket.renew()
-            ticket = await client.acquire("a")
+            ticket = await client.acquire("a", lease=30)
             self.assertEqual(await asyncio.gather(ticket.lost(), ticket.release()), [None, RELEASED])
 
     async def test_several_keys_are_acquired_in_order_and_lost_together(self):
@@ -585,12 +570,12 @@ class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
 
     async def test_a_call_for_several_keys_that_fails_holds_none(self):
         async with MemoryClient() as client:
-            await client.acquire("b")
+            await client.acquire("b", lease=30)
             with self.assertRaises(ticketing.LockTimeout):
-                await client.acquire_all(["a", "b"], wait=0)
+                await client.acquire_all(["a", "b"], wait=0, lease=30)
             for is_cancelled, error in ((True, asyncio.CancelledError), (False, ticketing.LockLost)):
                 self.assertEqual(await client.holders("a"), [])
-                call = asyncio.ensure_future(client.acquire_all(["a", "b"], wait=60))
+                call = asyncio.ensure_future(client.acquire_all(["a", "b"], wait=60, lease=30))
                 await asyncio.sleep(0)
                 self.assertTrue(call.cancel() if is_cancelled else client.expire("a"))
                 with self.assertRaises(error):
@@ -599,11 +584,8 @@ class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
 
 class Blocking(unittest.TestCase):
     def test_a_held_lock_is_no_error_for_a_try(self):
-        with BlockingMemoryClient() as client:
-            with client.try_lock("a") as first, client.try_lock("a") as second:
-                self.assertEqual((first.token, second, client.try_acquire("a")), (1, None, None))
-            with self.assertRaises(ticketing.LockTimeout), client.try_lock("a") as _:
-                client.acquire("a", wait=0)
+        with BlockingMemoryClient() as client, client.lock("a", wait=0) as first:
+            self.assertEqual((first.token, client.try_acquire("a", lease=30)), (1, None))
 
     def test_an_expired_lease_is_a_lost_lock(self):
         with BlockingMemoryClient() as client:
@@ -618,8 +600,8 @@ class Blocking(unittest.TestCase):
 
     def test_a_nested_acquire_is_named_in_the_thread_that_holds_the_key(self):
         with BlockingMemoryClient() as client, client.lock("a"), ThreadPoolExecutor() as pool:
-            self.assertRaisesRegex(ticketing.LockTimeout, "itself", client.acquire, "a", wait=0)
-            self.assertIn("others", str(pool.submit(client.acquire, "a", wait=0).exception()))
+            self.assertRaisesRegex(ticketing.LockTimeout, "itself", client.acquire, "a", wait=0, lease=30)
+            self.assertIn("others", str(pool.submit(client.acquire, "a", wait=0, lease=30).exception()))
 
     def test_an_election_is_observed_and_its_loss_is_reported(self):
         with BlockingMemoryClient() as client:
@@ -636,20 +618,7 @@ class Blocking(unittest.TestCase):
             with client.lock_all(iter("ba"), label="both") as tickets:
                 tickets.renew()
                 self.assertEqual((tickets.tokens, client.holders("b")), ({"a": 1, "b": 2}, [(2, "both")]))
-            self.assertIs(client.acquire_all(["a", "b"], wait=0).release(), RELEASED)
-
-    def test_a_run_is_recorded_unless_it_is_interrupted_or_lost(self):
-        with BlockingMemoryClient() as client:
-
-            @client.once("job", id=lambda _: "1", remember=3600, label="me", on_skip=str)
-            def job(error):
-                if error is ticketing.LockLost:
-                    return client.expire(ticketing.blocking.current_ticket().key)
-                raise error
-
-            for error in (KeyboardInterrupt, SystemExit, ticketing.LockLost, KeyError):
-                self.assertRaises(error, job, error)
-            self.assertEqual(job(KeyError), "me failed")
+            self.assertIs(client.acquire_all(["a", "b"], wait=0, lease=30).release(), RELEASED)
 
     def test_a_ticket_has_its_slot_and_its_run(self):
         with BlockingMemoryClient() as client:

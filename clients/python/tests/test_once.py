@@ -13,10 +13,10 @@ from unittest import mock
 
 import ticketing
 from ticketing._call import once
-from ticketing.testing import BlockingMemoryClient, MemoryClient
+from ticketing.testing import MemoryClient
 
 from .server import Server, until
-from .test_renewal import clock_at
+from .test_renewal import clock_at, unanswered
 
 
 async def succeed(*_):
@@ -96,6 +96,7 @@ class Runs(InMemory):
 
     async def test_the_work_learns_of_a_loss_one_budget_early_and_is_not_recorded(self):
         async def work(lost_at):
+            unanswered(ticketing.current_ticket())
             self.assertEqual(ticketing.current_ticket()._until_lost(), lost_at)
             now.return_value = lost_at
 
@@ -229,42 +230,3 @@ class Cancellations(InMemory):
 
         await job()
         self.assertIs(variable.get(), asyncio.current_task())
-
-
-def wrapped(function, then=lambda result: result):
-    return functools.wraps(function)(lambda: then(function()))
-
-
-def numbers():
-    yield 1
-
-
-async def stream():
-    yield 1
-
-
-class DeferredWork(InMemory):
-    def test_a_body_that_another_decorator_does_not_run_is_an_error(self):
-        with BlockingMemoryClient() as client:
-            decorators = client.once("job", id="1", remember=3600), client.locked("job"), client.lock("job")
-            for decorate, function in itertools.product(decorators, (succeed, numbers, stream)):
-                self.assertRaisesRegex(TypeError, function.__name__, decorate(wrapped(function)))
-            self.assertRaisesRegex(TypeError, "not awaited", decorators[0](lambda: succeed(1)))
-            self.assertEqual([client.holders("job"), client.holders("job@1")], [[], []])
-
-    async def test_an_async_decorator_that_does_not_await_is_an_error(self):
-        @functools.wraps(succeed)
-        async def forgetful():
-            return succeed()
-
-        for decorate in (self.once(), self.client.locked("job")):
-            with self.assertRaisesRegex(TypeError, "not awaited"):
-                await decorate(forgetful)()
-        await self.assert_no_trace()
-
-    def test_a_decorator_may_run_the_body_and_a_lock_may_return_a_generator_expression(self):
-        with BlockingMemoryClient() as client:
-            for decorate in (client.once("job", id="1", remember=3600), client.locked("job"), client.lock("job")):
-                self.assertEqual(decorate(wrapped(numbers, list))(), [1])
-            view = wrapped(numbers, lambda each: (number for number in tuple(each)))
-            self.assertEqual(list(client.locked("job")(view)()), [1])

@@ -22,7 +22,7 @@ class Waiters(unittest.IsolatedAsyncioTestCase):
         with mock.patch.object(heartbeat, "TICK", 0.01), mock.patch.object(heartbeat, "ANSWER_TICKS", 6000):
             async with Server(level=4) as server, ticketing.Client([server.address]) as client:
                 server.granting.clear()
-                call = asyncio.ensure_future(client.acquire("a", wait=60))
+                call = asyncio.ensure_future(client.acquire("a", wait=60, lease=30))
                 await until(lambda: server.asked and server.ops.count("p") > 3)
                 self.assertEqual(server.ops[1], "p")
                 call.cancel()
@@ -35,7 +35,7 @@ class Waiters(unittest.IsolatedAsyncioTestCase):
     async def test_a_waiter_that_was_dropped_as_silent_queues_again_without_retry(self):
         async with Server(level=4) as server, ticketing.Client([server.address]) as client:
             server.granting.clear()
-            call = asyncio.ensure_future(client.acquire("a", wait=60))
+            call = asyncio.ensure_future(client.acquire("a", wait=60, lease=30))
             await until(lambda: server.asked)
             server.granting.set()
             server.drop_waiters("a")
@@ -52,7 +52,7 @@ class Leaders(unittest.IsolatedAsyncioTestCase):
                 silent.is_silent = True
                 leader.send(f"L{leader.address}\n".encode())
                 leader.granting.clear()
-                call = asyncio.ensure_future(client.acquire("a", wait=None, retry=True))
+                call = asyncio.ensure_future(client.acquire("a", wait=None, retry=True, lease=30))
                 await until(lambda: leader.asked)
                 leader.granting.set()
                 with mock.patch.object(session, "ANSWER_TIMEOUT", 600):
@@ -102,7 +102,7 @@ class Dials(unittest.IsolatedAsyncioTestCase):
                 del ticket
                 await until(lambda: pauses[-1] > 0.2)
                 server.auth_token = None
-                await client.acquire("b", wait=60, retry=True)
+                await client.acquire("b", wait=60, retry=True, lease=30)
 
     async def test_a_holder_hurries_to_a_dead_node_only_without_the_leader_or_a_majority(self):
         for lost in (0, 1):
@@ -134,7 +134,7 @@ class Rotation(unittest.IsolatedAsyncioTestCase):
             async with ticketing.Client.from_env(environment) as client:
                 ticket = await client.acquire("a", wait=60, lease=250)
                 server.granting.clear()
-                waiting = asyncio.ensure_future(client.acquire("b", wait=None, retry=True))
+                waiting = asyncio.ensure_future(client.acquire("b", wait=None, retry=True, lease=30))
                 await until(lambda: "b" in server.asked)
                 server.auth_token = b"new"
                 server.send(b"Eauth_failed\n")
@@ -155,7 +155,7 @@ class Rotation(unittest.IsolatedAsyncioTestCase):
                 server.send(b"Eauth_failed\n")
                 await until(lambda: len(server.writers) > 1)
                 with self.assertRaises(ticketing.AuthRefused):
-                    await client.acquire("b", wait=1, retry=True)
+                    await client.acquire("b", wait=1, retry=True, lease=30)
                 now.return_value = 250.0
                 with self.assertLogs("ticketing"), self.assertRaisesRegex(ticketing.LockLost, "token was refused"):
                     await ticket.renew()
@@ -184,10 +184,10 @@ class Rotation(unittest.IsolatedAsyncioTestCase):
 class Releases(unittest.IsolatedAsyncioTestCase):
     async def test_a_ticket_does_not_release_a_successor_that_has_its_token(self):
         async with Server(level=4) as server, ticketing.Client([server.address]) as client:
-            former = await client.acquire("a", wait=60)
+            former = await client.acquire("a", wait=60, lease=30)
             # As after the restart of a single server.
             server._token, server.claimed["a"] = 0, []
-            successor = await client.acquire("a", wait=60)
+            successor = await client.acquire("a", wait=60, lease=30)
             with self.assertLogs("ticketing", "WARNING"):
                 self.assertIs(await former.release(), ticketing.ReleaseOutcome.NOT_CURRENT)
             self.assertEqual(server.held, {"a": former.token})

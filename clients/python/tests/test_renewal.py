@@ -27,6 +27,11 @@ def clock_at(seconds):
         yield now
 
 
+def unanswered(ticket):
+    """Puts a ticket into the state of a holder that is cut off."""
+    ticket._grants[0].is_unanswered = True
+
+
 class Leases(unittest.TestCase):
     def test_a_lease_follows_its_renewals_and_an_answer_after_its_end_revives_nothing(self):
         with clock_at(0.0) as now:
@@ -65,6 +70,7 @@ class Leases(unittest.TestCase):
                     # Its thread could notice the loss first, and log it outside the block below.
                     client._binding.standby = None
                     ticket = await take(client)
+                    unanswered(ticket)
                     now.return_value = lost_at - 0.01
                     self.assertIsNone(ticket.loss)
                     now.return_value = lost_at
@@ -285,13 +291,13 @@ class Forks(unittest.IsolatedAsyncioTestCase):
             client = ticketing.blocking.Client(ADDRESSES)
             ticket = client.acquire("held", wait=30, lease=4, renew=True)
             sys.stdin.readline()
-            options = {"wait": None, "retry": True}
+            options = {"wait": None, "lease": 30, "retry": True}
             threading.Thread(target=client.acquire, args=["waiting"], kwargs=options, daemon=True).start()
             sys.stdin.readline()
             if os.fork() != 0:
                 os._exit(0)
             signal.alarm(50)
-            own = client.acquire("own", wait=30)
+            own = client.acquire("own", wait=30, lease=30)
             try:
                 ticket.renew()
                 sys.exit("the child renewed")
@@ -368,7 +374,7 @@ class Withdrawal(unittest.IsolatedAsyncioTestCase):
         async with Server(level=4) as server:
             client = ticketing.Client([server.address])
             with mock.patch.object(server.granting, "is_set", side_effect=[True, False]):
-                call = asyncio.ensure_future(client.acquire_all(["a", "b"], wait=60))
+                call = asyncio.ensure_future(client.acquire_all(["a", "b"], wait=60, lease=30))
                 await until(lambda: len(server.asked) == 2)
             await client.close()
             self.assertEqual(sorted(server.claimed["w"]), server.claimed["a"])

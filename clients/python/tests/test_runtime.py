@@ -66,7 +66,7 @@ class Forks(unittest.IsolatedAsyncioTestCase):
                         pass
                     sys.exit()
                 assert os.wait()[1] == 0
-                client.acquire("parent", wait=30).release()
+                client.acquire("parent", wait=30, lease=30).release()
         """
         async with Server() as server:
             code, errors = await finish(await start(program, server))
@@ -88,7 +88,7 @@ class Forks(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_child_does_not_keep_the_session_of_its_parent_open(self):
         program = """
-            ticketing.blocking.Client(ADDRESSES).acquire("a", wait=30)
+            ticketing.blocking.Client(ADDRESSES).acquire("a", wait=30, lease=30)
             if os.fork() == 0:
                 sys.stdin.read()
             os._exit(0)
@@ -127,7 +127,7 @@ class NoLockIsLeftHeld(unittest.IsolatedAsyncioTestCase):
             ticketing._threads.latch = interrupted
             client = ticketing.blocking.Client(ADDRESSES)
         """
-        for call in ('client.acquire("a", wait=30)', 'with client.lock("a", wait=30): pass'):
+        for call in ('client.acquire("a", wait=30, lease=30)', 'with client.lock("a", wait=30): pass'):
             async with Server() as server:
                 _, errors = await finish(await start(textwrap.dedent(program) + call, server))
                 self.assertIn("KeyboardInterrupt", errors)
@@ -137,7 +137,7 @@ class NoLockIsLeftHeld(unittest.IsolatedAsyncioTestCase):
         async with Server() as server:
             server.granting.clear()
             client = ticketing.Client([server.address])
-            call = asyncio.ensure_future(client.acquire("a", wait=60))
+            call = asyncio.ensure_future(client.acquire("a", wait=60, lease=30))
             await until(lambda: server.asked)
             call.cancel()
             closing = asyncio.ensure_future(client.close())
@@ -193,8 +193,8 @@ class Loops(unittest.IsolatedAsyncioTestCase):
         async with Server() as server, ticketing.Client([server.address]) as client:
             broken = mock.patch.object(asyncio.get_running_loop(), "create_connection", side_effect=TypeError("odd"))
             with broken, self.assertLogs("ticketing", "ERROR"), self.assertRaisesRegex(ticketing.NotConnected, "odd"):
-                await client.acquire("a", wait=2)
-            await client.acquire("a", wait=60)
+                await client.acquire("a", wait=2, lease=30)
+            await client.acquire("a", wait=60, lease=30)
 
     async def test_10000_calls_at_once_need_no_thread(self):
         asyncio.get_running_loop().set_debug(False)
@@ -211,7 +211,7 @@ class Loops(unittest.IsolatedAsyncioTestCase):
 class Causes(unittest.IsolatedAsyncioTestCase):
     async def test_a_bad_token_harms_no_other_call(self):
         async with Server() as server, ticketing.Client([server.address]) as client:
-            ticket = await client.acquire("a", wait=60)
+            ticket = await client.acquire("a", wait=60, lease=30)
             for token, kind in (("7", TypeError), (7.0, TypeError), (-1, ValueError), (2**64, ValueError)):
                 with self.assertRaisesRegex(kind, "a token is"):
                     await client.release("a", token)
@@ -222,15 +222,15 @@ class Causes(unittest.IsolatedAsyncioTestCase):
         asyncio.get_running_loop().set_debug(False)
         async with Server(tls=True) as server:
             async with ticketing.Client([server.address], tls=ssl.create_default_context(cafile=CERTIFICATE)) as client:
-                await client.acquire("a", wait=60)
+                await client.acquire("a", wait=60, lease=30)
             async with ticketing.Client([server.address], tls=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)) as client:
                 with self.assertRaisesRegex(ticketing.ProtocolError, "TLS with .* failed: .*certificate"):
-                    await client.acquire("a", wait=60)
+                    await client.acquire("a", wait=60, lease=30)
 
     async def test_closing_frees_a_tls_socket_without_the_servers_answer(self):
         async with Server(tls=True) as server:
             async with ticketing.Client([server.address], tls=ssl.create_default_context(cafile=CERTIFICATE)) as client:
-                await client.acquire("a", wait=60)
+                await client.acquire("a", wait=60, lease=30)
                 connection = client._binding.backend()._connections._connectors[0].sockets[-1]
                 # After `pause_reading`, the server's TLS layer would still answer.
                 asyncio.get_running_loop()._remove_reader(server.writers[-1].get_extra_info("socket").fileno())
@@ -246,13 +246,13 @@ class Causes(unittest.IsolatedAsyncioTestCase):
             address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
             async with ticketing.Client([address], tls=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)) as client:
                 with self.assertRaises(ticketing.NotConnected):
-                    await client.acquire("a", wait=1)
+                    await client.acquire("a", wait=1, lease=30)
 
     async def test_a_follower_was_reached(self):
         async with Server(leader="leader.invalid:5225") as server, ticketing.Client([server.address]) as client:
             words = "leader.invalid:5225, which is not among the addresses.*follow_leader"
             with self.assertLogs("ticketing", "WARNING") as log, self.assertRaisesRegex(ticketing.NoLeader, words):
-                await client.acquire("a", wait=2)
+                await client.acquire("a", wait=2, lease=30)
             self.assertRegex("".join(log.output), words)
 
     async def test_a_block_may_release_its_ticket(self):

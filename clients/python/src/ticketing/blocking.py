@@ -27,13 +27,12 @@ from . import _threads
 from ._api import client as _client
 from ._api import settings as _settings
 from ._api import ticket as _ticket
-from ._api.trying import TryBlock
 from ._backend import Holder, ReleaseOutcome, StickyGrant
-from ._call.deferred import check_result, completed
+from ._call.deferred import completed
 from ._call.job import Job, OnceOptions
 from ._call.once import OnceCall, Recorded
 from ._call.request import Options, check_key, check_keys, check_seconds
-from ._errors import Closed, Indeterminate, LockLost, LockTimeout, NotRecorded
+from ._errors import Closed, Indeterminate, LockTimeout, NotRecorded
 from ._lease.grant import Loss
 from ._runner import Call, Runner
 
@@ -88,7 +87,7 @@ class Client:
         key: str,
         *,
         wait: float | None = 10.0,
-        lease: float = 30.0,
+        lease: float | None = None,
         work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> Ticket:
@@ -98,9 +97,9 @@ class Client:
         return self._take(Ticket, lambda: start(key, wait=wait, lease=lease, work_budget=work_budget, **options))
 
     def try_acquire(
-        self, key: str, *, lease: float = 30.0, work_budget: float | None = None, **options: Unpack[Options]
+        self, key: str, *, lease: float | None = None, work_budget: float | None = None, **options: Unpack[Options]
     ) -> Ticket | None:
-        """Acquires the lock if it is free. Returns None if others hold it."""
+        """Like :meth:`acquire`, but returns None at once if others hold the lock."""
         try:
             return self.acquire(key, wait=0, lease=lease, work_budget=work_budget, **options)
         except LockTimeout:
@@ -117,33 +116,15 @@ class Client:
     ) -> contextlib._GeneratorContextManager[Ticket]:
         """Holds a lock while a block runs, and renews it by default, see :meth:`ticketing.Client.lock`.
 
-        :class:`ticketing.LockLost` is raised at its end if another client may have held the lock before. Nothing ends
-        the block earlier: see :attr:`Ticket.loss`. The block may release the ticket early. A child that is forked in
-        the block leaves the release to its parent."""
+        :class:`ticketing.LockLost` is raised at its end if another client may have held the lock before, or another
+        thread has released it. Nothing ends the block earlier: see :attr:`Ticket.loss`. The block may release the
+        ticket early. A child that is forked in the block leaves the release to its parent."""
         start = self._client._acquire_for_block
 
         async def acquire() -> _ticket.Ticket:
             return await start(_ticket.Ticket, [check_key(key)], wait, lease, work_budget, options)
 
         return self._hold(Ticket, acquire)
-
-    def try_lock(
-        self, key: str, *, lease: float | None = None, work_budget: float | None = None, **options: Unpack[Options]
-    ) -> contextlib.AbstractContextManager[Ticket | None]:
-        """Like :meth:`lock`, but the block gets None at once if others hold the lock. So it must test its ticket:
-        without ``as``, or as a decorator, this raises ``TypeError``."""
-        return TryBlock(self._try_lock(key, lease, work_budget, options))
-
-    @contextlib.contextmanager
-    def _try_lock(
-        self, key: str, lease: float | None, work_budget: float | None, options: Options
-    ) -> Iterator[Ticket | None]:
-        with contextlib.ExitStack() as stack:
-            try:
-                ticket = stack.enter_context(self.lock(key, wait=0, lease=lease, work_budget=work_budget, **options))
-            except LockTimeout:
-                ticket = None
-            yield ticket
 
     def locked(
         self,
@@ -155,7 +136,7 @@ class Client:
         **options: Unpack[Options],
     ) -> Callable[[Function], Function]:
         """Returns a decorator that runs a function under :meth:`lock`. ``key`` may be a function of the same
-        arguments. :func:`current_ticket` returns the ticket. A returned future is waited for under the lock."""
+        arguments. :func:`current_ticket` returns the ticket. See :meth:`ticketing.Client.locked` for its result."""
 
         def decorate(function: Function) -> Function:
             _check_decorated(function)
@@ -166,7 +147,7 @@ class Client:
                 with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
-                        return check_result(completed(function(*args, **kwargs)))
+                        return completed(function(*args, **kwargs))
                     finally:
                         _CURRENT_TICKET.reset(outer)
 
@@ -191,7 +172,7 @@ class Client:
                 run = OnceCall(self._client._binding, job, job.run_of(*args, **kwargs))
                 try:
                     with run.in_progress():
-                        return self._run_job(job, run, lambda: completed(function(*args, **kwargs)))
+                        return self._run_job(job, run, lambda: completed(function(*args, **kwargs), is_job=True))
                 finally:
                     if run.must_close:
                         self.close()
@@ -201,10 +182,10 @@ class Client:
         return decorate
 
     def _run_job(self, job: Job, run: OnceCall, work: Callable[[], Any]) -> Any:
-        def finish(has_failed: bool) -> None:
+        def finish(failure: Exception | None = None) -> None:
             held = cast(_ticket.Ticket, ticket._ticket)
             try:
-                self._runner.run(lambda: run.finish(held, has_failed=has_failed))
+                self._runner.run(lambda: run.finish(held, failure))
             except Closed as error:
                 raise NotRecorded(str(error)) from error
 
@@ -216,11 +197,10 @@ class Client:
             stack.callback(_CURRENT_TICKET.reset, _CURRENT_TICKET.set(ticket))
             try:
                 value = work()
-            except Exception:
-                finish(has_failed=True)
+            except Exception as error:
+                finish(error)
                 raise
-            check_result(value, is_job=True)
-            finish(has_failed=False)
+            finish()
             return value
 
     def acquire_sticky(
@@ -253,7 +233,7 @@ class Client:
         keys: Iterable[str],
         *,
         wait: float | None = 10.0,
-        lease: float = 30.0,
+        lease: float | None = None,
         work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> TicketSet:
@@ -320,7 +300,8 @@ class Client:
 
     def close(self) -> None:
         """Ends the calls that wait, finishes the releases and closes all connections. This takes at most 5 s.
-        A running job of :meth:`once` keeps its lock and records its end, and the connections close after it."""
+        A running job of :meth:`once` keeps its lock and records its end, unless it raises. The connections close
+        after it."""
         self._runner.stop(self._client._binding.close)
 
     def _take(
@@ -347,6 +328,7 @@ class Client:
         try:
             ticket = wrap(self._runner, call.run())
             ticket._ticket._block = _ticket.Block(_threads.caller())
+            ticket._enter_block()
             yield ticket
             was_held = os.getpid() != process or ticket._finish()
         except BaseException as error:
@@ -357,7 +339,7 @@ class Client:
                     ticket._finish()
             raise
         if not was_held:
-            raise ticket._lock_lost()
+            raise ticket._ticket._lock_lost()
 
 
 class _Block(contextlib._GeneratorContextManager[BlockingHold]):
@@ -366,7 +348,7 @@ class _Block(contextlib._GeneratorContextManager[BlockingHold]):
     def __call__(self, function: Function) -> Function:
         @functools.wraps(function)
         def run_checked(*args: Any, **kwargs: Any) -> Any:
-            return check_result(completed(function(*args, **kwargs)))
+            return completed(function(*args, **kwargs))
 
         return cast(Function, super().__call__(run_checked))
 
@@ -403,7 +385,7 @@ class _Hold:
 
     def release(self) -> ReleaseOutcome:
         """Releases the lock, see :meth:`ticketing.Ticket.release`. If the ticket's block runs in another thread, that
-        block first gets the lost signal."""
+        block first gets the lost signal, and raises :class:`ticketing.LockLost` at its end."""
         self._ticket._check_process("release")
         caller = _threads.caller()
         return self._runner.clean_up(lambda: self._ticket._release_for(caller))
@@ -415,10 +397,10 @@ class _Hold:
         try:
             return self._runner.clean_up(self._ticket._finish)
         except (Closed, Indeterminate):
-            return self._ticket._lapse() is None
+            return self._ticket._was_held()
 
-    def _lock_lost(self) -> LockLost:
-        return LockLost(self._ticket._explain("the lock was lost before the work was done"))
+    def _enter_block(self) -> None:
+        self._ticket._binding.nesting.enter_block(self._ticket._grants)
 
 
 class Ticket(_Hold):
@@ -455,6 +437,7 @@ class Leadership(Ticket):
         return self.release()
 
     def __enter__(self) -> Self:
+        self._enter_block()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
@@ -465,7 +448,7 @@ class Leadership(Ticket):
             with contextlib.suppress(Closed):
                 self._runner.submit(self._ticket._release_in_background)
         elif not self._finish() and kind is None:
-            raise self._lock_lost()
+            raise self._ticket._lock_lost()
 
 
 def current_ticket() -> Ticket:

@@ -28,7 +28,7 @@ gevent.joinall([gevent.spawn(query, client) for client in 3 * clients], raise_er
 
 with clients[0].lock("job", wait=60, lease=4, renew=True):
     with gevent.Timeout(0.1, False):
-        clients[1].acquire("job", wait=60)
+        clients[1].acquire("job", wait=60, lease=30)
     # Longer than the lease, and without yielding to other greenlets.
     until = time.monotonic() + 5
     while time.monotonic() < until:

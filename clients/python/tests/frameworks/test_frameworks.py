@@ -168,7 +168,9 @@ def test_a_hung_task_blocks_neither_celerys_pool_nor_its_job(start, tmp_path):
     assert (tmp_path / "retried").exists()
 
 
-@pytest.mark.parametrize(("pool", "skipped", "error"), [("prefork", 596, "TimeLimitExceeded"), ("solo", 656, "LockLost")])
+@pytest.mark.parametrize(
+    ("pool", "skipped", "error"), [("prefork", 596, "TimeLimitExceeded"), ("solo", 656, "LockLost")]
+)
 def test_the_celery_recipe_does_not_repeat_a_slow_task(start, tmp_path, pool, skipped, error):
     """The first `skipped` seconds of the task are taken off its limits. The solo pool enforces no time limit."""
     limits = re.compile(r"\b(time_limit|max_hold)=(\d+)")
@@ -199,7 +201,7 @@ def test_the_blocking_client_works_with_each_patch(start, ticketing_client, capf
     code = start(f"patched_app {patch} {order}").wait(PATIENCE)
     assert (code, capfd.readouterr().err) == (0, "")
     # Well within the lease of 250 s.
-    ticketing_client.acquire("at-exit", wait=10).release()
+    ticketing_client.acquire("at-exit", wait=10, lease=30).release()
 
 
 @pytest.mark.parametrize("real_asyncio", [False, True])

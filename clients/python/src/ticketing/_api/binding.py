@@ -28,6 +28,9 @@ class JobCall(Protocol):
     #: True once its run has begun.
     has_begun: bool
 
+    def limit_finish(self) -> None:
+        """Notes that the client closes."""
+
 
 class Binding:
     """What a client shares with its tickets."""
@@ -85,8 +88,10 @@ class Binding:
         _forks.check()
         # First, so that a job that ends meanwhile is either gone below, or sees this.
         self.is_closing = True
-        if any(job.has_begun for job in tuple(self.jobs)):
+        if running := [job for job in tuple(self.jobs) if job.has_begun]:
             self.backend().end_calls()
+            for job in running:
+                job.limit_finish()
             await self.drain()
             return False
         try:

@@ -10,24 +10,23 @@ import inspect
 import logging
 import math
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from .._backend import WATCH_WAIT, Holder, ReleaseOutcome, StickyGrant
 from .._call import acquiring as _acquiring
 from .._call import request as _request
 from .._call import sticky as _sticky
-from .._call.cancellation import Cancellation
-from .._call.deferred import awaited, check_result
+from .._call.cancellation import Cancellation, settled
+from .._call.deferred import awaited
 from .._call.job import Job, OnceOptions
 from .._call.once import OnceCall, Recorded
 from .._call.remote import Remote
 from .._call.request import Options
-from .._errors import Busy, Forbidden, InsufficientLease, LockLost, LockTimeout, NoLeader
+from .._errors import Busy, Forbidden, InsufficientLease, LockTimeout, NoLeader
 from . import settings as _settings
 from .binding import Binding
 from .ticket import Holding, Leadership, Ticket, TicketSet
-from .trying import AsyncTryBlock
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, Unpack
@@ -94,16 +93,17 @@ class Client:
         key: str,
         *,
         wait: float | None = 10.0,
-        lease: float = 30.0,
+        lease: float | None = None,
         work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> Ticket:
-        """Acquires the lock ``key``.
+        """Acquires the lock ``key``. Nothing stops the work when its lease ends, so the call needs a ``work_budget``,
+        a ``lease`` or ``renew=True``.
 
         All durations are in seconds, fractions rounded up. ``wait`` (0 to 255) is the time limit of the
         whole call, connecting included. The server counts whole seconds, so the call can end up to a second
-        later. 0 is one immediate try. ``lease`` (1 to 250) is the longest duration of the grant. If less than
-        ``work_budget`` is left of it when the grant comes, the lock is given back.
+        later. 0 is one immediate try. ``lease`` (1 to 250, or else 30) is the longest duration of the grant. If less
+        than ``work_budget`` is left of it when the grant comes, the lock is given back.
 
         :class:`Options` lists the further arguments. With ``retry`` the wait may be longer, or None for no limit. With
         ``renew`` the work budget is the time that the work needs to stop: the lock counts as lost that long, but at
@@ -113,20 +113,19 @@ class Client:
         Cancelling the call withdraws the request. A grant that comes all the same is given back.
         """
         name = _request.check_key(key)
-        request = _request.check(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
+        request = _request.check_bare(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
         return await _acquiring.acquire(Ticket, self._binding, [name], request)
 
     async def try_acquire(
-        self, key: str, *, lease: float = 30.0, work_budget: float | None = None, **options: Unpack[Options]
+        self, key: str, *, lease: float | None = None, work_budget: float | None = None, **options: Unpack[Options]
     ) -> Ticket | None:
-        """Acquires the lock if it is free. Returns None if others hold it."""
+        """Like :meth:`acquire`, but returns None at once if others hold the lock."""
         try:
             return await self.acquire(key, wait=0, lease=lease, work_budget=work_budget, **options)
         except LockTimeout:
             return None
 
-    @contextlib.asynccontextmanager
-    async def lock(
+    def lock(
         self,
         key: str,
         *,
@@ -134,39 +133,18 @@ class Client:
         lease: float | None = None,
         work_budget: float | None = None,
         **options: Unpack[Options],
-    ) -> AsyncIterator[Ticket]:
+    ) -> _Block[Ticket]:
         """Holds a lock while a block runs: ``async with client.lock("key") as ticket``.
 
         Without a ``lease``, the lock is renewed for as long as the block runs, unless ``renew`` is False or the server
         cannot renew. A given ``lease`` limits the block, unless ``renew`` is True. See :meth:`acquire` for the rest.
 
-        The block is cancelled when the lock is lost. :class:`LockLost` is raised then, and also if the block was done
-        but another client may have held the lock before its end. The block may release the ticket early.
+        The block is cancelled when the lock is lost, or another task releases it. :class:`LockLost` is raised then, and
+        also if the block was done but another client may have held the lock before its end. The block may release the
+        ticket early. If it waits for its own key without a limit, that wait fails after one lease.
         """
-        ticket = await self._acquire_for_block(Ticket, [_request.check_key(key)], wait, lease, work_budget, options)
-        async with Holding(ticket):
-            yield ticket
-
-    def try_lock(
-        self, key: str, *, lease: float | None = None, work_budget: float | None = None, **options: Unpack[Options]
-    ) -> contextlib.AbstractAsyncContextManager[Ticket | None]:
-        """Like :meth:`lock`, but the block gets None at once if others hold the lock. So it must test its ticket:
-        without ``as``, or as a decorator, this raises ``TypeError``."""
-        return AsyncTryBlock(self._try_lock(key, lease, work_budget, options))
-
-    @contextlib.asynccontextmanager
-    async def _try_lock(
-        self, key: str, lease: float | None, work_budget: float | None, options: Options
-    ) -> AsyncIterator[Ticket | None]:
-        try:
-            ticket = await self._acquire_for_block(Ticket, [_request.check_key(key)], 0, lease, work_budget, options)
-        except LockTimeout:
-            ticket = None
-        if ticket is None:
-            yield None
-        else:
-            async with Holding(ticket):
-                yield ticket
+        start = self._acquire_for_block
+        return _block(lambda: start(Ticket, [_request.check_key(key)], wait, lease, work_budget, options))
 
     def _acquire_for_block(
         self,
@@ -190,7 +168,11 @@ class Client:
         **options: Unpack[Options],
     ) -> Callable[[AsyncFunction], AsyncFunction]:
         """Returns a decorator that runs a coroutine function under :meth:`lock`. ``key`` may be a function of the
-        same arguments. :func:`current_ticket` returns the ticket. A returned future is waited for under the lock."""
+        same arguments. :func:`current_ticket` returns the ticket.
+
+        If the function returns a future, or a collection of futures, all are waited for under the lock. A lazy value,
+        such as a generator or a ``map``, raises ``TypeError``. Once the caller has cancelled the task, a function that
+        returns ends in ``CancelledError``."""
 
         def decorate(function: AsyncFunction) -> AsyncFunction:
             _check_decorated(function)
@@ -201,7 +183,7 @@ class Client:
                 async with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
-                        return check_result(await awaited(await function(*args, **kwargs)))
+                        return await Cancellation().watch(_complete(function, args, kwargs))
                     finally:
                         _CURRENT_TICKET.reset(outer)
 
@@ -215,13 +197,14 @@ class Client:
         """Returns a decorator for a job that one caller runs for each tick of ``schedule``, in each period ``per``, or
         for each ``id``. The others wait, and take over if the runner dies or is cancelled. Otherwise they return None,
         or raise :class:`RunFailed` if the run did not succeed. :class:`OnceOptions` lists the arguments. The function
-        runs as under :meth:`locked`, see :attr:`Ticket.run`. If it has parameters other than ``self``, the key, ``id``
-        or ``at`` must be a function of them.
+        runs as under :meth:`locked`, see :attr:`Ticket.run`. If it has parameters other than ``self``, the key or
+        ``id`` must be a function of them. For a single parameter, a function for ``at`` is enough.
 
-        A run that raises an ``Exception`` is recorded too, unless ``retry_failed`` is set. In an outage, the record is
-        tried for ten minutes, or for the wait if that is longer. :class:`NotRecorded` means that the work was done and
-        may run again, as it may if the runner dies just before the record is written.
-        Once the caller has cancelled the task, nothing is recorded, and work that returns ends in ``CancelledError``.
+        A run that raises an ``Exception`` is recorded too, unless ``retry_failed`` is set or the client is closing. In
+        an outage, the record is tried for ten minutes, or for the wait if that is longer and the client is open.
+        :class:`NotRecorded` means that the work was done and may run again, as it may if the runner dies just before
+        the record is written. Work that the caller cancels gets no record. If it has already ended, its record is tried
+        for another 5 s.
         """
         job = Job(key, options)
 
@@ -231,13 +214,10 @@ class Client:
 
             @functools.wraps(function)
             async def run_once(*args: Any, **kwargs: Any) -> Any:
-                async def work() -> Any:
-                    return await awaited(await function(*args, **kwargs))
-
                 run, can_wait = OnceCall(self._binding, job, job.run_of(*args, **kwargs)), True
                 try:
                     with run.in_progress():
-                        return await _run_job(job, run, work)
+                        return await _run_job(job, run, lambda: _complete(function, args, kwargs, is_job=True))
                 except GeneratorExit:
                     can_wait = False
                     raise
@@ -271,7 +251,8 @@ class Client:
         request = _request.check(asyncio.get_running_loop().time(), wait, _sticky.SHORT_LEASE, 0, options)
         command = _sticky.by_name("s", key, holder, lease)._replace(label=None if label is None else request.label)
         with self._binding.nesting.waiting(command.key, request):
-            return await _sticky.acquire(self._binding.backend(), command, request)
+            call = _sticky.acquire(self._binding.backend(), command, request)
+            return await self._binding.nesting.limited(command.key, request, call, lambda _: None)
 
     async def renew_sticky(self, key: str, holder: str, lease: float | None = None) -> StickyGrant:
         """Extends the lock of the name ``holder`` to ``lease`` from now, or to its own lease. It never shortens it.
@@ -296,7 +277,7 @@ class Client:
         keys: Iterable[str],
         *,
         wait: float | None = 10.0,
-        lease: float = 30.0,
+        lease: float | None = None,
         work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> TicketSet:
@@ -306,11 +287,10 @@ class Client:
         ``max_hold`` counts from the last grant. If a key is held that long during the wait for the next, the call gives
         its keys back and starts over."""
         names = _request.check_keys(keys)
-        request = _request.check(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
+        request = _request.check_bare(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
         return await _acquiring.acquire(TicketSet, self._binding, names, request)
 
-    @contextlib.asynccontextmanager
-    async def lock_all(
+    def lock_all(
         self,
         keys: Iterable[str],
         *,
@@ -318,11 +298,10 @@ class Client:
         lease: float | None = None,
         work_budget: float | None = None,
         **options: Unpack[Options],
-    ) -> AsyncIterator[TicketSet]:
+    ) -> _Block[TicketSet]:
         """Like :meth:`lock`, for the locks of :meth:`acquire_all`."""
-        tickets = await self._acquire_for_block(TicketSet, _request.check_keys(keys), wait, lease, work_budget, options)
-        async with Holding(tickets):
-            yield tickets
+        start = self._acquire_for_block
+        return _block(lambda: start(TicketSet, _request.check_keys(keys), wait, lease, work_budget, options))
 
     async def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
         """Waits, without a limit and across failovers, until this caller leads. ``label`` tells the others who that
@@ -410,9 +389,38 @@ class Client:
         """Ends the calls that wait, finishes the releases and withdrawals, and closes all connections. This takes at
         most 5 s. Locks that are still held are no longer renewed, and end with their leases.
 
-        A running job of :meth:`once` keeps its lock and records its end, and the connections close after it. This does
-        not wait for that, so await the job before the event loop ends."""
+        A running job of :meth:`once` keeps its lock and records its end, unless it raises, and the connections close
+        after it. This does not wait for that, so await the job before the event loop ends."""
         await self._binding.close()
+
+
+class _Block(contextlib._AsyncGeneratorContextManager[_acquiring.AnyHold]):
+    """What ``asynccontextmanager`` returns. That is a decorator too, so it checks as :meth:`Client.locked` does."""
+
+    def __call__(self, function: AsyncFunction) -> AsyncFunction:
+        @functools.wraps(function)
+        async def run_locked(*args: Any, **kwargs: Any) -> Any:
+            async with _block(start):
+                return await Cancellation().watch(_complete(function, args, kwargs))
+
+        (start,) = self.args
+        return cast(AsyncFunction, run_locked)
+
+
+def _block(start: Callable[[], Awaitable[_acquiring.AnyHold]]) -> _Block[_acquiring.AnyHold]:
+    return _Block(_holding, (start,), {})
+
+
+async def _holding(start: Callable[[], Awaitable[_acquiring.AnyHold]]) -> AsyncGenerator[_acquiring.AnyHold, None]:
+    ticket = await start()
+    async with Holding(ticket):
+        yield ticket
+
+
+async def _complete(
+    function: Callable[..., Awaitable[Any]], args: tuple[Any, ...], kwargs: dict[str, Any], *, is_job: bool = False
+) -> Any:
+    return await awaited(await function(*args, **kwargs), is_job=is_job)
 
 
 def current_ticket() -> Ticket:
@@ -431,18 +439,15 @@ async def _run_job(job: Job, run: OnceCall, work: Callable[[], Awaitable[Any]]) 
     async with Holding(ticket):
         outer, cancellation = _CURRENT_TICKET.set(ticket), Cancellation()
         try:
-            value = await cancellation.watch(work())
-        except Exception:
+            value = await cancellation.watch(settled(work()))
+        except Exception as error:
             if cancellation.error is None:
-                await run.finish(ticket, has_failed=True)
+                await run.finish(ticket, error)
             raise
         finally:
             _CURRENT_TICKET.reset(outer)
-        check_result(value, is_job=True)
-        await run.finish(ticket, has_failed=False)
+        await run.finish(ticket)
         return value
-    # Returning would look like a success.
-    raise LockLost("another task released the job's ticket before the work was done")
 
 
 def _check_decorated(function: object) -> None:

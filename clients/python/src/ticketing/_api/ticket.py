@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _eager
 from .._backend import ReleaseOutcome
+from .._call.helpers import is_helper
 from .._call.job import Run
 from .._call.request import Request
 from .._connection.timers import Timer
@@ -51,6 +52,8 @@ class Hold:
     _block: Block | None = None
     #: True if the release gave the lost signal, because work may still have been running.
     _is_given_up = False
+    #: True if that is a normal end for its block.
+    _may_be_given_up = False
     _is_renewing = False
     #: Starts the renewals of a block that did not ask for them.
     _renewal_delay: Timer | None = None
@@ -88,7 +91,8 @@ class Hold:
 
     async def lost(self) -> Loss | None:
         """Waits until the lock is lost or released, and returns :attr:`loss`. A renewed lock is lost one work budget
-        before its lease ends. A maximum hold first leaves the work one whole budget."""
+        before its lease ends. A block, or a maximum hold, first leaves the work one whole budget. With the default
+        budget, a process that has stalled past that moment first tries to renew."""
         await self._wait_while(self._until_lost_or_released)
         return self.loss
 
@@ -116,13 +120,14 @@ class Hold:
         with its lease, or with ``retry`` the release continues in the background. A lock that was already lost is
         ``NOT_CURRENT``, whatever the server replies. A forked child gets :class:`Closed`.
 
-        If the ticket's block runs in another task, that block is cancelled first, and ends without an error."""
+        If the ticket's block runs in another task, that block is cancelled first, and raises :class:`LockLost`. It
+        continues if it is waiting for the releasing task and for nothing else."""
         # Not a coroutine function, because `wait_for` and `gather` would run that in another task than the caller's.
         return self._release_for(_current_task())
 
     async def _release_for(self, caller: object) -> ReleaseOutcome:
         self._check_process("release")
-        if self._block is not None and self._block.worker is not caller:
+        if self._block is not None and not is_helper(caller, self._block.worker):
             self._give_up(self._block.cancel)
         try:
             outcome = await (self._release_now() if self._release is None else asyncio.shield(self._release_all()))
@@ -206,15 +211,18 @@ class Hold:
         """Returns the seconds that must be left of the lease when the grant arrives."""
         return max(request.work_budget, 0)
 
-    def _wants_renewal(self) -> bool:
+    def _will_renew(self) -> bool:
         """Any thread may call this."""
-        if not self._is_renewing or os.getpid() != self._process:
-            return False
-        return (self._outlasts_closing or not self._binding.is_closing) and not self._lapse()
+        is_open = self._outlasts_closing or not self._binding.is_closing
+        return self._is_renewing and is_open and os.getpid() == self._process
+
+    def _wants_renewal(self) -> bool:
+        return self._will_renew() and not self._lapse()
 
     def _start_renewing(self, request: Request) -> None:
         self._is_renewing = True
         for grant in self._grants:
+            grant.will_renew = None if request.has_chosen_budget else self._will_renew
             grant.start_work(request.work_budget, request.margin, request.max_hold)
             if self._binding.standby is not None:
                 self._binding.standby.add(grant, self._wants_renewal)
@@ -237,8 +245,10 @@ class Hold:
         if not self._is_renewing:
             return
         self._is_renewing = False
-        if self._binding.standby is not None:
-            for grant in self._grants:
+        for grant in self._grants:
+            # It would tie the ticket into a cycle.
+            grant.will_renew = None
+            if self._binding.standby is not None:
                 self._binding.standby.discard(grant)
         if self._renewal_delay is not None:
             self._renewal_delay.cancel()
@@ -282,12 +292,19 @@ class Hold:
             self._release_once()
 
     async def _finish(self) -> bool:
-        """Releases the lock unless the work did. Returns whether it was held until its release."""
+        """Releases the lock unless the work did. Returns whether it was held for as long as the work needed it."""
         try:
             outcome = await self._release_now()
         except Error:
             outcome = ReleaseOutcome.OVER
-        return not self._lapse() and outcome is not ReleaseOutcome.NOT_CURRENT
+        return self._was_held() and outcome is not ReleaseOutcome.NOT_CURRENT
+
+    def _was_held(self) -> bool:
+        return not self._lapse() and (self._may_be_given_up or not self._is_given_up)
+
+    def _lock_lost(self) -> LockLost:
+        outsider = ": another task or thread released its ticket" if self._is_given_up else ""
+        return LockLost(self._explain("the lock was lost before the work was done", outsider))
 
     def _explain(self, message: str, otherwise: str = "") -> str:
         return f"{message}: {self._lost.explanation}" if self._lapse() and self._lost else message + otherwise
@@ -339,6 +356,8 @@ class TicketSet(Hold):
 
 class Leadership(Ticket):
     """A won election, which renews itself. ``async with`` runs a block like :meth:`Client.lock`, and then resigns."""
+
+    _may_be_given_up = True
 
     def resign(self) -> Coroutine[Any, Any, ReleaseOutcome]:
         """Gives the lost signal, and then lets the next candidate lead. A block in another task is cancelled, and ends
@@ -399,10 +418,11 @@ class Holding:
     async def __aenter__(self) -> None:
         ticket = self._ticket
         ticket._block = Block(self._task, self._cancel)
+        ticket._binding.nesting.enter_block(ticket._grants)
         self._stop_watching = ticket._call_after(ticket._until_lost_or_released, self._cancel)
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
-        """Returns True if the block has ended well, or by the cancellation that came with a release from outside."""
+        """Returns True if the block has ended well, or by the cancellation that came with a resignation."""
         ticket = self._ticket
         ticket._block = None
         self._stop_watching()
@@ -421,7 +441,7 @@ class Holding:
                     await ticket._finish()
                 return False
         if not await ticket._finish():
-            raise LockLost(ticket._explain("the lock was lost before the work was done"))
+            raise ticket._lock_lost() from None
         return True
 
     def _cancel(self) -> None:

@@ -15,6 +15,7 @@ from .._api.binding import Binding
 from .._api.ticket import Hold
 from .._errors import Error, InsufficientLease, LockLost, LockTimeout
 from .._lease.grant import Grant, Loss
+from .nesting import abandon
 from .request import TRY_TIMEOUT, Request
 
 AnyHold = TypeVar("AnyHold", bound=Hold)
@@ -43,7 +44,8 @@ async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], req
                 # The earlier keys need a leader that can renew them.
                 each = request if key == keys[-1] else request._replace(renew=True, plain_budget=None)
                 with binding.nesting.waiting(key, request):
-                    grant = await (_acquire_next(binding, grants, key, each) if grants else source.acquire(key, each))
+                    call = _acquire_next(binding, grants, key, each) if grants else source.acquire(key, each)
+                    grant = await binding.nesting.limited(key, request, call, _give_back)
                 grant.limit = request.limit
                 grants.append(grant)
             if request.plain_budget is not None and not grants[-1].claim.is_stored:
@@ -94,11 +96,6 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
     earlier._start_renewing(request._replace(work_budget=0, plain_budget=None))
     acquiring = asyncio.ensure_future(binding.backend().acquire(key, request))
     lost = asyncio.ensure_future(earlier.lost())
-
-    def give_back(task: asyncio.Future[Grant]) -> None:
-        if not task.cancelled() and task.exception() is None:
-            _give_back(task.result())
-
     try:
         await asyncio.wait([acquiring, lost], return_when=asyncio.FIRST_COMPLETED)
         loss = earlier.loss
@@ -108,10 +105,7 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
             raise LockLost(earlier._explain("an earlier key was lost while waiting for the next one"))
         return acquiring.result()
     except (Exception, asyncio.CancelledError):
-        if acquiring.cancel():
-            acquiring.add_done_callback(give_back)
-        else:
-            give_back(acquiring)
+        abandon(acquiring, _give_back)
         raise
     finally:
         lost.cancel()

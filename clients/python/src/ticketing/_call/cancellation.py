@@ -18,6 +18,8 @@ import types
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any
 
+from .deferred import LazyResult
+
 #: Has an item for each piece of work that the running code belongs to.
 _INSIDE: contextvars.ContextVar[tuple[Cancellation, ...]] = contextvars.ContextVar("ticketing.inside", default=())
 
@@ -35,7 +37,10 @@ class Cancellation:
         """Awaits the work. If it returns although the caller has cancelled, this raises ``CancelledError``."""
         outer = _INSIDE.set((*_INSIDE.get(), self))
         try:
-            value = await self._drive(_settled(work).__await__())
+            value = await self._drive(work.__await__())
+        except LazyResult:
+            if self.error is None:
+                raise
         finally:
             # The garbage collector ends abandoned work in another context. That must not look like a failed run.
             with contextlib.suppress(ValueError):
@@ -69,7 +74,7 @@ class Cancellation:
             self.error = asyncio.CancelledError() if message is None else asyncio.CancelledError(message)
 
 
-async def _settled(work: Awaitable[Any]) -> Any:
+async def settled(work: Awaitable[Any]) -> Any:
     """Awaits the work, and then receives a cancellation that came after its last wait."""
     try:
         value = await work

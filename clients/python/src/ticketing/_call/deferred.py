@@ -1,57 +1,100 @@
 """Finds work that a decorated function has put off until after its lock is released.
 
 Calling a coroutine function or a generator function runs none of its body. Another decorator can hide what kind of
-function it is, and may or may not run the body, so only the result shows it. A function that returns a future has
-only started its work, so it keeps its lock until that future is done.
+function it is, and may or may not run the body, so only the result shows it. A function that returns futures has only
+started its work, so it keeps its lock until they are done.
+
+Only types that are known to run code later count as lazy. Files, cursors and the results of an ORM are iterable or
+awaitable too, and are neither refused nor touched.
 """
 
 from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
 import inspect
-from typing import TypeVar
+import itertools
+import sys
+import types
+from typing import Any, TypeVar
 
 Value = TypeVar("Value")
 
+#: The collections whose items are checked too. A subclass might load its items when it is read.
+_COLLECTIONS = (list, tuple, set, frozenset, dict)
 
-def check_result(value: Value, *, is_job: bool = False) -> Value:
-    """Returns ``value``, or raises ``TypeError`` if it is work that has not run.
+_FUTURES = (concurrent.futures.Future, asyncio.Future)
 
-    A generator expression is usually a view of what was read under the lock. It is refused only for a job, whose
-    record would otherwise claim a success that nobody has seen.
-    """
-    if inspect.iscoroutine(value) and inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
-        value.close()
-        advice = "use the asyncio client, and have every decorator in between await it"
-        raise TypeError(f"the coroutine {value.__name__}() was not awaited under the lock: {advice}")
-    if asyncio.isfuture(value) and not value.done():
-        raise TypeError("the function returned a future of asyncio, for which only the asyncio client can wait")
-    name = _pending_generator(value)
-    if name is not None and (is_job or name != "<genexpr>"):
-        raise TypeError(f"the generator {name} would run after the lock is released: return a list")
+#: Iterators that call a function for each item.
+_MAPPERS = (map, filter, itertools.starmap, itertools.filterfalse)
+
+_LAZY = (types.CoroutineType, types.GeneratorType, types.AsyncGeneratorType, *_MAPPERS)
+
+
+class LazyResult(TypeError):
+    """The function has returned work that has not run."""
+
+
+def completed(value: Value, *, is_job: bool = False) -> Value:
+    """Returns ``value`` once all its futures are done, or raises the error of one, or :class:`LazyResult`."""
+    futures, refusal = _unfinished(value, is_job)
+    for future in futures:
+        if isinstance(future, concurrent.futures.Future):
+            with contextlib.suppress(concurrent.futures.CancelledError):
+                future.exception()
+        elif not future.done():
+            refusal = "the function returned a future of asyncio, for which only the asyncio client can wait"
+    _conclude(futures, refusal)
     return value
 
 
-def completed(value: Value) -> Value:
-    """Returns ``value``. If it is a future, this first waits for it, and raises its error."""
-    if isinstance(value, concurrent.futures.Future):
-        value.result()
-    return value
-
-
-async def awaited(value: Value) -> Value:
+async def awaited(value: Value, *, is_job: bool = False) -> Value:
     """Like :func:`completed`, in an event loop."""
-    if isinstance(value, concurrent.futures.Future):
-        await asyncio.wrap_future(value)
-    elif asyncio.isfuture(value):
-        await value
+    futures, refusal = _unfinished(value, is_job)
+    if futures := [future for future in futures if future is not asyncio.current_task()]:
+        await asyncio.gather(*map(asyncio.wrap_future, futures), return_exceptions=True)
+    _conclude(futures, refusal)
     return value
 
 
-def _pending_generator(value: object) -> str | None:
-    if inspect.isgenerator(value) and inspect.getgeneratorstate(value) == inspect.GEN_CREATED:
-        return value.gi_code.co_name
-    if inspect.isasyncgen(value) and value.ag_frame is not None:
-        return value.ag_code.co_name
-    return None
+def _conclude(futures: list[Any], refusal: str | None) -> None:
+    if refusal is not None:
+        raise LazyResult(refusal)
+    for future in futures:
+        future.result()
+
+
+def _unfinished(value: Any, is_job: bool) -> tuple[list[Any], str | None]:
+    """Returns the futures in a result, and the reason to refuse it if it is or contains a lazy value."""
+    items: tuple[Any, ...] = (value,)
+    if type(value) in _COLLECTIONS:
+        items = (*value, *value.values()) if type(value) is dict else tuple(value)
+    pool = sys.modules.get("multiprocessing.pool")
+    lazy = _LAZY if pool is None else (*_LAZY, pool.IMapIterator, pool.ApplyResult)
+    # By type, because a result may have millions of items, and `isinstance` would evaluate a lazy proxy.
+    if not any(issubclass(kind, lazy + _FUTURES) for kind in set(map(type, items))):
+        return [], None
+    refusals = [_refusal(item, is_job) for item in items if issubclass(type(item), lazy)]
+    return [item for item in items if issubclass(type(item), _FUTURES)], next(filter(None, refusals), None)
+
+
+def _refusal(value: Any, is_job: bool) -> str | None:
+    if inspect.iscoroutine(value):
+        if inspect.getcoroutinestate(value) != inspect.CORO_CREATED:
+            return None
+        value.close()
+        advice = "use the asyncio client, and have the function and every decorator in between await it"
+        return f"the coroutine {value.__name__}() was not awaited under the lock: {advice}"
+    if inspect.isgenerator(value):
+        # A generator expression is usually a view of what was read under the lock. It is refused only for a job, whose
+        # record would otherwise claim a success that nobody has seen.
+        is_view = value.gi_code.co_name == "<genexpr>" and not is_job
+        if is_view or inspect.getgeneratorstate(value) != inspect.GEN_CREATED:
+            return None
+        return f"the generator {value.gi_code.co_name} would run after the lock is released: return a list"
+    if inspect.isasyncgen(value):
+        text = f"the generator {value.ag_code.co_name} would run after the lock is released: return a list"
+        return None if value.ag_frame is None else text
+    advice = "return its get()" if hasattr(value, "get") else "return a list"
+    return f"the work of a {type(value).__name__} object would run after the lock is released: {advice}"

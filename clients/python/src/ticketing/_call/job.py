@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import inspect
-import logging
 import math
 import os
 import socket
@@ -29,8 +28,6 @@ NAMING_WAIT = 300
 
 #: The maximum size of a schedule, and of its zone. Both fit into the attributes of one request.
 SCHEDULE_BYTES_MAX = 480
-
-_log = logging.getLogger("ticketing")
 
 
 @dataclass(frozen=True)
@@ -124,7 +121,7 @@ class Job:
             raise ValueError("grace needs schedule or per: a job with an id is never due")
         if self.grace is not None and not 0 <= _request.check_seconds("grace", self.grace) <= wire.STICKY_SECONDS_MAX:
             raise ValueError(f"grace must be 0 to {wire.STICKY_SECONDS_MAX} seconds, not {self.grace}")
-        if per is not None and not (1 <= _request.check_seconds("per", per) <= wire.STICKY_SECONDS_MAX and per % 1 == 0):
+        if per is not None and (not 1 <= _request.check_seconds("per", per) <= wire.STICKY_SECONDS_MAX or per % 1):
             limit = f"1 to {wire.STICKY_SECONDS_MAX} (366 days, the longest that a run is remembered)"
             raise ValueError(f"per must be a whole number of seconds, {limit}, not {per}")
         self.at_most_once, self.retry_failed = options.get("at_most_once", False), options.get("retry_failed", False)
@@ -144,20 +141,25 @@ class Job:
         held = _request.Options(label=options.get("label", ""), renew=True, retry=True)
         held["max_hold"] = options.get("max_hold")
         wait = options.get("wait", NAMING_WAIT if schedule else per)
+        request = _request.check(0, wait, lease, budget, held)
         #: Its deadline counts from 0.
-        self.request = _request.check(0, wait, lease, budget, held)._replace(is_run=True)
+        self.request = request._replace(is_run=True, has_chosen_wait=request.has_chosen_wait and "wait" in options)
         self._key, self._options = key, options
         self.on_skip = options.get("on_skip")
 
     def check_parameters(self, function: Callable[..., object]) -> None:
         """Refuses a function whose arguments cannot affect which run a call belongs to."""
-        names_run = self._options.get("at") if self._options.get("id") is None else self._options["id"]
-        if callable(self._key) or callable(names_run):
+        if callable(self._key) or callable(self._options.get("id")):
             return
-        if names := ", ".join(_named_parameters(function)):
+        names = _named_parameters(function)
+        # A time tells apart the calls that differ in one parameter, which is that time, and no others.
+        is_timed = callable(self._options.get("at")) and self._options.get("id") is None
+        if len(names) > (1 if is_timed else 0):
+            calls = f"for the same time that differ in {' or '.join(names)}"
+            calls = calls if is_timed else f"that differ only in {', '.join(names)}"
             raise TypeError(
-                f"calls that differ only in {names} would be one run, and all but the first would be skipped: make the "
-                f"key, id or at a function of the arguments, or pass the key as lambda *_, **__: {self._key!r}"
+                f"calls {calls} would be one run, and all but the first would be skipped: make the key or id a "
+                f"function of the arguments, or pass the key as lambda *_, **__: {self._key!r}"
             )
 
     def run_of(self, /, *args: Any, **kwargs: Any) -> Plan:

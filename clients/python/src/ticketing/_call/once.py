@@ -5,6 +5,9 @@ in the step that releases the key, so no caller finds the key free and a finishe
 
 Work that has ended runs again unless it is recorded, so its finish is sent through an outage, even past the lease.
 That is safe, because a leader refuses a finish whose grant has ended. For the same reason, a run outlasts ``close``.
+A shutdown must end all the same, so closing and cancelling each put a limit on the finish.
+
+Work that fails while its client is closing has probably failed because of that, so it is left to the next caller.
 
 A call that is early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then
 continues as if it had been made on time.
@@ -32,11 +35,15 @@ from .._connection import wire
 from .._errors import Closed, Error, InsufficientLease, LockLost, LockTimeout, NotRecorded, RunFailed
 from .._lease import clock
 from . import acquiring
+from .deferred import LazyResult
 from .job import Job, Plan, Run, cut_label
 from .request import TRY_TIMEOUT, Request
 
-#: Seconds for which the finish is sent, unless the call's wait is longer.
+#: Seconds for which the finish is sent, unless the call's wait is longer and the client is open.
 FINISH_TIMEOUT = 600.0
+
+#: Seconds for which the finish is still sent after the call is cancelled.
+FINISH_GRACE = 5.0
 
 #: Seconds between a waiting call's checks for a leader, and for each check. So an outage is logged within 30 s.
 LEADER_CHECK_PAUSE = 5.0
@@ -69,6 +76,8 @@ class OnceCall:
         self._called_monotonic = time.monotonic()
         #: True from the begin until the outcome is recorded.
         self._is_open = False
+        #: The finish, once the work has ended.
+        self._finishing: _eager.Flow[Any] | None = None
 
     @property
     def _record_key(self) -> str:
@@ -144,28 +153,43 @@ class OnceCall:
         failure.label = label
         return failure
 
-    async def finish(self, ticket: Ticket, *, has_failed: bool) -> None:
-        """Records work that ended by itself. The record takes the place of the ticket's release."""
-        is_retried = has_failed and self._job.retry_failed
-        if ticket._lapse() or os.getpid() != ticket._process or (is_retried and ticket._release is not None):
+    async def finish(self, ticket: Ticket, error: Exception | None = None) -> None:
+        """Records work that ended by itself, with ``error`` or without. The record takes the place of the release."""
+        # The next caller would only be refused too, after repeating whatever the work has done.
+        has_raised = error is not None and not isinstance(error, LazyResult)
+        if not ticket._was_held() or os.getpid() != ticket._process or (has_raised and self._binding.is_closing):
             return
+        is_retried = has_raised and self._job.retry_failed
         if ticket._release is not None:
+            if is_retried:
+                return
             raise NotRecorded("its ticket was released")
-        outcome = "failed" if has_failed else "ok"
+        outcome = "ok" if error is None else "failed"
         command = self._command(ticket, wire.Step.FINISH, outcome, {"outcome": outcome})
         if is_retried:
             await asyncio.shield(ticket._release_once(lambda: asyncio.ensure_future(_report_retry(ticket, command))))
             return
-        # A flow, so that the frame has left before a cancellation can arrive.
-        step = _eager.Flow(_step(ticket, command, max(FINISH_TIMEOUT, self._plan.wait)), asyncio.get_running_loop())
-        recording = ticket._release_once(lambda: asyncio.ensure_future(self._record(ticket, step)))
+        loop = asyncio.get_running_loop()
+        timeout = FINISH_TIMEOUT if self._binding.is_closing else max(FINISH_TIMEOUT, self._plan.wait)
+        # Flows, so that the frame has left before a cancellation can arrive, and cancelling all tasks spares them.
+        step = self._finishing = _eager.Flow(_step(ticket, command, timeout), loop)
+        recording = _eager.Flow(self._record(ticket, step), loop)
+        ticket._release_once(lambda: recording)
         step.start()
+        recording.start()
         try:
-            # From Python 3.14 on, `shield` would log the error that follows a cancellation.
-            await asyncio.wait([recording])
-        finally:
-            step.cancel()
-        recording.result()
+            await _eager.shield(recording)
+        except asyncio.CancelledError:
+            # The caller's block waits for the recording, as it would for a release.
+            self._give_up_after(FINISH_GRACE)
+            raise
+
+    def limit_finish(self) -> None:
+        self._give_up_after(FINISH_TIMEOUT)
+
+    def _give_up_after(self, seconds: float) -> None:
+        if self._finishing is not None and not self._finishing.done():
+            asyncio.get_running_loop().call_later(seconds, self._finishing.cancel)
 
     async def _record(self, ticket: Ticket, step: asyncio.Future[Any]) -> ReleaseOutcome:
         text = "the run %r has ended, and is still waiting for a leader to record it"
@@ -175,7 +199,7 @@ class OnceCall:
         except (Error, asyncio.CancelledError) as error:
             if not self._binding.is_closed:
                 await asyncio.wait([ticket._release_all()])
-            raise NotRecorded(str(error) or "the call was cancelled") from error
+            raise NotRecorded(str(error) or "there was no answer in time after a cancellation or close") from error
         finally:
             warning.cancel()
         self._is_open = False

@@ -345,7 +345,13 @@ class Remote:
         raise refusal(reply.numbers[1])
 
     async def unstick(self, command: wire.Command, deadline: float) -> ReleaseOutcome:
-        reply, _, was_sent = await self._command(command, deadline)
+        try:
+            reply, _, was_sent = await self._command(command, deadline)
+        except Indeterminate:
+            # Closing first delivers the other releases, and resets the connection afterwards.
+            if not self._is_closing:
+                self._connections.discard(command)
+            raise
         if reply.numbers[1]:
             return ReleaseOutcome.RELEASED
         return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT

@@ -54,17 +54,35 @@ class Request(NamedTuple):
     renew: bool
     max_hold: float
     retry: bool
+    #: If nobody asked for the renewal: the work budget of the plain lease that replaces it at level 1.
+    plain_budget: float | None
+    #: False if the work budget is the default.
+    has_chosen_budget: bool
+    #: False if the caller has set no limit on the wait.
+    has_chosen_wait: bool
     #: The name for which a sticky grant is to follow.
     holder: bytes = b""
     #: True for the lock of a job.
     is_run: bool = False
-    #: If nobody asked for the renewal: the work budget of the plain lease that replaces it at level 1.
-    plain_budget: float | None = None
 
     @property
     def margin(self) -> float:
         """Seconds before its deadline at which a renewed lock counts as lost. The other half is left for renewing."""
         return min(self.work_budget, self.lease_s / 2, self.max_hold / 2)
+
+
+def check_bare(
+    now: float, wait: float | None, lease: float | None, work_budget: float | None, options: Options
+) -> Request:
+    """Like :func:`check`, for a call that returns a ticket. Nothing stops its work when the lease ends, so the caller
+    must have thought about how long that work takes."""
+    request = check(now, wait, LEASE if lease is None else lease, work_budget, options)
+    if lease is None and work_budget is None and not request.renew:
+        raise ValueError(
+            f"another holder would enter after {LEASE:g} s, so say how long the work needs: pass work_budget=SECONDS, "
+            "lease=SECONDS or renew=True, or use a block of lock() or lock_all(), which renews"
+        )
+    return request
 
 
 def check_block(
@@ -107,10 +125,11 @@ def check(
     # A maximum hold asks for renewal.
     plain_budget = (work_budget or 0.0) if implies_renewal and max_hold is None else None
     max_hold = max_hold or math.inf
+    chosen = work_budget is not None, wait_s < math.inf
     if work_budget is None:
         work_budget = min(lease_s / 3, max_hold / 2) if renew else 0.0
     return Request(
-        deadline, is_immediate, lease_s, work_budget, label, limit, renew, max_hold, retry, b"", False, plain_budget
+        deadline, is_immediate, lease_s, work_budget, label, limit, renew, max_hold, retry, plain_budget, *chosen
     )
 
 

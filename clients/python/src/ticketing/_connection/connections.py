@@ -25,7 +25,7 @@ from .._errors import (
     TlsError,
     UnknownReason,
 )
-from . import happy_eyeballs, sockets
+from . import happy_eyeballs, sockets, wire
 from .routes import Routes
 from .session import EndReason, Session
 
@@ -126,6 +126,11 @@ class Connections:
     def has_withdrawn(self) -> bool:
         return any(session.has_withdrawn() for session in self._sessions)
 
+    def discard(self, command: wire.Command) -> None:
+        """Resets each connection on which this release by name is unanswered."""
+        for session in [each for each in self._sessions if command in each.queries.releases_by_name()]:
+            session.end_as_silent()
+
     async def close(self) -> None:
         self._is_closed = True
         connectors = [connector.task for connector in self._connectors.values()]
@@ -143,7 +148,7 @@ class Connections:
 
     def abandon(self) -> None:
         for session in self._sessions:
-            if session.has_acquires():
+            if session.must_reset():
                 session.reset_on_close()
         for connector in self._connectors.values():
             for connection in connector.sockets:
@@ -181,6 +186,8 @@ class Connections:
                     return session
                 # Only now: a node of level 1 that does not lead would refuse the hello on every new connection.
                 session.negotiate()
+            if is_cleanup and is_lasting:
+                self._restart_cancelled()
             lasting = self._lasting_failure()
             may_pass = is_cleanup or (is_lasting and isinstance(lasting, (AuthRefused, TlsError)))
             if lasting is not None and not (may_pass and self._settings.was_accepted) and not self._reread():
@@ -265,7 +272,18 @@ class Connections:
     # Connecting.
 
     def _start_connector(self, index: int) -> None:
-        self._connectors[index] = _Connector(self._loop.create_task(self._keep_connected(index)))
+        task = self._loop.create_task(self._keep_connected(index))
+        task.add_done_callback(lambda _: self.notify())
+        self._connectors[index] = _Connector(task)
+
+    def _restart_cancelled(self) -> None:
+        """A shutdown often cancels all tasks, and the finish of a run still needs a connection after that."""
+        for index, connector in list(self._connectors.items()):
+            if connector.task.cancelled() and connector.winner not in self._sessions:
+                self._start_connector(index)
+                # The loop may close without another cancellation, which asyncio would report as a bug in the program.
+                with contextlib.suppress(AttributeError):
+                    self._connectors[index].task._log_destroy_pending = False  # type: ignore[attr-defined]
 
     async def _keep_connected(self, index: int) -> None:
         """Dials, waits for the end of the connection, dials again. The pauses are random, so that many

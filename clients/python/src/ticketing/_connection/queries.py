@@ -58,6 +58,7 @@ class _Query:
     #: Gets the reply at once, also if no caller waits any more.
     apply: Callable[[wire.Reply], None]
     timers: list[Timer | asyncio.TimerHandle]
+    command: wire.Command | None = None
 
 
 class Queries:
@@ -74,6 +75,9 @@ class Queries:
 
     def has_watches(self) -> bool:
         return any(query.op == "h" for query in self._sent.values())
+
+    def releases_by_name(self) -> list[wire.Command]:
+        return [query.command for query in self._sent.values() if query.command and query.command.op == "x"]
 
     def renew(self, grant: Grant) -> Answer:
         sent_at, owner, lease_s = clock.now(), self._connection.new_owner(), grant.next_lease_s()
@@ -110,7 +114,9 @@ class Queries:
     def command(self, command: wire.Command) -> Answer:
         owner, op = self._connection.new_owner(), "d" if command.op == "x" else command.op.upper()
         frame = wire.encode_attributes(command.attributes) + command.encode(owner)
-        return self._send(owner, command.key, frame, op, lambda _: None).answer
+        query = self._send(owner, command.key, frame, op, lambda _: None)
+        query.command = command
+        return query.answer
 
     def _send(
         self, owner: int, key: bytes, frame: bytes, op: str, apply: Callable[[wire.Reply], None], wait_s: int = 0
@@ -154,12 +160,12 @@ class Queries:
 
 
 def named_refusal(reply: wire.Reply) -> Error | None:
-    """Returns the error for a ``b`` whose attributes explain it. A cause among them replaces the number."""
-    cause, message = reply.attributes.get("cause"), reply.attributes.get("message")
-    if reply.op != "b" or (cause is None and (message is None or reply.numbers[1] != wire.Cause.FORBIDDEN)):
+    """Returns the error for a ``b`` whose cause is an attribute. That cause replaces the number."""
+    cause = reply.attributes.get("cause")
+    if cause is None or reply.op != "b":
         return None
-    kind = {None: Forbidden, "bad_attribute": InvalidArgument}.get(cause, Unsupported)
-    return kind(f"the server refused the request: {message or cause}")
+    kind = InvalidArgument if cause == "bad_attribute" else Unsupported
+    return kind(f"the server refused the request: {reply.attributes.get('message', cause)}")
 
 
 def refusal(cause: int) -> Error:

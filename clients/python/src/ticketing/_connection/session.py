@@ -9,8 +9,9 @@ definitive:
 - If no answer comes to a call that is over, the connection is closed, which removes the request from the
   server's queue.
 - A connection that ends with an unanswered acquire is reset. After a plain close the kernel keeps sending, so the
-  acquire could be granted after an outage, when its call has ended. Other connections are closed as usual, because
-  a late release is useful.
+  acquire could be granted after an outage, when its call has ended. The same goes for a release by name, which could
+  end the grant after its name has acquired it again. Other connections are closed as usual, because a late release is
+  useful.
 
 A cluster's leader announces itself before it decides an acquire. So a grant or a ``T`` without any announcement
 proves a single server, which is an error if the client has other addresses: they would each grant the same lock.
@@ -579,6 +580,9 @@ class Session(asyncio.BufferedProtocol):
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(data)
 
+    def must_reset(self) -> bool:
+        return bool(self._acquires or self.queries.releases_by_name())
+
     def reset_on_close(self) -> None:
         if self._socket is not None:
             sockets.reset_on_close(self._socket)
@@ -600,7 +604,7 @@ class Session(asyncio.BufferedProtocol):
         self.end_reason, self.detail = reason, detail
         if self._transport is not None:
             self._flush()
-            if self._acquires and not reason.refuses_acquires:
+            if self.must_reset() and not reason.refuses_acquires:
                 self.reset_on_close()
                 self._transport.abort()
             elif reason in (EndReason.LOST, EndReason.REPLACED):

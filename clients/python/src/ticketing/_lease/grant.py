@@ -2,6 +2,10 @@
 
 A lease ends for the client no later than for the server: each term is counted from before its request was sent, and
 only an answer extends it. A loss is final, because the holder may already have acted on it.
+
+The default margin is for an outage. A process that has stalled past it has seen none, so its signal waits until a
+renewal has gone unanswered, or until the deadline. That is safe, because nobody else has the lock before the deadline.
+A margin that the caller chose never waits, because the next step of the work may need that time.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ class Loss(enum.Enum):
     REFUSED = "the server refused to renew the lease"
     #: The caller's or the identity's maximum hold is reached.
     MAX_HOLD = "the maximum hold was reached"
-    #: The leader resigned, or another thread or task released the ticket of a block. The block raises no error.
+    #: The leader resigned, or another thread or task released the ticket of a block.
     RELEASED = "the lock was given up"
 
 
@@ -45,6 +49,12 @@ class Grant:
         self.slot: int | None = None
         #: Seconds before the deadline at which the lock counts as lost, so that the work has time to stop.
         self.margin = 0.0
+        #: With the default margin: returns whether a renewal will be tried.
+        self.will_renew: Callable[[], bool] | None = None
+        #: True if a renewal has gone unanswered since the last answer.
+        self.is_unanswered = False
+        #: True once a block or a job runs under it.
+        self.has_block = False
         #: False once its caller has got it without automatic renewal.
         self.is_renewed = True
         #: Returns what keeps renewals from a leader, if anything does.
@@ -59,7 +69,7 @@ class Grant:
         self._term = since, waited + lease_s
         #: The caller's maximum hold, in the same form.
         self._hold = since, math.inf
-        #: The work's first budget, in the same form. No maximum hold is signalled during it.
+        #: The work's first budget, in the same form.
         self._first_budget = since, 0.0
         #: True once the server has cut a renewal short at the identity's maximum hold.
         self._is_last_term = False
@@ -73,7 +83,7 @@ class Grant:
         return left if self._loss is None else 0.0
 
     def until_lost(self) -> float:
-        """Returns the seconds until the lock is lost unless it is renewed."""
+        """Returns the seconds for which the lock is not lost even without a renewal; 0 once it is lost."""
         return max(0.0, self._until_signal(self.remaining()))
 
     def lift_hold(self) -> None:
@@ -82,7 +92,7 @@ class Grant:
 
     def start_work(self, budget: float, margin: float, max_hold: float) -> None:
         """Notes that the work begins now. However it is renewed, the lease ends after ``max_hold``, unless an earlier
-        one is still set. Unless the deadline comes first, a maximum hold leaves the work ``budget``."""
+        one is still set. Unless the deadline comes first, a block or a maximum hold leaves it ``budget``."""
         now = clock.now()
         if self._hold[1] == math.inf:
             self._hold = now, max_hold
@@ -105,6 +115,7 @@ class Grant:
         if self.remaining() > 0:
             self._is_last_term |= granted < requested_s
             self._term = max(self._term, (since, min(granted, requested_s)), key=_left)
+            self.is_unanswered = False
 
     def end(self, loss: Loss, explanation: str = "") -> None:
         """Ends the lease now. ``explanation`` replaces the usual description of the loss."""
@@ -125,10 +136,13 @@ class Grant:
 
     def _until_signal(self, left: float) -> float:
         """Returns the seconds until the lost signal, when ``left`` seconds remain until the deadline."""
-        if self.is_extendable():
+        if left > self.margin:
             return left - self.margin
-        # The deadline is a maximum hold, which is no fault: work that fits into its budget must be able to finish.
-        return min(left, max(left - self.margin, _left(self._first_budget)))
+        is_extendable, will_renew = self.is_extendable(), self.will_renew
+        if is_extendable and not self.is_unanswered and will_renew is not None and will_renew():
+            return left
+        # Work that fits into its budget must be able to finish. A maximum hold is no fault, so it also waits for that.
+        return min(left, _left(self._first_budget)) if self.has_block or not is_extendable else 0.0
 
     def _lose(self, loss: Loss, explanation: str = "") -> None:
         if self._loss is None:

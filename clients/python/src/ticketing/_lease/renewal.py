@@ -4,6 +4,9 @@ Faults handled:
 
 - The leader fails. A renewal starts after a third of the time until the lock is lost, which leaves two thirds to find
   the next leader.
+- The process stalls, also between sending a renewal and reading its answer. So the wait for that answer is counted in
+  ticks, and a stall counts as one. They take a third of what is left of the lease, so a holder that is cut off knows
+  it before the default margin begins.
 - The program keeps no reference to its ticket, and works on. The renewal keeps the ticket alive.
 - An operator releases the lock by force. A watch shows that the token is gone, and a renewal confirms it at once. The
   watch alone proves nothing, as a deposed leader may have answered it. Only exclusive locks are watched: n holders of a
@@ -34,6 +37,10 @@ WATCH_PAUSE = 0.1
 #: The longest pause, in seconds, before a renewal that failed is retried.
 RETRY_PAUSE = 0.2
 
+#: The ticks after which a renewal counts as unanswered, and the share of the remaining lease that each one takes.
+UNANSWERED_TICKS = 4
+TICK_SHARE = 1 / 10
+
 _log = logging.getLogger("ticketing")
 
 
@@ -46,12 +53,13 @@ class Renewal:
         self._backend = backend
         self._grant = grant
         self._is_wanted = is_wanted
-        #: Seconds before the loss at which a renewal is due.
+        #: Seconds before the margin at which a renewal is due.
         self._ahead = (grant.lease_s - grant.margin) * (1 - due_after)
         self._loop = asyncio.get_running_loop()
         self._renewing: asyncio.Task[None] | None = None
         self._watching: asyncio.Task[None] | None = None
         self._watch_timer: asyncio.TimerHandle | None = None
+        self._tick_timer: asyncio.TimerHandle | None = None
         self._timer = self._loop.call_later(self._due_in(), self._check)
 
     def watch(self, after: float) -> None:
@@ -61,13 +69,14 @@ class Renewal:
     def stop(self) -> None:
         if self._loop.is_closed():
             return
-        for pending in (self._timer, self._watch_timer, self._renewing, self._watching):
+        for pending in (self._timer, self._watch_timer, self._tick_timer, self._renewing, self._watching):
             if pending is not None:
                 pending.cancel()
 
     def _due_in(self) -> float:
         # At the maximum hold no renewal is due. The timer then only notices the loss.
-        return self._grant.until_lost() - (self._ahead if self._grant.is_extendable() else 0)
+        grant = self._grant
+        return grant.remaining() - grant.margin - self._ahead if grant.is_extendable() else grant.until_lost()
 
     def _check(self) -> None:
         # The other of the two threads may have renewed meanwhile.
@@ -79,10 +88,27 @@ class Renewal:
     def _start_renewal(self) -> None:
         if not self._is_wanted():
             return self.stop()
+        if self._tick_timer is None and self._grant.will_renew is not None:
+            self._schedule_tick(1)
         self._renewing = self._loop.create_task(self._renew())
 
+    def _schedule_tick(self, number: int) -> None:
+        self._tick_timer = self._loop.call_later(self._grant.remaining() * TICK_SHARE, self._tick, number)
+
+    def _tick(self, number: int) -> None:
+        self._tick_timer = None
+        if not self._is_wanted():
+            return
+        if self._due_in() > 0:
+            # The other thread has renewed, or the watch has started this renewal ahead of its time.
+            self._schedule_tick(1)
+        elif number < UNANSWERED_TICKS:
+            self._schedule_tick(number + 1)
+        else:
+            self._grant.is_unanswered = True
+            self._grant.wake()
+
     async def _renew(self) -> None:
-        pause = 0.0
         try:
             await self._backend().renew(self._grant, self._loop.time() + self._grant.until_lost())
         except Closed:
@@ -90,6 +116,11 @@ class Renewal:
         except Error as error:
             _log.debug("renewing %r failed: %s", self._grant.key.decode(), error)
             pause = random.uniform(RETRY_PAUSE / 2, RETRY_PAUSE)
+        else:
+            pause = self._due_in()
+            if self._tick_timer is not None:
+                self._tick_timer.cancel()
+                self._tick_timer = None
         self._timer = self._loop.call_later(pause, self._check)
 
     def _start_watch(self) -> None:

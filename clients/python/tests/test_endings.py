@@ -1,0 +1,763 @@
+"""Every case of "How work ends" in docs/reference/PROTOCOL.md, with both clients, at a server and in memory.
+
+A case is a test of the same name, and what follows ``__`` in a name is a variant of it. The clock of the leases stands
+still, and moves only in :meth:`Stage.pass_time`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import functools
+import io
+import itertools
+import multiprocessing.pool
+import os
+import re
+import signal
+import sqlite3
+import sys
+import threading
+import time
+import unittest
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import ticketing
+import ticketing.blocking
+from ticketing import _threads
+from ticketing._call import once
+from ticketing._lease import renewal
+from ticketing.testing import BlockingMemoryClient, MemoryClient
+
+from .proxy import OutageProxy
+from .server import start_server, until
+from .test_renewal import clock_at
+
+PROTOCOL = Path(__file__).resolve().parents[3] / "docs/reference/PROTOCOL.md"
+
+#: A `with` statement has no result, and code in it that swallows a cancellation is the caller's own.
+DECORATORS = ("locked", "lock", "once")
+BLOCKS = ("with", "locked")
+FORMS = (*BLOCKS, "once")
+
+OUTAGES = ("outage-returns", "outage-raises", "outage-lazy", "outage-cancel", "outage-close")
+IN_MEMORY = dict.fromkeys(OUTAGES, "a table in memory has no connection that could fail")
+BLOCKING = dict.fromkeys(("cancel-returns", "cancel-lazy"), "only the work sees an interrupt that it catches")
+
+KEYS = (f"key-{number}" for number in itertools.count())
+
+
+def returns() -> str:
+    return "done"
+
+
+def raises() -> None:
+    raise KeyError
+
+
+def lazy() -> object:
+    return map(print, [1])
+
+
+def numbers() -> Iterator[int]:
+    yield 1
+
+
+async def stream() -> Any:
+    yield 1
+
+
+class Stage(unittest.IsolatedAsyncioTestCase):
+    """Runs work in any form. Each :meth:`each` has its own client and key."""
+
+    is_blocking = False
+    #: The reason for each case that this client cannot have.
+    reasons: dict[str, str]
+
+    async def asyncSetUp(self) -> None:
+        # It would report each jump of the clock as a slow callback.
+        asyncio.get_running_loop().set_debug(False)
+        self.stack, self.skipped = contextlib.ExitStack(), 0.0
+        self.addCleanup(self.stack.close)
+        self.now = self.stack.enter_context(clock_at(0.0))
+        self.patch(asyncio.BaseEventLoop, "time", lambda _: time.monotonic() + self.skipped)
+        self.pool = self.stack.enter_context(concurrent.futures.ThreadPoolExecutor(8))
+
+    def patch(self, owner: object, name: str, value: object) -> None:
+        self.stack.enter_context(mock.patch.object(owner, name, value, create=True))
+
+    def each(self, forms: tuple[str, ...]) -> Iterator[str]:
+        for self.form in forms:
+            self.client, self.key = self.new_client(), next(KEYS)
+            self.addAsyncCleanup(self.do, self.client.close)
+            self.ticket, self.gate, self.was_stopped = None, threading.Event(), False
+            self.addCleanup(self.gate.set)
+            yield self.form
+
+    async def do(self, call: Callable[..., Any], *args: Any, **options: Any) -> Any:
+        """Calls either kind of client from outside the work."""
+        if self.is_blocking:
+            return await self.in_thread(functools.partial(call, *args, **options))
+        return await call(*args, **options)
+
+    def in_thread(self, function: Callable[[], Any]) -> asyncio.Future[Any]:
+        def run() -> Any:
+            try:
+                return function()
+            except KeyboardInterrupt:
+                raise concurrent.futures.CancelledError from None
+
+        return asyncio.wrap_future(self.pool.submit(run))
+
+    async def pass_time(self, seconds: float, *, for_leases: bool = True) -> None:
+        self.now.return_value += seconds * for_leases
+        self.skipped += seconds
+        for _ in range(3):
+            await asyncio.sleep(0)
+            if self.is_blocking:
+                with contextlib.suppress(ticketing.Closed):
+                    await self.do(self.client._runner.run, lambda: asyncio.sleep(0))
+
+    def wrap(self, work: Callable[[Any], Any], **options: Any) -> Callable[[], Any]:
+        """Returns a function that runs ``work`` with its ticket, in the current form."""
+        client, key, module = self.client, self.key, ticketing.blocking if self.is_blocking else ticketing
+
+        def enter() -> Any:
+            return client.elect(key, "me") if self.form == "elect" else client.lock(key, **options)
+
+        def in_block() -> Any:
+            with enter() as ticket:
+                return work(ticket)
+
+        async def in_async_block() -> Any:
+            async with await enter() if self.form == "elect" else enter() as ticket:
+                return await work(ticket)
+
+        def decorated() -> Any:
+            # As a decorator, `lock` has no ticket to give.
+            return work(True if self.form == "lock" else module.current_ticket())
+
+        async def async_decorated() -> Any:
+            return await decorated()
+
+        if self.form in ("with", "elect"):
+            return in_block if self.is_blocking else in_async_block
+        if self.form == "once":
+            options = {"id": "1", "remember": 3600, "label": "me", **options}
+        return getattr(client, self.form)(key, **options)(decorated if self.is_blocking else async_decorated)
+
+    def launch(self, work: Callable[[Any], Any], **options: Any) -> asyncio.Future[Any]:
+        call = self.wrap(work, **options)
+        return self.in_thread(call) if self.is_blocking else asyncio.ensure_future(call())
+
+    async def start(self, end: Callable[[], Any], **options: Any) -> asyncio.Future[Any]:
+        """Starts work that waits for the gate, and then ends with ``end``. It ends at once if it is cancelled."""
+
+        def work(ticket: Any) -> Any:
+            self.ticket = ticket
+            self.gate.wait()
+            return end()
+
+        async def async_work(ticket: Any) -> Any:
+            self.ticket = ticket
+            try:
+                await until(self.gate.is_set)
+            except asyncio.CancelledError:
+                self.was_stopped = True
+                if end is None:
+                    raise
+            return end()
+
+        call = self.launch(work if self.is_blocking else async_work, **options)
+        await until(lambda: self.ticket or call.done())
+        return call
+
+    async def expect(self, call: asyncio.Future[Any], result: Any, record: str | None, words: str = "") -> None:
+        """Lets the work end. Checks the call's value or error, a job's record, and that the key is free."""
+        self.gate.set()
+        await until(call.done)
+        if isinstance(result, type):
+            with self.assertRaisesRegex(result, words, msg=self.form):
+                call.result()
+        else:
+            self.assertEqual(call.result(), result, self.form)
+        # After these two, a release or a withdrawal continues in the background.
+        while result in (ticketing.LockLost, ticketing.LockTimeout) and await self.labels(self.key):
+            await asyncio.sleep(0.01)
+        records = [f"me {record}"] if record and self.form == "once" else []
+        self.assertEqual([await self.labels(key) for key in (f"{self.key}@1", self.key)], [records, []], self.form)
+
+    async def labels(self, key: str) -> list[str]:
+        raise NotImplementedError
+
+    def new_client(self) -> Any:
+        raise NotImplementedError
+
+
+class Cases:
+    """The cases of every client."""
+
+    async def test_returns(self) -> None:
+        for _ in self.each(FORMS):
+            await self.expect(await self.start(returns), "done", "ok")
+
+    async def test_returns__a_finished_result_untouched(self) -> None:
+        database = self.stack.enter_context(contextlib.closing(sqlite3.connect(":memory:")))
+        cursor, file, pairs, begun = database.execute("select 1"), io.StringIO("line"), zip("a", "b"), numbers()
+        next(begun)
+
+        class Query(list):
+            __iter__ = __await__ = None
+
+        for value in ([1, [2]], {"a": 1}, "text", range(3), {}.keys(), cursor, file, pairs, begun, Query()):
+            for _ in self.each(("locked", "once")):
+                await self.expect(await self.start(lambda value=value: value), value, "ok")
+        self.assertEqual((list(cursor), file.read(), list(pairs)), ([(1,)], "line", [("a", "b")]))
+
+    async def test_raises(self) -> None:
+        for _ in self.each(FORMS):
+            await self.expect(await self.start(raises), KeyError, "failed")
+
+    async def test_lazy(self) -> None:
+        threads = self.stack.enter_context(multiprocessing.pool.ThreadPool(1))
+        for end, words in (
+            (lazy, "map object"),
+            (lambda: filter(print, [1]), "filter object"),
+            (numbers, "generator numbers"),
+            (stream, "generator stream"),
+            (lambda: asyncio.sleep(0), "not awaited"),
+            (lambda: [asyncio.sleep(0) for _ in range(2)], "not awaited"),
+            (lambda: self.pool.map(str, [1]), "generator"),
+            (lambda: threads.imap(str, [1]), "return a list"),
+            (lambda: threads.map_async(str, [1]), "return its get"),
+        ):
+            for _ in self.each(DECORATORS):
+                await self.expect(await self.start(end), TypeError, "failed", words)
+
+    async def test_lazy__is_not_retried(self) -> None:
+        for _ in self.each(("once",)):
+            await self.expect(await self.start(lazy, retry_failed=True), TypeError, "failed")
+
+    async def test_lazy__a_generator_expression_only_for_a_job(self) -> None:
+        view = (row for row in [1])
+        for form in self.each(DECORATORS):
+            await self.expect(await self.start(lambda: view), TypeError if form == "once" else view, "failed")
+
+    async def test_future(self) -> None:
+        for collect in (lambda futures: futures[1], list, set, dict.fromkeys, lambda futures: dict(enumerate(futures))):
+            for _ in self.each(DECORATORS):
+                futures = [concurrent.futures.Future() for _ in range(2)]
+                value = collect(futures)
+                call = await self.start(lambda value=value: value)
+                await self.complete_last(call, futures, futures[0].set_result)
+                await self.expect(call, value, "ok")
+
+    async def test_future__fails_only_when_all_are_done(self) -> None:
+        for _ in self.each(DECORATORS):
+            futures = [concurrent.futures.Future() for _ in range(2)]
+            call = await self.start(lambda futures=futures: futures)
+            await self.complete_last(call, futures, futures[0].set_exception)
+            await self.expect(call, KeyError, "failed")
+
+    async def complete_last(self, call: asyncio.Future[Any], futures: list[Any], first: Callable[..., Any]) -> None:
+        first(KeyError())
+        self.gate.set()
+        await until(lambda: call.done() or futures[1]._done_callbacks or futures[1]._condition._waiters)
+        self.assertEqual((call.done(), len(await self.labels(self.key))), (False, 1))
+        futures[1].set_result(None)
+
+    async def close(self, end: Callable[[], Any], result: Any, record: str | None, **options: Any) -> None:
+        for _ in self.each(("once",)):
+            call = await self.start(end, **options)
+            waiter = asyncio.ensure_future(self.do(self.client.acquire, self.key, wait=200, lease=30))
+            await self.do(self.client.close)
+            with self.assertRaises((ticketing.Closed, ticketing.Indeterminate)):
+                await waiter
+            self.assertEqual((self.ticket.loss, await self.labels(self.key)), (None, ["me"]))
+            await self.expect(call, result, record)
+
+    async def test_close_returns(self) -> None:
+        await self.close(returns, "done", "ok")
+
+    async def test_close_raises(self) -> None:
+        await self.close(raises, KeyError, None)
+        await self.close(raises, KeyError, None, retry_failed=True)
+
+    async def test_close_lazy(self) -> None:
+        await self.close(lazy, TypeError, "failed")
+
+    async def release(self, forms: tuple[str, ...], end: Any, result: Any, words: str = "") -> None:
+        for _ in self.each(forms):
+            call = await self.start(end)
+            self.assertIs(await self.do(self.ticket.release), ticketing.ReleaseOutcome.RELEASED)
+            self.assertEqual((self.ticket.loss, self.was_stopped), (ticketing.Loss.RELEASED, not self.is_blocking))
+            await self.expect(call, result, None, words)
+
+    async def test_release_returns(self) -> None:
+        await self.release(FORMS, returns, ticketing.LockLost, "another task or thread released")
+
+    async def test_release_raises(self) -> None:
+        await self.release(FORMS, raises, KeyError)
+
+    async def test_release_lazy(self) -> None:
+        await self.release(("locked", "once"), lazy, TypeError if self.is_blocking else ticketing.LockLost)
+
+    async def test_resign(self) -> None:
+        await self.release(("elect",), returns, "done")
+
+    async def lose(self, forms: tuple[str, ...], end: Any, result: Any) -> None:
+        for _ in self.each(forms):
+            call = await self.start(end)
+            await self.do(self.client.release, self.key, self.ticket.token)
+            # Starts the ticket's watch.
+            await self.pass_time(1)
+            await until(lambda: self.ticket.loss if self.is_blocking else self.was_stopped)
+            await self.expect(call, result, None)
+
+    async def test_loss_returns(self) -> None:
+        await self.lose(FORMS, returns, ticketing.LockLost)
+
+    async def test_loss_raises(self) -> None:
+        await self.lose(FORMS, raises, KeyError)
+
+    async def test_loss_lazy(self) -> None:
+        await self.lose(("locked", "once"), lazy, TypeError if self.is_blocking else ticketing.LockLost)
+
+    async def test_stall(self) -> None:
+        # A slow machine must not make the renewal count as unanswered.
+        self.patch(renewal, "TICK_SHARE", 10)
+        for _ in self.each((*FORMS, "elect")):
+            call, lease = await self.start(returns), 10 if self.form == "elect" else 30
+            self.now.return_value += lease * 0.75
+            self.assertIsNone(self.ticket.loss)
+            await self.pass_time(lease * 0.75, for_leases=False)
+            await until(lambda lease=lease: self.ticket.remaining() == lease)
+            await self.expect(call, "done", "ok")
+
+    async def test_stall__is_a_loss_at_the_deadline_or_at_a_chosen_margin(self) -> None:
+        for options, seconds in (({}, 30), ({"work_budget": 10}, 20)):
+            for _ in self.each(FORMS):
+                call = await self.start(returns, **options)
+                await self.pass_time(seconds)
+                await self.expect(call, ticketing.LockLost, None)
+
+    async def test_stall__is_a_loss_at_the_margin_if_a_closed_client_will_not_renew(self) -> None:
+        for _ in self.each(BLOCKS):
+            call = await self.start(returns)
+            await self.do(self.client.close)
+            self.now.return_value += 20
+            self.gate.set()
+            with self.assertRaises(ticketing.LockLost):
+                await call
+
+    async def test_first_budget(self) -> None:
+        for _ in self.each(FORMS):
+            call = await self.start(returns, work_budget=25)
+            self.now.return_value += 24
+            self.assertIsNone(self.ticket.loss)
+            await self.expect(call, "done", "ok")
+
+    async def test_first_budget__ends(self) -> None:
+        for _ in self.each(FORMS):
+            call = await self.start(returns, work_budget=25)
+            await self.pass_time(25)
+            await self.expect(call, ticketing.LockLost, None)
+
+    async def nest(self, inner: Callable[[], Any], **options: Any) -> asyncio.Future[Any]:
+        """Returns one lease after work has begun to wait for its own key."""
+        with self.assertLogs("ticketing", "WARNING") as log:
+            call = self.launch(lambda _: inner(), **options)
+            await until(lambda: any("nested acquire waits" in line for line in log.output))
+        await self.do(self.client.holders, self.key, timeout=60)
+        await self.pass_time(30, for_leases=False)
+        return call
+
+    async def test_nested(self) -> None:
+        for inner in (
+            lambda: self.client.acquire(self.key, wait=None, retry=True, renew=True),
+            lambda: self.client.acquire_sticky(self.key, "me", 60, wait=None),
+            lambda: self.client.elect(self.key, "me"),
+            lambda: self.job(id="2", remember=3600)(),
+            lambda: self.job(per=86_400, at=0)(),
+        ):
+            for _ in self.each(FORMS):
+                call = await self.nest(inner)
+                await self.expect(call, ticketing.LockTimeout, "failed", "holds 'key-.*' itself.*one lease")
+
+    async def test_nested__keeps_a_wait_that_the_caller_chose(self) -> None:
+        for _ in self.each(BLOCKS):
+            call = await self.nest(lambda: self.client.acquire(self.key, wait=200, lease=250))
+            self.assertFalse(call.done())
+            await self.do(self.client.close)
+            with self.assertRaises(ticketing.Error) as caught:
+                await call
+            self.assertNotIn("one lease", str(caught.exception))
+
+    def job(self, **options: Any) -> Callable[[], Any]:
+        async def async_returns() -> str:
+            return "done"
+
+        return self.client.once(self.key, **options)(returns if self.is_blocking else async_returns)
+
+
+class Asyncio(Cases):
+    async def cancel(self, forms: tuple[str, ...], end: Any, result: Any) -> None:
+        for _ in self.each(forms):
+            call = await self.start(end)
+            call.cancel()
+            await self.expect(call, result, None)
+
+    async def test_cancel_returns(self) -> None:
+        await self.cancel(DECORATORS, returns, asyncio.CancelledError)
+
+    async def test_cancel_raises(self) -> None:
+        await self.cancel(FORMS, raises, KeyError)
+        await self.cancel(FORMS, None, asyncio.CancelledError)
+
+    async def test_cancel_lazy(self) -> None:
+        await self.cancel(DECORATORS, lazy, asyncio.CancelledError)
+
+    async def test_future__of_asyncio(self) -> None:
+        for _ in self.each(DECORATORS):
+            tasks: list[asyncio.Future[Any]] = []
+
+            def end(tasks: list[asyncio.Future[Any]] = tasks) -> object:
+                tasks += [asyncio.ensure_future(self.client.holders(self.key, timeout=60)) for _ in range(2)]
+                return tasks
+
+            await self.expect(await self.start(end), tasks, "ok")
+            self.assertEqual([len(task.result()) for task in tasks], [1, 1])
+
+    async def test_release_returns__the_block_is_stopped(self) -> None:
+        await self.release(FORMS, None, ticketing.LockLost)
+
+    async def test_release_returns__by_a_handler_that_the_block_installed(self) -> None:
+        loop, tasks = asyncio.get_running_loop(), []
+        self.addCleanup(loop.remove_signal_handler, signal.SIGUSR1)
+
+        async def work(ticket: Any) -> None:
+            loop.add_signal_handler(signal.SIGUSR1, lambda: tasks.append(asyncio.ensure_future(helper(ticket))))
+            os.kill(os.getpid(), signal.SIGUSR1)
+            await asyncio.Event().wait()
+
+        for _ in self.each(FORMS):
+            await self.expect(self.launch(work), ticketing.LockLost, None)
+
+    async def test_resign__the_block_is_stopped(self) -> None:
+        await self.release(("elect",), None, None)
+
+    async def test_resign__hides_no_other_cancellation(self) -> None:
+        for _ in self.each(("elect",)):
+            call = await self.start(None)
+            call.cancel()
+            await self.ticket.resign()
+            await self.expect(call, asyncio.CancelledError, None)
+
+    async def test_own_release(self) -> None:
+        for wait in WAITS:
+            for _ in self.each(BLOCKS):
+                await self.expect(self.launch(functools.partial(continues, wait, own)), "done", None)
+
+    async def test_helper_release(self) -> None:
+        for wait in WAITS:
+            for _ in self.each(BLOCKS):
+                await self.expect(self.launch(functools.partial(continues, wait, helper)), "done", None)
+
+    async def test_helper_release__fails_if_other_work_runs_beside_it(self) -> None:
+        async def beside(release: Any) -> None:
+            task = asyncio.ensure_future(release)
+            await asyncio.Event().wait()
+            await task
+
+        waits = [
+            beside,
+            lambda release: asyncio.gather(release, asyncio.Event().wait()),
+            lambda release: asyncio.wait([asyncio.ensure_future(release), asyncio.Future()]),
+        ]
+        if sys.version_info >= (3, 11):
+            waits.append(lambda release: in_group(release, asyncio.Event().wait()))
+        for wait in waits:
+            for _ in self.each(BLOCKS):
+                await self.expect(self.launch(functools.partial(continues, wait, helper)), ticketing.LockLost, None)
+
+    async def test_nested__a_detached_task_may_outlive_the_block(self) -> None:
+        async def work(_: Any) -> None:
+            # The second waits for more than a lease, behind the first.
+            for _ in range(2):
+                tasks.append(asyncio.ensure_future(self.client.acquire(self.key, wait=None, retry=True, lease=250)))
+            await self.pass_time(0)
+
+        for _ in self.each(FORMS):
+            tasks: list[asyncio.Future[Any]] = []
+            await self.launch(work)
+            first = await tasks[0]
+            await self.pass_time(30, for_leases=False)
+            await first.release()
+            self.assertIs(await (await tasks[1]).release(), ticketing.ReleaseOutcome.RELEASED)
+
+    async def test_nested__a_permit_that_another_holder_can_free_is_waited_for(self) -> None:
+        async def work(_: Any) -> str:
+            self.ticket = True
+            await (await self.client.acquire(self.key, wait=None, retry=True, lease=30, permits=2)).release()
+            return "done"
+
+        for _ in self.each(BLOCKS):
+            other = await self.client.acquire(self.key, lease=250, permits=2)
+            call = self.launch(work, permits=2)
+            await until(lambda: self.ticket)
+            await self.pass_time(30, for_leases=False)
+            await other.release()
+            await self.expect(call, "done", None)
+
+
+def own(ticket: Any) -> Any:
+    return ticket.release()
+
+
+async def helper(ticket: Any) -> None:
+    await asyncio.sleep(0)
+    await ticket.release()
+
+
+async def continues(wait: Callable[[Any], Any], release: Callable[[Any], Any], ticket: Any) -> Any:
+    await wait(release(ticket))
+    await asyncio.sleep(0)
+    return ticket.loss or "done"
+
+
+async def in_group(*coroutines: Any) -> None:
+    async with asyncio.TaskGroup() as group:
+        for coroutine in coroutines:
+            group.create_task(coroutine)
+
+
+#: The ways in which a task waits for one coroutine.
+WAITS: list[Callable[[Any], Any]] = [
+    lambda coroutine: coroutine,
+    asyncio.ensure_future,
+    asyncio.gather,
+    asyncio.shield,
+    lambda coroutine: asyncio.wait([asyncio.ensure_future(coroutine)]),
+    lambda coroutine: asyncio.wait_for(coroutine, 60),
+    lambda coroutine: asyncio.wait_for(asyncio.shield(coroutine), 60),
+    *[in_group] * (sys.version_info >= (3, 11)),
+]
+
+
+class Blocking(Cases):
+    is_blocking = True
+
+    async def test_cancel_raises(self) -> None:
+        for _ in self.each(FORMS):
+            await self.expect(await self.start(mock.Mock(side_effect=KeyboardInterrupt)), asyncio.CancelledError, None)
+        for _ in self.each(FORMS):
+            await self.expect(await self.start(sys.exit), SystemExit, None)
+
+    async def test_future__of_asyncio_is_refused(self) -> None:
+        for _ in self.each(DECORATORS):
+            call = await self.start(asyncio.get_running_loop().create_future)
+            await self.expect(call, TypeError, "failed", "asyncio client")
+
+    async def test_own_release(self) -> None:
+        for _ in self.each(BLOCKS):
+            await self.expect(self.launch(lambda ticket: ticket.release() and (ticket.loss or "done")), "done", None)
+
+    async def test_helper_release(self) -> None:
+        for _ in self.each(BLOCKS):
+            call = self.launch(lambda ticket: self.pool.submit(ticket.release).result())
+            await self.expect(call, ticketing.LockLost, None, "another task or thread released")
+
+
+class InMemory(Stage):
+    def new_client(self) -> Any:
+        return BlockingMemoryClient() if self.is_blocking else MemoryClient()
+
+    async def labels(self, key: str) -> list[str]:
+        table = (self.client._memory if self.is_blocking else self.client)._table
+        return [holder.request.label.decode() for holder in table._holders(key.encode())]
+
+
+@unittest.skipUnless("SERVER_BINARY" in os.environ, "clients/test names the server")
+class AtAServer(Stage):
+    @classmethod
+    def setUpClass(cls) -> None:
+        server, cls.port = start_server()
+        cls.addClassCleanup(server.wait)
+        cls.addClassCleanup(server.kill)
+
+    async def asyncSetUp(self) -> None:
+        await super().asyncSetUp()
+        self.proxy = await OutageProxy(self.port).__aenter__()
+        self.addAsyncCleanup(self.proxy.__aexit__)
+        self.observer = ticketing.Client([f"127.0.0.1:{self.port}"], auth_token="secret")
+        self.addAsyncCleanup(self.observer.close)
+        await self.observer.wait_ready(60)
+
+    def new_client(self) -> Any:
+        self.proxy.restore()
+        return (ticketing.blocking if self.is_blocking else ticketing).Client([self.proxy.address], auth_token="secret")
+
+    async def labels(self, key: str) -> list[str]:
+        return [holder.label for holder in await self.observer.holders(key, timeout=60)]
+
+
+class Outages:
+    """The cases that need a connection."""
+
+    async def end_in_outage(self, end: Callable[[], Any]) -> asyncio.Future[Any]:
+        call = await self.start(end)
+        self.proxy.cut()
+        self.gate.set()
+        await until(lambda: self.ticket.remaining() == 0)
+        return call
+
+    async def outage(self, forms: tuple[str, ...], end: Callable[[], Any], result: Any, record: str) -> None:
+        for _ in self.each(forms):
+            call = await self.end_in_outage(end)
+            self.proxy.restore()
+            await self.expect(call, result, record)
+
+    async def test_outage_returns(self) -> None:
+        await self.outage(FORMS, returns, "done", "ok")
+
+    async def test_outage_raises(self) -> None:
+        await self.outage(FORMS, raises, KeyError, "failed")
+
+    async def test_outage_lazy(self) -> None:
+        await self.outage(("locked", "once"), lazy, TypeError, "failed")
+
+    async def cancel_in_outage(self, *, cancels_all: bool = False) -> asyncio.Future[Any]:
+        latch, interrupted = _threads.latch, threading.Event()
+
+        def interrupt() -> None:
+            interrupted.wait()
+            raise KeyboardInterrupt
+
+        def latch_of_the_finish() -> Any:
+            _threads.latch = latch
+            return interrupt, lambda: None
+
+        def end() -> None:
+            if self.is_blocking:
+                _threads.latch = latch_of_the_finish
+
+        call = await self.end_in_outage(end)
+        if self.is_blocking:
+            interrupted.set()
+        else:
+            call.cancel()
+            for connector in self.client._binding.backend()._connections._connectors.values() if cancels_all else ():
+                connector.task.cancel()
+        await self.pass_time(0.5)
+        return call
+
+    async def test_outage_cancel(self) -> None:
+        # A slow machine must not use it up.
+        self.patch(once, "FINISH_GRACE", 200)
+        for cancels_all in (False, True):
+            for _ in self.each(("once",)):
+                call = await self.cancel_in_outage(cancels_all=cancels_all)
+                await self.pass_time(5)
+                self.proxy.restore()
+                await self.expect(call, asyncio.CancelledError, "ok")
+
+    async def pass_until_done(self, call: asyncio.Future[Any], seconds_max: int) -> None:
+        for _ in range(seconds_max):
+            await self.pass_time(1, for_leases=False)
+        await until(call.done)
+        self.assertEqual(await self.labels(f"{self.key}@1"), [])
+
+    async def test_outage_cancel__gives_up(self) -> None:
+        for _ in self.each(("once",)):
+            call = await self.cancel_in_outage()
+            # The grace, and then the release.
+            await self.pass_until_done(call, 5 + 5)
+            self.assertRaises(asyncio.CancelledError, call.result)
+
+    async def test_outage_close(self) -> None:
+        for _ in self.each(("once",)):
+            call = await self.end_in_outage(returns)
+            await self.do(self.client.close)
+            await self.pass_time(500)
+            self.proxy.restore()
+            await self.expect(call, "done", "ok")
+
+    async def test_outage_close__gives_up(self) -> None:
+        for closes_first in (False, True):
+            for _ in self.each(("once",)):
+                call = await self.start(returns)
+                self.proxy.cut()
+                if closes_first:
+                    await self.do(self.client.close)
+                self.gate.set()
+                await until(lambda: self.ticket.remaining() == 0)
+                if not closes_first:
+                    await self.do(self.client.close)
+                await self.pass_time(0)
+                await self.pass_time(600)
+                await self.pass_until_done(call, 5)
+                self.assertRaises(ticketing.NotRecorded, call.result)
+
+    async def test_stall__a_holder_that_is_cut_off_is_told_at_the_margin(self) -> None:
+        for _ in self.each(FORMS):
+            call = await self.start(returns)
+            self.proxy.cut()
+            for _ in range(80):
+                self.assertIsNone(self.ticket.loss)
+                await self.pass_time(0.25)
+            self.assertIs(self.ticket.loss, ticketing.Loss.EXPIRED)
+            self.proxy.restore()
+            await self.expect(call, ticketing.LockLost, None)
+
+    async def test_stall__is_a_loss_before_the_deadline_if_the_renewal_fails(self) -> None:
+        for _ in self.each(FORMS):
+            call = await self.start(returns)
+            self.proxy.cut()
+            await self.pass_time(22)
+            self.assertIsNone(self.ticket.loss)
+            for _ in range(24):
+                await self.pass_time(0.25)
+            self.assertIs(self.ticket.loss, ticketing.Loss.EXPIRED)
+            self.proxy.restore()
+            await self.expect(call, ticketing.LockLost, None)
+
+    async def test_stall__while_a_renewal_is_in_flight(self) -> None:
+        self.patch(renewal, "TICK_SHARE", 0.6)
+        for _ in self.each(FORMS):
+            call = await self.start(returns)
+            self.proxy.cut()
+            for seconds in (1, 6, 15):
+                await self.pass_time(seconds)
+            self.proxy.restore()
+            await until(lambda: self.ticket.remaining() != 8)
+            await self.expect(call, "done", "ok")
+
+
+class AsyncioInMemory(Asyncio, InMemory):
+    reasons = IN_MEMORY
+
+
+class BlockingInMemory(Blocking, InMemory):
+    reasons = IN_MEMORY | BLOCKING
+
+
+class AsyncioAtAServer(Asyncio, Outages, AtAServer):
+    reasons: dict[str, str] = {}  # noqa: RUF012
+
+
+class BlockingAtAServer(Blocking, Outages, AtAServer):
+    reasons = BLOCKING
+
+
+class Table(unittest.TestCase):
+    def test_each_case_has_either_a_test_or_a_reason(self) -> None:
+        section = PROTOCOL.read_text().partition("# How work ends\n")[2].partition("\n#")[0]
+        names = re.findall(r"`(.+?)`", " ".join(re.findall(r"^\|(.*?)\|", section, re.MULTILINE)))
+        self.assertIn("returns", names)
+        for cases in (AsyncioInMemory, BlockingInMemory, AsyncioAtAServer, BlockingAtAServer):
+            untested = {name for name in names if not hasattr(cases, f"test_{name.replace('-', '_')}")}
+            self.assertEqual(untested, set(cases.reasons), cases.__name__)
