@@ -14,6 +14,7 @@ public final class Caller {
     private static final long RUN_NANOS = 1_500_000_000L;
     private static final int WARM_UPS = 20;
     private static final AcquireOptions OPTIONS = AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(30));
+    private static final AcquireOptions LEASED = OPTIONS.withLease(Duration.ofSeconds(30));
 
     private Caller() {}
 
@@ -25,7 +26,7 @@ public final class Caller {
                 client.withLock(key, OPTIONS, ticket -> acquires.add((System.nanoTime() - asked) / 1000));
                 continue;
             }
-            Ticket ticket = client.acquire(key, OPTIONS);
+            Ticket ticket = client.acquire(key, LEASED);
             acquires.add((System.nanoTime() - asked) / 1000);
             ticket.release();
         }

@@ -8,8 +8,8 @@ import java.util.Objects;
 /**
  * How a lock is acquired and held. It is immutable. Fractions of a second in the wait and the lease are rounded up.
  *
- * <p>Renewal and a limit above 1 need protocol level 2. A leader at level 1 makes the call fail with {@link
- * UnsupportedException}.
+ * <p>Renewal and a limit above 1 need protocol level 4. A leader that offers less counts as level 1, and makes the call
+ * fail with {@link UnsupportedException}.
  */
 public final class AcquireOptions {
     private static final int LEASE_SECONDS_MAX = 250;
@@ -18,7 +18,10 @@ public final class AcquireOptions {
     /** A wait, a hold or a sticky lease without end. Longer ones count as this, so sums cannot overflow. */
     public static final Duration FOREVER = Duration.ofDays(36_500);
 
-    /** An exclusive lock with a wait of 10 s and a lease of 30 s, which only {@link Locker#withLock} renews. */
+    /**
+     * An exclusive lock with a wait of 10 s, for which {@link Locker#withLock} renews a lease of 30 s. {@code acquire},
+     * {@code tryAcquire} and {@code lockAll} also need {@link #withWorkBudget}, {@link #withLease} or {@link #withRenew}.
+     */
     public static final AcquireOptions DEFAULT = new AcquireOptions(Duration.ofSeconds(10), null, null, false);
 
     private final Duration maxWait;
@@ -78,7 +81,8 @@ public final class AcquireOptions {
 
     /**
      * Returns the time limit of the whole call: 0 to 255 s, or any time with retries. 0 is one immediate try, whose answer
-     * may take 5 s. The server counts whole seconds, so after a slow connect the call can end up to a second later.
+     * may take 5 s. The server counts whole seconds, so after a slow connect the call can end up to a second later. Work
+     * that waits {@link #FOREVER} for its own key fails with {@code TIMEOUT} after one lease.
      */
     public Duration maxWait() {
         return maxWait;
@@ -95,7 +99,8 @@ public final class AcquireOptions {
      *
      * <p>With renewal it is also the time to stop: the lock counts as lost this long before the lease ends, at most half a
      * lease. If none was given, that is a third of the lease, but at most half the maximum hold. A given zero leaves no time
-     * to stop. A maximum hold never signals the loss before one work budget has passed since the grant.
+     * to stop. If none was given, a process that was paused until then first tries to renew. In {@code withLock} and {@code
+     * once}, and at a maximum hold, the margin never signals the loss before one work budget has passed since the grant.
      */
     public Duration workBudget() {
         return Objects.requireNonNullElse(workBudget, Duration.ZERO);
@@ -200,6 +205,18 @@ public final class AcquireOptions {
 
     boolean hasChosenLease() {
         return lease != null;
+    }
+
+    boolean hasChosenBudget() {
+        return workBudget != null;
+    }
+
+    /** Returns these options for a call outside a block, whose lease would otherwise end unnoticed after 30 s. */
+    AcquireOptions forBareCall() {
+        if (hasChosenLease() || hasChosenBudget() || renew) return this;
+        throw new IllegalArgumentException("nothing renews this lock, so say how long it is needed: add"
+                + " withWorkBudget(Duration.ofSeconds(10)), withLease(Duration.ofSeconds(30)) or withRenew() to the options,"
+                + " or use withLock");
     }
 
     /** Returns the ns by which the lost signal precedes the end of a renewed lease. */

@@ -3,7 +3,7 @@ package ticketing;
 import java.nio.charset.StandardCharsets;
 import java.util.OptionalInt;
 
-/** The attributes of one request or reply at level 4, as they are sent: {@code +name value\n} for each. */
+/** The attributes of one request or reply, as they are sent: {@code +name value\n} for each. */
 record Attributes(String frames) {
     static final int BYTES_MAX = 1024;
 
@@ -17,11 +17,6 @@ record Attributes(String frames) {
 
     /** Makes a begin only ask whether its run has a record. */
     static final Attributes PEEK = NONE.with("peek");
-
-    /** Returns those that ask for a slot. An exclusive lock has slot 0 without asking. A renewal by name has limit 0. */
-    static Attributes forSlot(int limit) {
-        return limit == 1 ? NONE : DETAILS;
-    }
 
     /** Adds a flag, or a name and its value. */
     Attributes with(String body) {
@@ -57,10 +52,9 @@ record Attributes(String frames) {
         return number == null ? OptionalInt.empty() : OptionalInt.of(number.intValue());
     }
 
-    /** Returns the slot in the reply to a request with the attributes {@code asked}, on a connection of this level. */
-    OptionalInt slot(Attributes asked, int level) {
-        if (level < 4) return OptionalInt.empty();
-        return asked.frames.isEmpty() ? OptionalInt.of(0) : integer("slot");
+    RunOutcome outcome() {
+        String outcome = get("outcome");
+        return "ok".equals(outcome) ? RunOutcome.OK : "started".equals(outcome) ? RunOutcome.STARTED : RunOutcome.FAILED;
     }
 
     /** Returns the failure for a {@code b} that names its cause, known or not. Otherwise it returns null. */

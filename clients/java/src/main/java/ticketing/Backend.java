@@ -11,6 +11,9 @@ interface Backend {
     /** The time in ns for which a release is tried, reconnects included. */
     long RELEASE_TIMEOUT = 5_000_000_000L;
 
+    /** The ns for which the record of a finished run is sent: at least, and after {@link #close} at most. */
+    long FINISH_TIMEOUT = 600_000_000_000L;
+
     /** The server's promise that a grant lasts at least so many ns after {@code sentAt}. */
     record Renewal(ClockReading sentAt, long lasts) {}
 

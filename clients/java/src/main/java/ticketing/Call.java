@@ -15,7 +15,6 @@ abstract sealed class Call {
     final byte[] keyBytes;
     Time.Timer timer;
 
-    /** They are sent only on a connection at level 4. */
     Attributes attributes = Attributes.NONE;
 
     private Call(String key) {
@@ -23,8 +22,7 @@ abstract sealed class Call {
         this.keyBytes = Frames.keyBytes(key);
     }
 
-    /** Returns the protocol level that it needs. */
-    abstract int level();
+    abstract boolean needsLevel4();
 
     /** Returns whether it waits for new credentials after a refusal. */
     abstract boolean isLasting();
@@ -34,26 +32,35 @@ abstract sealed class Call {
      * options} has the whole wait, of which the deadline may leave less. {@code holder} is the name for which the grant
      * is to become sticky, or empty. {@code renews} is true if the grant is to be renewed, unless it comes at level 1.
      */
-    record AcquireRequest(String key, AcquireOptions options, long deadline, int level, String holder, boolean renews) {
+    record AcquireRequest(String key, AcquireOptions options, long deadline, boolean isJob, String holder, boolean renews) {
         /** The time limit in ns of an immediate try, which the server answers at once. */
         private static final long IMMEDIATE_TIMEOUT = 5_000_000_000L;
 
         AcquireRequest(String key, AcquireOptions options, long deadline) {
-            this(key, options, deadline, options.renew() || options.limit() > 1 ? 2 : 1, "", options.renew());
+            this(key, options, deadline, false, "", options.renew());
         }
 
-        AcquireRequest atLevel3(String name) {
-            return new AcquireRequest(key, options, deadline, 3, name, renews);
+        AcquireRequest forName(String name) {
+            return new AcquireRequest(key, options, deadline, false, name, renews);
+        }
+
+        AcquireRequest forJob() {
+            return new AcquireRequest(key, options, deadline, true, holder, renews);
         }
 
         /** Returns the same for a scoped form, which renews unless the caller has chosen a lease. */
         AcquireRequest scoped() {
-            return options.hasChosenLease() ? this : new AcquireRequest(key, options, deadline, level, holder, true);
+            return options.hasChosenLease() ? this : new AcquireRequest(key, options, deadline, isJob, holder, true);
         }
 
         /** Returns the same with a plain lease. */
         AcquireRequest unrenewed() {
-            return new AcquireRequest(key, options, deadline, level, holder, false);
+            return new AcquireRequest(key, options, deadline, isJob, holder, false);
+        }
+
+        /** Returns false for the key of a run, and for a sticky lock. */
+        boolean isOrdinary() {
+            return !isJob && holder.isEmpty();
         }
 
         /** Returns the request of a call that starts now. */
@@ -68,7 +75,6 @@ abstract sealed class Call {
 
         Grant grant(long token, OptionalInt slot, ClockReading since, Claim claim) {
             long margin = renews ? options.margin() : 0;
-            boolean isJob = level == 3 && holder.isEmpty();
             return new Grant(key, token, slot, leaseSeconds(), renews, margin, isJob, since, claim, new CompletableFuture<>());
         }
 
@@ -125,12 +131,13 @@ abstract sealed class Call {
             super(request.key());
             this.owner = owner;
             this.request = request;
-            attributes = Attributes.forSlot(request.options().limit());
+            // An exclusive lock has slot 0 without asking.
+            if (request.options().limit() > 1) attributes = Attributes.DETAILS;
         }
 
         @Override
-        int level() {
-            return request.level();
+        boolean needsLevel4() {
+            return request.options().renew() || request.options().limit() > 1 || !request.isOrdinary();
         }
 
         @Override
@@ -155,11 +162,10 @@ abstract sealed class Call {
             if (!isClaimed) return;
             if (claim == null) {
                 claim = new Claim();
-                // Only sticky locks and runs need level 3.
-                claim.hasBacklog = request.options().retry() && request.level() < 3;
+                claim.hasBacklog = request.options().retry() && request.isOrdinary();
             }
             openAttempts++;
-            if (session.level >= 4) out.put(attributes.bytes());
+            out.put(attributes.bytes());
             Frames.putAcquire(out, wait, owner, request, claim, ++attempts);
         }
     }
@@ -201,13 +207,21 @@ abstract sealed class Call {
                 return this == WITHDRAWAL || this == BACKLOGGED || this == FINISH;
             }
 
+            /**
+             * Returns whether it follows an acquire at level 4. A new leader that offers less is then about to offer that
+             * level too, and the query waits for it.
+             */
+            boolean awaitsLevel4() {
+                return outlastsFaults() || this == BEGIN || this == RETRY;
+            }
+
             boolean isWatch() {
                 return answerType == Reply.Holders.class;
             }
         }
 
-        /** An answer to the frame that was sent at {@code sentAt} on a connection of this level, with the holders that followed it. */
-        record Result(Reply answer, Attributes attributes, ClockReading sentAt, int level, List<Holder> holders) {}
+        /** An answer to the frame that was sent at {@code sentAt}, with the holders that followed it. */
+        record Result(Reply answer, Attributes attributes, ClockReading sentAt, List<Holder> holders) {}
 
         final Kind kind;
 
@@ -267,7 +281,7 @@ abstract sealed class Call {
 
         /** Returns whether its outcome is unknown if it was sent and has no answer. */
         boolean mayChangeState() {
-            return mayEndGrant() || level() == 3 && kind != Kind.NAME_LOOKUP;
+            return mayEndGrant() || kind == Kind.STICK || kind == Kind.BEGIN;
         }
 
         /** Returns whether it may end a grant. A ready check, which releases token 0, does not. */
@@ -276,18 +290,13 @@ abstract sealed class Call {
         }
 
         @Override
-        int level() {
-            return switch (kind) {
-                case RELEASE, CHECK -> 1;
-                case RENEWAL, WITHDRAWAL, BACKLOGGED, LOOKUP, WATCH, TICKET_WATCH -> 2;
-                case NAME_LOOKUP, NAME_RELEASE, STICK, BEGIN, FINISH -> 3;
-                case NAME_RUN, RETRY -> 4;
-            };
+        boolean needsLevel4() {
+            return kind.answerType != Reply.Released.class;
         }
 
         @Override
         boolean isLasting() {
-            return mayEndGrant() || level() > 1 && kind != Kind.LOOKUP;
+            return mayEndGrant() || needsLevel4() && kind != Kind.LOOKUP;
         }
     }
 }

@@ -4,6 +4,8 @@ import java.time.Duration;
 
 /** A candidate on its way to a leadership. It is created under the backend's lock. */
 final class Candidacy extends Pending<Leadership> {
+    static final AcquireOptions OPTIONS = AcquireOptions.DEFAULT.withRetry().withMaxWait(AcquireOptions.FOREVER).withRenew();
+
     private final Backend backend;
     private final String key;
     private final AcquireOptions options;
@@ -12,8 +14,7 @@ final class Candidacy extends Pending<Leadership> {
     Candidacy(Backend backend, String key, String label, Duration lease) {
         this.backend = backend;
         this.key = key;
-        options = AcquireOptions.DEFAULT.withRetry().withMaxWait(AcquireOptions.FOREVER)
-                .withLease(lease).withLabel(label).withRenew();
+        options = OPTIONS.withLease(lease).withLabel(label);
         stand();
     }
 

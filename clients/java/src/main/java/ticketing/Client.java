@@ -152,13 +152,13 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     public TicketSet lockAll(Collection<String> keys, AcquireOptions options) throws InterruptedException {
         List<String> sorted = SetAcquisition.sorted(keys);
         return nesting.await(
-                backend, sorted, options, () -> new SetAcquisition(backend, sorted, options), set -> set.tickets);
+                backend, sorted, options, () -> new SetAcquisition(backend, sorted, options.forBareCall()), set -> set.tickets);
     }
 
     @Override
     public CompletableFuture<TicketSet> lockAllAsync(Collection<String> keys, AcquireOptions options) {
         List<String> sorted = SetAcquisition.sorted(keys);
-        return Pending.async(backend, () -> new SetAcquisition(backend, sorted, options));
+        return Pending.async(backend, () -> new SetAcquisition(backend, sorted, options.forBareCall()));
     }
 
     @Override
@@ -166,7 +166,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
         return nesting.await(
                 backend,
                 List.of(key),
-                AcquireOptions.DEFAULT,
+                Candidacy.OPTIONS,
                 () -> new Candidacy(backend, key, label, lease),
                 leadership -> List.of(leadership.ticket));
     }
@@ -204,7 +204,8 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
             throw failure;
         }
         // The work is done, so an interrupt must not end this wait. Without an answer the client's own clock decides.
-        if (ticket.startRelease().exceptionally(unanswered -> null).join() != ReleaseOutcome.NOT_CURRENT) return done;
+        ReleaseOutcome outcome = ticket.startRelease().exceptionally(unanswered -> null).join();
+        if (outcome != ReleaseOutcome.NOT_CURRENT && !ticket.lease.isReleasedFromOutside()) return done;
         throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
     }
 
@@ -233,7 +234,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     /** Does what {@link #acquireSticky} does, and also returns the slot. */
     public StickyPermit acquireStickyPermit(String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
-        return Sticky.acquire(backend, key, holder, Objects.requireNonNull(lease), options);
+        return Sticky.acquire(backend, nesting, key, holder, Objects.requireNonNull(lease), options);
     }
 
     /**
@@ -284,12 +285,12 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      * Does {@code work} under the lock {@code key}, as {@link #withLock} does, unless the run has a record. Other callers
      * wait, and then skip the run, or take over if the runner died.
      *
-     * <p>The run is recorded when the work returns or throws. It is not recorded if the work was interrupted or the lock
-     * was lost. So a crash between the work and its record repeats the work, unless {@link OnceOptions#withAtMostOnce}
-     * is set. The work must not release its ticket, whose {@link Ticket#run} describes the run.
+     * <p>The run is recorded when the work returns or throws. It is not recorded if the work was interrupted, if the lock
+     * was lost, or if the work throws after {@link #close}. So a crash between the work and its record repeats the work, unless
+     * {@link OnceOptions#withAtMostOnce} is set. The work must not release its ticket, whose {@link Ticket#run} describes the run.
      *
-     * <p>During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. An
-     * interrupt ends that after the first 5 s, and keeps its flag.
+     * <p>During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. The
+     * call gives up 5 s after an interrupt, whose flag it keeps, and ten minutes after {@link #close}.
      *
      * @throws InterruptedException also if the work returns after an interrupt. Work that catches one should restore the
      *     flag, because a cleared interrupt cannot always be detected
@@ -316,7 +317,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      * Ends the acquires, finishes the releases and withdrawals, and closes the connections. This takes at most 5 s.
      * Locks that are still held are no longer renewed, and end with their leases.
      *
-     * <p>A job that {@link #once} has started is the exception. It keeps its lock and records its end, and the last such job
+     * <p>A job that {@link #once} has started is the exception. It keeps its lock and records its success, and the last such job
      * closes the connections. This call does not wait for it, so the JVM must not exit before {@code once} has returned.
      */
     @Override
@@ -333,6 +334,6 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     }
 
     private Acquisition ticket(String key, AcquireOptions options) {
-        return new Acquisition(backend, Call.AcquireRequest.starting(key, options, backend.time().now()));
+        return new Acquisition(backend, Call.AcquireRequest.starting(key, options.forBareCall(), backend.time().now()));
     }
 }

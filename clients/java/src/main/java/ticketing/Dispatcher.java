@@ -113,7 +113,7 @@ final class Dispatcher implements Backend, Session.Events {
 
     @Override
     public synchronized CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout) {
-        if (grant.claim() == null) return CompletableFuture.failedFuture(new UnsupportedException(2));
+        if (grant.claim() == null) return CompletableFuture.failedFuture(new UnsupportedException());
         byte[] key = Frames.keyBytes(grant.key());
         ObjLongConsumer<ByteBuffer> frame =
                 (out, owner) -> Frames.putRenew(out, leaseSeconds, owner, grant.token(), grant.claim(), key);
@@ -190,11 +190,22 @@ final class Dispatcher implements Backend, Session.Events {
         return ask(query, RELEASE_TIMEOUT, result -> ((Reply.Stuck) result.answer()).token());
     }
 
-    /** Ends a name's grant if it has this token. */
+    /**
+     * Ends a name's grant if it has this token.
+     *
+     * <p>Handles: a release that the kernel delivers after an outage. If the name has acquired again by then, it has the same
+     * token, and would lose its lock unnoticed. So a failure resets the connections on which the release is unanswered.
+     */
     CompletableFuture<ReleaseOutcome> endNamedGrant(String key, String holder, long token) {
         ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putReleaseName(out, owner, token, key, holder);
         Call.Query query = new Call.Query(Call.Query.Kind.NAME_RELEASE, key, Session.RELEASE_ANSWER_TIMEOUT, frame);
-        return askToEnd(query, RELEASE_TIMEOUT);
+        return askToEnd(query, RELEASE_TIMEOUT).whenComplete((outcome, failure) -> {
+            if (failure == null) return;
+            for (Session session : routes.sessions()) {
+                if (!session.queries.has(query::equals)) continue;
+                session.end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
+            }
+        });
     }
 
     @Override
@@ -202,7 +213,13 @@ final class Dispatcher implements Backend, Session.Events {
         ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putStep(out, owner, step);
         Call.Query query = new Call.Query(step.kind().query, step.key(), Session.RELEASE_ANSWER_TIMEOUT, frame);
         query.attributes = step.attributes();
-        return ask(query, timeout, result -> resultOf(step, result));
+        return ask(query, isClosing ? Math.min(timeout, FINISH_TIMEOUT) : timeout, result -> resultOf(step, result));
+    }
+
+    /** Ends a finish that began before {@link #close}, whose call may have set no limit. */
+    private void limitFinish(Call.Query finish) {
+        Time.Timer limit = time.after(FINISH_TIMEOUT, () -> fail(finish, new TicketingException(TicketingException.Reason.CLOSED)));
+        finish.answer.whenComplete((result, failure) -> limit.cancel());
     }
 
     private Step.Result resultOf(Step step, Call.Query.Result result) {
@@ -214,7 +231,7 @@ final class Dispatcher implements Backend, Session.Events {
         warnUnless(stuck.isDurable());
         Duration left = Duration.ofNanos(Math.max(0, stuck.leftMs() * 1_000_000 - time.read().since(result.sentAt())));
         Optional<Duration> remaining = stuck.leftMs() < 0 ? Optional.empty() : Optional.of(left);
-        OptionalInt slot = result.attributes().slot(step.attributes(), result.level());
+        OptionalInt slot = step.limit() == 1 ? OptionalInt.of(0) : result.attributes().integer("slot");
         return new Step.Result(new StickyPermit(new StickyGrant(stuck.token(), remaining), slot), null, result.attributes());
     }
 
@@ -356,6 +373,7 @@ final class Dispatcher implements Backend, Session.Events {
             acquires.close();
             for (Call.Query query : List.copyOf(queries)) {
                 if (!query.isEnding()) fail(query, new TicketingException(TicketingException.Reason.CLOSED));
+                else if (query.kind == Call.Query.Kind.FINISH) limitFinish(query);
             }
             isDraining = true;
             drain();

@@ -15,8 +15,8 @@ final class Frames {
     /** The longest frame in bytes, without its newline. */
     static final int FRAME_BYTES_MAX = 192;
 
-    /** The same for an op of level 2. */
-    static final int LEVEL_2_FRAME_BYTES_MAX = 512;
+    /** The same for an op that level 1 lacks. */
+    static final int LEVEL_4_FRAME_BYTES_MAX = 512;
 
     static final int LABEL_BYTES_MAX = 128;
     static final int HOLDER_BYTES_MAX = 64;
@@ -170,7 +170,7 @@ final class Frames {
         char op = (char) (in.get(start) & 0xff);
         int body = start + 1 + headerBytes(op);
         int end = body;
-        int max = "HSU+".indexOf(op) >= 0 || Character.isLowerCase(op) ? LEVEL_2_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
+        int max = "HSU+".indexOf(op) >= 0 || Character.isLowerCase(op) ? LEVEL_4_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
         while (end < in.limit() && in.get(end) != NEWLINE && end - start <= max) end++;
         if (end - start > max) throw new MalformedFrameException("a frame is too long");
         if (end >= in.limit()) return null;

@@ -10,7 +10,7 @@ import java.util.List;
  * <ul>
  *   <li>A frozen client, whose acquires would each block their key for a lease. It pings, so the server can drop them.
  *   <li>A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a quiet
- *       connection repeats its hello as a probe. Every server from level 2 on answers that at once, without a commit
+ *       connection repeats its hello as a probe. A server at level 4 answers that at once, without a commit
  *       and whatever the identity's rights. At level 1 the probes of {@link Level1} do this job.
  *   <li>A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server
  *       with a backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
@@ -57,7 +57,7 @@ final class Heartbeat {
 
     /** Appends a ping unless the session pings anyway, and starts the heartbeat. */
     void beforeAcquire(ByteBuffer out) {
-        if (session.level >= 3 && !isPinging) {
+        if (session.isLevel4 && !isPinging) {
             isPinging = true;
             Frames.putPing(out);
         }
@@ -66,7 +66,7 @@ final class Heartbeat {
 
     /** Notes a request whose reply may take long. */
     void start() {
-        if (isTicking || session.level < 2) return;
+        if (isTicking || !session.isLevel4) return;
         isTicking = true;
         quietTicks = PROBE_AFTER_TICKS - FIRST_PROBE_AFTER_TICKS;
         time.after(TICK, this::tick);
@@ -114,7 +114,7 @@ final class Heartbeat {
 
     private void tick() {
         boolean hasAcquires = !session.acquires().isEmpty();
-        isPinging = isPingDue = hasAcquires && session.level >= 3;
+        isPinging = isPingDue = hasAcquires;
         isTicking = session.endReason == null && (hasAcquires || session.queries.hasWatches());
         if (!isTicking) return;
         if (++quietTicks >= PROBE_AFTER_TICKS + ANSWER_TICKS) {

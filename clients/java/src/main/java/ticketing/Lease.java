@@ -64,6 +64,9 @@ final class Lease {
      */
     volatile BooleanSupplier isOutsideWork = () -> false;
 
+    /** True once the work of {@code withLock} or {@code once} has started under it. */
+    volatile boolean isBlock;
+
     /** This needs the backend's lock. */
     Lease(Grant grant, Backend backend) {
         this.grant = grant;
@@ -116,7 +119,10 @@ final class Lease {
             // The loss may have released it, as one of several keys.
             if (released != null) return released;
             end();
-            if (!isLost && isOutsideWork.getAsBoolean()) loss.complete(Loss.RELEASED);
+            if (!isLost && isOutsideWork.getAsBoolean()) {
+                whyLost = "its ticket was released in another thread (to release it early, do so in the work's own)";
+                loss.complete(Loss.RELEASED);
+            }
             CompletableFuture<ReleaseOutcome> answer = backend.release(grant, isLost);
             released = isLost ? answer.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : answer;
             answer.thenAccept(
@@ -167,8 +173,11 @@ final class Lease {
         ClockReading now = backend.time().read();
         long left = Math.min(grant.remaining(now), holdLeft(now));
         long lostIn = left - grant.margin();
-        // The grant promised time for one work budget, so the margin before a maximum hold must not cut into that.
-        if (isAtMaxHold(now)) lostIn = Math.min(left, Math.max(lostIn, firstBudgetEnd - now.since(heldSince)));
+        boolean isAtMaxHold = isAtMaxHold(now);
+        // The grant promised time for one work budget, so the margin must not cut into that in a block, or at a maximum hold.
+        if (isBlock || isAtMaxHold) lostIn = Math.max(lostIn, firstBudgetEnd - now.since(heldSince));
+        if (renewer != null && !isAtMaxHold) lostIn = Math.max(lostIn, renewer.signalDelay(now));
+        lostIn = Math.min(left, lostIn);
         lostAt = now.awake() + lostIn;
         if (lostIn > 0) return left;
         expire();
@@ -181,7 +190,7 @@ final class Lease {
         maxHold = options.maxHold().toNanos();
         heldSince = backend.time().read();
         startWork(options);
-        renewer = new Renewer(this, backend, options.limit() == 1);
+        renewer = new Renewer(this, backend, options);
         // The next check starts it, so a ticket that is released before then needs no timer for renewal.
         if (Math.min(renewalDueIn(), lostAt - backend.time().now()) <= LEASE_CHECK_INTERVAL) checkLease();
     }

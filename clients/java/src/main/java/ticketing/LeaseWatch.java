@@ -1,8 +1,8 @@
 package ticketing;
 
+import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 
@@ -10,7 +10,7 @@ import java.util.concurrent.Future;
 final class LeaseWatch {
     private final Thread worker = Thread.currentThread();
     private final LossReport report;
-    private boolean isEnded;
+    private volatile boolean isEnded;
     private boolean hasInterrupted;
 
     /** Does work in this thread. If it fails after the loss of the lock, the loss is thrown instead. */
@@ -18,11 +18,16 @@ final class LeaseWatch {
         LeaseWatch watch = new LeaseWatch(ticket);
         try {
             T value = work.run(ticket);
-            if (value instanceof CompletionStage<?> stage) await(ticket.lease, stage.toCompletableFuture());
-            else if (value instanceof Future<?> future) await(ticket.lease, future);
+            Unfinished rest = Unfinished.of(value);
+            await(ticket.lease, rest.futures());
+            // Work that catches an interrupt and returns has probably stopped early. After a loss the caller reports that.
+            if (Thread.currentThread().isInterrupted() && !ticket.lease.isLost() && Thread.interrupted()) {
+                throw new InterruptedException("the work was interrupted, and may have stopped early");
+            }
+            rest.refuseLazyValues();
             return value;
         } catch (Throwable failure) {
-            if (!ticket.lease.isLostBeforeRelease()) throw failure;
+            if (!ticket.lease.isLost()) throw failure;
             TicketingException over = ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
             over.addSuppressed(failure);
             throw over;
@@ -32,30 +37,40 @@ final class LeaseWatch {
     }
 
     /** Waits for the rest of work that continues in other threads, which would otherwise run without the lock. */
-    private static void await(Lease lease, Future<?> rest) throws InterruptedException {
-        try {
-            rest.get();
-        } catch (ExecutionException failure) {
-            Throwable cause = failure.getCause();
-            boolean isStopped = cause instanceof InterruptedException || cause instanceof CancellationException;
-            if (!isStopped) throw new CompletionException(cause);
-            // Its own executor was shut down, so it has not failed.
-            CancellationException stopped = new CancellationException("the rest of the work was stopped");
-            stopped.initCause(cause);
-            throw stopped;
-        } catch (InterruptedException interrupted) {
-            // One of those threads may release the lock, as the last step of the work.
-            if (lease.isReleasedFromOutside()) return;
-            // Cancelling does not stop a CompletableFuture, so the release that follows gives the lost signal too.
-            lease.isOutsideWork = () -> true;
-            rest.cancel(true);
-            throw interrupted;
+    private static void await(Lease lease, List<Future<?>> rest) throws InterruptedException {
+        RuntimeException failure = null;
+        for (Future<?> future : rest) {
+            try {
+                future.get();
+            } catch (ExecutionException | CancellationException ended) {
+                // A part that fails may cancel the others, so a failure outranks a stop.
+                if (!(failure instanceof CompletionException)) failure = failureOf(ended);
+            } catch (InterruptedException interrupted) {
+                // Cancelling does not stop a CompletableFuture, so the release that follows gives the lost signal too.
+                lease.isOutsideWork = () -> true;
+                rest.forEach(part -> part.cancel(true));
+                throw interrupted;
+            }
         }
+        if (failure != null) throw failure;
+    }
+
+    private static RuntimeException failureOf(Exception ended) {
+        if (ended instanceof CancellationException cancelled) return cancelled;
+        Throwable cause = ended.getCause();
+        boolean isStopped = cause instanceof InterruptedException || cause instanceof CancellationException;
+        if (!isStopped) return new CompletionException(cause);
+        // Its own executor was shut down, so it has not failed.
+        CancellationException stopped = new CancellationException("the rest of the work was stopped");
+        stopped.initCause(cause);
+        return stopped;
     }
 
     LeaseWatch(Ticket ticket) {
         report = ticket.report;
-        ticket.lease.isOutsideWork = () -> Thread.currentThread() != worker;
+        ticket.lease.isBlock = true;
+        // A helper thread cannot be told from an outsider: a pool serves both, and the work may have made a shutdown hook.
+        ticket.lease.isOutsideWork = () -> !isEnded && Thread.currentThread() != worker;
         // In the timer's own thread: no pool, however busy, delays the interrupt.
         ticket.lease.loss.thenRun(this::interrupt);
     }

@@ -5,8 +5,8 @@ import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * Adapts a session to a leader at protocol level 1, which has no claims and no renewal. All methods need the
- * dispatcher's lock.
+ * Adapts a session to a leader at protocol level 1, which has no claims and no renewal. A leader that offers level 2 or 3
+ * is treated the same. All methods need the dispatcher's lock.
  *
  * <p>Its grant does not report how long it waited, so the lease counts from the latest moment that is surely before
  * the grant. The server decides in the order in which it answers. So if a release is answered before the grant, it was
@@ -41,7 +41,7 @@ final class Level1 {
 
     /** Appends an acquire without its claim and its label, if the node needs that. Returns whether it did. */
     boolean put(ByteBuffer out, Call.Acquire call, int wait) {
-        if (session.level >= 2) return false;
+        if (session.isLevel4) return false;
         putAcquire(out, wait, call.request.leaseSeconds(), call.owner, call.keyBytes);
         if (!isProbing) time.after(PROBE_INTERVAL, this::keepProbing);
         isProbing = true;

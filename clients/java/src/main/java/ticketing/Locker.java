@@ -18,15 +18,12 @@ public interface Locker {
     /**
      * Asks for the lock {@code key}, 1 to 128 bytes of UTF-8 without space and newline, and waits for it.
      *
+     * @throws IllegalArgumentException unless the options have a work budget, a lease or renewal. The same goes for
+     *     {@link #tryAcquire}, {@link #lockAll} and the {@code Async} forms
      * @throws TicketingException if there is no ticket
      * @throws InterruptedException if the thread was interrupted; a grant that comes then is given back
      */
     Ticket acquire(String key, AcquireOptions options) throws InterruptedException;
-
-    /** Asks for a lock with {@link AcquireOptions#DEFAULT}. */
-    default Ticket acquire(String key) throws InterruptedException {
-        return acquire(key, AcquireOptions.DEFAULT);
-    }
 
     /** Acquires the lock if it is free. Returns nothing if others hold it. The options' wait is ignored. */
     default Optional<Ticket> tryAcquire(String key, AcquireOptions options) throws InterruptedException {
@@ -36,11 +33,6 @@ public interface Locker {
             if (failure.reason() == TicketingException.Reason.TIMEOUT) return Optional.empty();
             throw failure;
         }
-    }
-
-    /** Tries for a lock with {@link AcquireOptions#DEFAULT}. */
-    default Optional<Ticket> tryAcquire(String key) throws InterruptedException {
-        return tryAcquire(key, AcquireOptions.DEFAULT);
     }
 
     /**
@@ -55,11 +47,13 @@ public interface Locker {
      * AcquireOptions#withLease chosen lease}, the lock is renewed for as long as the work runs. A leader at protocol level 1
      * then grants a plain lease.
      *
-     * <p>If the work returns a {@code Future} or a {@code CompletionStage}, the call waits for that under the lock. Its
-     * failure is thrown as a {@link java.util.concurrent.CompletionException}, and a loss or an interrupt cancels it.
+     * <p>If the work returns a {@code Future} or a {@code CompletionStage}, or a list, set or array of them, the call waits
+     * for all under the lock. A failure is thrown as a {@link java.util.concurrent.CompletionException}, and a loss or an
+     * interrupt cancels them. A {@code Stream}, a publisher or an Rx value would run without the lock, and is refused with
+     * an {@link IllegalArgumentException}.
      *
-     * <p>The work may release the ticket early. A release in another thread first interrupts the work. The call adds no
-     * exception for either.
+     * <p>The work may release the ticket early, in its own thread. A release in any other thread counts as a loss. If the work
+     * returns with its thread's interrupt flag set, the call throws {@link InterruptedException}.
      *
      * <p>When the lock is lost, the thread is interrupted, and the call ends with a {@link LockLostException}. So does
      * work that was done if another client may have held the lock before its end. A release that fails after work
@@ -74,7 +68,7 @@ public interface Locker {
     /**
      * Acquires all keys, up to 16, or none. It takes them in order of their bytes under one deadline, so callers that
      * name them in different orders cannot deadlock. It renews the earlier ones while it waits, so more than one key
-     * needs protocol level 2. If one of those is lost meanwhile, it fails with a {@link
+     * needs protocol level 4. If one of those is lost meanwhile, it fails with a {@link
      * LockLostException}.
      */
     TicketSet lockAll(Collection<String> keys, AcquireOptions options) throws InterruptedException;

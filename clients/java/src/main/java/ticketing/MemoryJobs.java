@@ -63,6 +63,6 @@ final class MemoryJobs {
 
     void finish(Step step) {
         unrecorded.remove(step.key());
-        if (RunOutcome.ofLabel(step.label()) == RunOutcome.OK) lastSuccesses.put(step.key(), step.name());
+        if (step.attributes().outcome() == RunOutcome.OK) lastSuccesses.put(step.key(), step.name());
     }
 }

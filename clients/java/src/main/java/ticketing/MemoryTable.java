@@ -37,6 +37,9 @@ final class MemoryTable implements Backend {
 
         long seconds;
 
+        /** Has the outcome, if it is the record of a run. */
+        Attributes end;
+
         Held(Grant grant, AcquireOptions options) {
             this.grant = grant;
             limit = options.limit();
@@ -170,14 +173,20 @@ final class MemoryTable implements Backend {
             return CompletableFuture.failedFuture(Cause.LIMIT.exception());
         }
         if (step.kind() == Step.Kind.BEGIN || step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) {
-            if (record != null) return answer(record.label, Attributes.NONE);
+            if (record != null) return answer(record.label, record.end);
             if (step.attributes().equals(Attributes.PEEK)) return answer(null, Attributes.NONE);
-            if (step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) stick(hold(run), RECORD_NAME, step);
+            if (step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) {
+                record = hold(run);
+                record.end = Attributes.NONE.with("outcome", "started");
+                stick(record, RECORD_NAME, step);
+            }
             return answer(null, jobs.begin(step));
         }
         if (step.kind() == Step.Kind.FINISH) {
             jobs.finish(step);
-            stick(record == null ? hold(run) : record, RECORD_NAME, step);
+            if (record == null) record = hold(run);
+            record.end = step.attributes();
+            stick(record, RECORD_NAME, step);
         }
         free(key, own.grant.token());
         return answer(null, Attributes.NONE);

@@ -50,7 +50,7 @@ public final class OnceOptions {
      * Returns the options for the latest tick of a cron schedule, by this host's clock. A call up to 30 s early sleeps
      * until its tick. A caller waits until the next tick, and a run is remembered for two, but at least for 5 minutes.
      *
-     * <p>The leader evaluates the schedule, which needs protocol level 4. That is tried within {@link #withMaxWait}, or
+     * <p>The leader evaluates the schedule. That is tried within {@link #withMaxWait}, or
      * else for 5 minutes. {@code once} throws an {@link IllegalArgumentException} if the schedule or zone is invalid.
      *
      * @param schedule five cron fields, or a macro such as {@code @daily}
@@ -63,13 +63,17 @@ public final class OnceOptions {
     }
 
     /**
-     * Returns the options for one run in each period. Periods count from 1970 in UTC, by this host's clock. A caller
-     * waits for up to one period, and a run is remembered for two, but at least for 5 minutes. A call up to 5 s before a
-     * boundary, and at most a tenth of the period, belongs to the next period, and sleeps until it.
+     * Returns the options for one run in each period of up to 366 days. Periods count from 1970 in UTC, by this host's
+     * clock. A caller waits for up to one period, and a run is remembered for two, but at least for 5 minutes. A call up to 5 s
+     * before a boundary, and at most a tenth of the period, belongs to the next period, and sleeps until it.
      */
     public static OnceOptions per(Duration period) {
         if (period.getSeconds() < 1 || period.getNano() != 0) {
             throw new IllegalArgumentException("a period must be whole seconds, not " + period);
+        }
+        if (period.compareTo(Step.LEASE_MAX) > 0) {
+            throw new IllegalArgumentException(
+                    "a period must be at most 366 days, because a longer one would outlast its record and run twice: " + period);
         }
         return new OnceOptions(new RunNaming(null, period.getSeconds(), null, null));
     }

@@ -21,6 +21,11 @@ abstract class Pending<T> {
         return true;
     }
 
+    /** Ends the call, unless it has ended. This needs the backend's lock. */
+    void fail(Throwable failure) {
+        if (answer.completeExceptionally(failure)) abandon();
+    }
+
     /** Starts a call under the backend's lock, and waits for it. */
     static <T> T await(Backend backend, Supplier<Pending<T>> start) throws InterruptedException {
         if (Thread.interrupted()) throw new InterruptedException();

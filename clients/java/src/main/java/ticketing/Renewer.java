@@ -20,6 +20,7 @@ final class Renewer {
     private final Lease ticket;
     private final Backend backend;
     private final boolean isExclusive;
+    private final boolean hasDefaultMargin;
     private final long watchAt;
     private Time.Timer renewalTimer;
     private Time.Timer watchTimer;
@@ -27,10 +28,14 @@ final class Renewer {
     private boolean isStarted;
     private boolean isStopped;
 
-    Renewer(Lease ticket, Backend backend, boolean isExclusive) {
+    /** The start of the first renewal since the last one that succeeded, or null. */
+    private ClockReading triedAt;
+
+    Renewer(Lease ticket, Backend backend, AcquireOptions options) {
         this.ticket = ticket;
         this.backend = backend;
-        this.isExclusive = isExclusive;
+        isExclusive = options.limit() == 1;
+        hasDefaultMargin = !options.hasChosenBudget();
         watchAt = backend.time().now() + WATCH_DELAY;
     }
 
@@ -49,16 +54,29 @@ final class Renewer {
         if (watch != null) watch.stop();
     }
 
+    /**
+     * Returns the ns for which the lost signal waits for the first try to renew.
+     *
+     * <p>Handles: a process that was paused past the default margin, on a healthy cluster. That margin is for renewals that go
+     * unanswered, so one is tried first. Without a pause this time is over one interval before the signal, and does not delay it.
+     */
+    long signalDelay(ClockReading now) {
+        if (isStopped || !hasDefaultMargin) return 0;
+        return ticket.grant.renewalInterval() - (triedAt == null ? 0 : now.since(triedAt));
+    }
+
     private void renewIfDue() {
         long dueIn = ticket.renewalDueIn();
         if (isStopped) return;
         if (dueIn > 0) {
             checkAfter(Math.min(dueIn, Lease.LEASE_CHECK_INTERVAL));
         } else {
+            if (triedAt == null) triedAt = backend.time().read();
             ticket.startRenewal()
                     .whenComplete(
                             (remaining, failure) -> {
                                 if (Answers.hasReason(failure, TicketingException.Reason.CLOSED)) stop();
+                                if (failure == null) triedAt = null;
                                 checkAfter(failure == null ? 0 : RETRY_PAUSE);
                             });
         }

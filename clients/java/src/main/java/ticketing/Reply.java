@@ -14,7 +14,7 @@ sealed interface Reply {
     /** {@code H}. */
     record Level(int level) implements Reply {}
 
-    /** An answer at level 2 that is found by its owner. */
+    /** An answer at level 4 that is found by its owner. */
     sealed interface Answer extends Reply {
         long owner();
 

@@ -19,7 +19,7 @@ public final class Run {
         return name.id();
     }
 
-    /** Returns the number of this attempt, from 1. It is empty below protocol level 4. */
+    /** Returns the number of this attempt, from 1. */
     public OptionalInt attempt() {
         return begun.integer("attempt");
     }

@@ -10,7 +10,9 @@ import java.util.Objects;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 
 /**
  * One call of {@link Client#once}: name the run, acquire the job's key, begin, do the work, finish.
@@ -23,9 +25,6 @@ import java.util.concurrent.TimeUnit;
  */
 final class RunCall {
     private static final int HOST_CHARS_MAX = 64;
-
-    /** The least ns for which the record of a finished run is sent. */
-    private static final long FINISH_TIMEOUT = 600_000_000_000L;
 
     /** Is looked up once, because that may ask a name server. */
     private static final String PROCESS = hostName() + ":" + ProcessHandle.current().pid();
@@ -60,14 +59,14 @@ final class RunCall {
 
     <T, E extends Exception> OnceResult<T> perform(Nesting nesting, Locker.Work<T, E> work)
             throws E, InterruptedException {
-        if (options.naming.periodSeconds() > Step.LEASE_MAX.getSeconds()) log.periodOutlastsRecord();
         Ticket ticket = acquire(nesting);
         backend.countJobs(1);
         try {
-            String record = begin(ticket);
-            if (record == null) return runAndRecord(ticket, work);
-            log.skipped(record);
-            return new OnceResult<>(false, null, record);
+            Step.Result recorded = begin(ticket);
+            if (recorded == null) return runAndRecord(ticket, work);
+            RunOutcome outcome = recorded.attributes().outcome();
+            log.skipped(recorded.record(), outcome);
+            return new OnceResult<>(false, null, recorded.record(), outcome);
         } finally {
             Answers.beforeExit(ticket.startRelease());
             backend.countJobs(-1);
@@ -79,8 +78,9 @@ final class RunCall {
         log.waitStarted();
         try {
             AcquireOptions waiting = lock.withLabel(who).withMaxWait(nameRun());
-            var request = Call.AcquireRequest.starting(key, waiting, backend.time().now()).atLevel3("");
-            return nesting.await(backend, List.of(key), waiting, () -> new Acquisition(backend, request), List::of);
+            var request = Call.AcquireRequest.starting(key, waiting, backend.time().now()).forJob();
+            boolean isUnlimited = options.maxWait == null || options.maxWait.equals(AcquireOptions.FOREVER);
+            return nesting.await(backend, List.of(key), waiting, isUnlimited, () -> new Acquisition(backend, request), List::of);
         } catch (UnsupportedException refused) {
             throw refused.forCaller();
         } finally {
@@ -116,8 +116,8 @@ final class RunCall {
         return Math.max(0, backend.time().read().since(calledAt) - name.early().toNanos());
     }
 
-    /** Returns the label of the run's record, or null if the work is to be done. */
-    private String begin(Ticket ticket) throws InterruptedException {
+    /** Returns the reply with the run's record, or null if the work is to be done. */
+    private Step.Result begin(Ticket ticket) throws InterruptedException {
         // A call that is too late will not work, so it must not record a start, or set the due time back.
         boolean isInTime = !isTooLate();
         boolean recordsStart = options.policy == OnceOptions.Policy.AT_MOST_ONCE && isInTime;
@@ -134,7 +134,7 @@ final class RunCall {
         }
         if (begun == null) throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
         log.warned(begun.attributes().get("warning"));
-        if (begun.record() != null) return begun.record();
+        if (begun.record() != null) return begun;
         isUnfinished = recordsStart;
         if (isTooLate()) {
             String message = "the call waited longer than a run is remembered (" + rememberSeconds + " s), so "
@@ -164,7 +164,9 @@ final class RunCall {
         try {
             value = LeaseWatch.run(ticket, interrupts.around(work));
         } catch (Throwable failure) {
-            boolean isStopped = failure instanceof InterruptedException || failure instanceof CancellationException
+            // Closing fails the work's own calls, so its error may only mean that it was cut short.
+            boolean isClosing = closed.getCount() == 0 && !(failure instanceof Unfinished.Refusal);
+            boolean isStopped = isClosing || failure instanceof InterruptedException || failure instanceof CancellationException
                     || isCancelled(interrupts) || ticket.isLost();
             if (isStopped) throw failure;
             if (options.policy == OnceOptions.Policy.RETRY_FAILED) leaveToNextCaller(ticket);
@@ -176,7 +178,7 @@ final class RunCall {
             Thread.interrupted();
             throw new InterruptedException("the work was interrupted, so its outcome is not recorded");
         }
-        return new OnceResult<>(true, value, finish(ticket, null));
+        return new OnceResult<>(true, value, finish(ticket, null), RunOutcome.OK);
     }
 
     /** Work that catches an interrupt and returns has probably stopped early, whether or not it restores the flag. */
@@ -202,7 +204,7 @@ final class RunCall {
             // The finish releases the lock, so the ticket must end first.
             ticket.lease.end();
             long wait = AcquireOptions.shorter(maxWait(), AcquireOptions.FOREVER).toNanos();
-            answer = backend.step(step, Math.max(FINISH_TIMEOUT, wait));
+            answer = backend.step(step, Math.max(Backend.FINISH_TIMEOUT, wait));
         }
         String refusal = awaitRecord(answer);
         if (refusal != null) {
@@ -215,24 +217,31 @@ final class RunCall {
         return step.label();
     }
 
-    /** Returns the reason why the finish failed, or null. An interrupt ends it, and keeps its flag. */
+    /** Returns the reason why the finish failed, or null. An interrupt ends it after 5 s, and keeps its flag. */
     private String awaitRecord(CompletableFuture<Step.Result> answer) {
         CompletableFuture<String> refusal = answer.handle((result, problem) -> problem == null ? null : problem.getMessage());
-        // The work is done, so an interrupt must not cost the record while the cluster is well.
-        refusal.copy().completeOnTimeout(null, Backend.RELEASE_TIMEOUT, TimeUnit.NANOSECONDS).join();
-        if (!refusal.isDone()) log.recordIsOverdue();
         try {
-            return Answers.await(refusal);
+            try {
+                return refusal.get(Backend.RELEASE_TIMEOUT, TimeUnit.NANOSECONDS);
+            } catch (TimeoutException | ExecutionException overdue) {
+                log.recordIsOverdue();
+                return Answers.await(refusal);
+            }
         } catch (InterruptedException interrupted) {
+            // The work is done, so an interrupt must not cost the record in a short outage.
             synchronized (backend) {
-                answer.cancel(false);
+                Time.Timer grace = backend.time().after(Backend.RELEASE_TIMEOUT, () -> {
+                    refusal.complete("the call was interrupted before a leader answered");
+                    answer.cancel(false);
+                });
+                answer.whenComplete((result, problem) -> grace.cancel());
             }
             Thread.currentThread().interrupt();
-            return "the call was interrupted before a leader answered";
+            return refusal.join();
         }
     }
 
-    /** Reports a failure without recording it. If that fails, as it does below level 4, the ticket's release follows. */
+    /** Reports a failure without recording it. If that fails, the ticket's release follows. */
     private void leaveToNextCaller(Ticket ticket) {
         Step step = step(Step.Kind.RETRY, label("failed"), ticket, Attributes.NONE.with("outcome", "failed").with("retry"));
         CompletableFuture<Step.Result> answer;

@@ -49,18 +49,14 @@ final class RunLog {
         });
     }
 
-    void periodOutlastsRecord() {
-        log(Level.WARNING, "the record of " + run + " lasts at most 366 days, so it ends before its period does");
-    }
-
     /** {@code warning} is the server's, or null. */
     void warned(String warning) {
         if (warning == null || !warnedRuns.add(key + "@" + id)) return;
         log(Level.WARNING, run + " is probably not what was meant: " + warning);
     }
 
-    void skipped(String label) {
-        Level level = RunOutcome.ofLabel(label) == RunOutcome.OK ? Level.DEBUG : Level.WARNING;
+    void skipped(String label, RunOutcome outcome) {
+        Level level = outcome == RunOutcome.OK ? Level.DEBUG : Level.WARNING;
         log(level, "skipped " + run + ", which is recorded as \"" + label + "\"" + howToRepeat());
     }
 

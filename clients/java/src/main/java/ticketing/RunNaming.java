@@ -33,9 +33,9 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
         long current = now.plus(AcquireOptions.shorter(EARLY_CALL_MAX, period.dividedBy(10))).getEpochSecond() / periodSeconds;
         long named = at == null ? current : at.getEpochSecond() / periodSeconds;
         long twice = 2 * Math.min(periodSeconds, Step.LEASE_MAX.getSeconds() / 2);
-        Long due = periodSeconds <= Attributes.TIME_MAX / (current + 2) ? (current + 2) * periodSeconds : null;
+        long due = (current + 2) * periodSeconds;
         Duration early = at == null ? until(current * periodSeconds, now) : Duration.ZERO;
-        Attributes ticks = due == null ? null : ticks(startOf(named), startOf(named + 1), startOf(named + 2));
+        Attributes ticks = ticks(startOf(named), startOf(named + 1), startOf(named + 2));
         return new Name(Long.toString(named), Math.max(twice, REMEMBER_SECONDS_MIN), period, due, early, ticks);
     }
 

@@ -6,6 +6,7 @@ import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /**
@@ -71,12 +72,16 @@ final class SentQueries {
             session.heartbeat.start();
         }
         call.session = session;
-        if (session.level >= 4) out.put(call.attributes.bytes());
+        out.put(call.attributes.bytes());
         call.frame.accept(out, owner);
     }
 
     boolean isEmpty() {
         return sent.isEmpty() && releases.isEmpty();
+    }
+
+    boolean has(Predicate<Call.Query> matches) {
+        return sent.values().stream().anyMatch(query -> matches.test(query.call));
     }
 
     boolean hasWatches() {
@@ -155,10 +160,10 @@ final class SentQueries {
         if (query.call.kind.isWatch()) watches--;
         if (query.call.kind == Call.Query.Kind.RENEWAL) renewedAt = time.now();
         if (!(answer instanceof Reply.Denied denied)) {
-            query.call.answer.complete(new Call.Query.Result(answer, session.attributes, query.at, session.level, query.holders));
+            query.call.answer.complete(new Call.Query.Result(answer, session.attributes, query.at, query.holders));
         } else if (session.attributes.refusal() != null) {
             query.call.answer.completeExceptionally(session.attributes.refusal());
-        } else if (query.call.level() == 3 && query.call.wasTried && denied.cause().isPassing()) {
+        } else if (query.call.mayChangeState() && query.call.wasTried && denied.cause().isPassing()) {
             // A busy server has not looked at what an earlier try did.
             events.fail(query.call, denied.cause().exception());
         } else {

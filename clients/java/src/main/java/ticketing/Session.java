@@ -28,7 +28,7 @@ final class Session {
     /** The number of bytes that are written at once. */
     private static final int WRITE_BYTES = 16 * 1024;
 
-    private static final int REQUEST_BYTES_MAX = Attributes.BYTES_MAX + Frames.LEVEL_2_FRAME_BYTES_MAX;
+    private static final int REQUEST_BYTES_MAX = Attributes.BYTES_MAX + Frames.LEVEL_4_FRAME_BYTES_MAX;
 
     /** What a session tells the dispatcher about its acquires. The dispatcher's lock is held then. */
     interface AcquireEvents {
@@ -96,8 +96,8 @@ final class Session {
     /** True once the lock table has answered. */
     boolean hasServed;
 
-    /** The level on offer; 0 until an {@code H} comes. */
-    int level;
+    /** True once the node has offered that level. Until then it gets only the frames of level 1. */
+    boolean isLevel4;
 
     /** Those of the reply that is arriving, or being handled. */
     Attributes attributes = Attributes.NONE;
@@ -171,8 +171,9 @@ final class Session {
         Iterator<Call> calls = queue.iterator();
         while (isNegotiated() && out.remaining() > REQUEST_BYTES_MAX && calls.hasNext()) {
             Call call = calls.next();
-            if (call.level() > Math.max(1, level)) {
-                failures.add(() -> events.fail(call, new UnsupportedException(call.level())));
+            if (call.needsLevel4() && !isLevel4) {
+                if (call instanceof Call.Query query && query.kind.awaitsLevel4()) continue;
+                failures.add(() -> events.fail(call, new UnsupportedException()));
             } else if (call instanceof Call.Query query && queries.hasRoomFor(query)) {
                 queries.put(out, query, at);
             } else if (call instanceof Call.Query) {
@@ -216,10 +217,10 @@ final class Session {
 
     /**
      * Returns whether calls may be sent. Only a leader's level decides what is supported, and an empty follower offers
-     * level 1. So at that level the lock table must have answered: the hello if the node knows none, otherwise a probe.
+     * level 1. So below level 4 the lock table must have answered: the hello if the node knows none, otherwise a probe.
      */
     private boolean isNegotiated() {
-        return level >= 2 || hasServed;
+        return isLevel4 || hasServed;
     }
 
     /** Sends a release of token 0, which changes nothing, unless a release is in flight anyway. */
@@ -274,9 +275,10 @@ final class Session {
         if (endReason != null) return;
         endReason = reason;
         boolean isRefused = reason.event() != AcquireState.Event.SESSION_LOST;
-        // After a plain close the kernel keeps sending. That is useful for a release, but an acquire could be granted
-        // after an outage, when its call has ended.
-        if (isRefused || acquires.isEmpty() && setAside.isEmpty()) link.close();
+        // After a plain close the kernel keeps sending. That is useful for a release. But after an outage, when their calls
+        // have ended, an acquire could be granted, and a release by name could end a grant that the name has acquired again.
+        boolean hasNameRelease = queries.has(query -> query.kind == Call.Query.Kind.NAME_RELEASE);
+        if (isRefused || acquires.isEmpty() && setAside.isEmpty() && !hasNameRelease) link.close();
         else link.reset();
         queries.stopTimers();
         heartbeat.cancelKeepAlive();
@@ -359,7 +361,7 @@ final class Session {
 
     /** Takes the answer to a hello, or the news of a higher level. */
     private void takeLevel(int offered) {
-        level = Math.max(level, Math.max(1, offered));
+        isLevel4 |= offered >= 4;
         // A node answers a hello whether or not it leads, so this is no answer of the lock table.
         ClockReading before = answered;
         queries.take(new Reply.Released(false, 0, Frames.HELLO_KEY));
@@ -385,7 +387,7 @@ final class Session {
     private Grant grantOf(Call.Acquire call, Reply.Granted granted) {
         if (!call.isClaimed) return level1.grant(call, granted.token());
         long waited = Math.min(granted.waitedMs() * 1_000_000, time.read().since(call.sentAt));
-        OptionalInt slot = attributes.slot(call.attributes, level);
+        OptionalInt slot = call.request.options().limit() == 1 ? OptionalInt.of(0) : attributes.integer("slot");
         return call.request.grant(granted.token(), slot, call.sentAt.plus(waited), call.claim);
     }
 

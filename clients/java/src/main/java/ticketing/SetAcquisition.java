@@ -86,10 +86,6 @@ final class SetAcquisition extends Pending<TicketSet> {
         answer.complete(set);
     }
 
-    private void fail(Throwable failure) {
-        if (answer.completeExceptionally(failure)) abandon();
-    }
-
     @Override
     boolean isUsable(TicketSet set) {
         return Acquisition.covers(set.remaining(), options);

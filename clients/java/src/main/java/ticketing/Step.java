@@ -6,7 +6,6 @@ import java.time.Duration;
  * A request about a sticky grant or a run's record that is safe to repeat. {@code name} is the holder's name, or the
  * run's id. {@code seconds} is the lease of the sticky grant or record; 0 is the grant's own. {@code grant} is null if
  * the step goes by name. {@code limit} is 0 unless the step begins an acquire, which the name's grant must satisfy.
- * {@code attributes} are left out below level 4.
  */
 record Step(Kind kind, String key, String name, String label, long seconds, Grant grant, int limit, Attributes attributes) {
     /** The seconds of a lease without an end. */

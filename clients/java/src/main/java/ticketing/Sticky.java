@@ -1,6 +1,7 @@
 package ticketing;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
 
 /**
@@ -14,7 +15,27 @@ final class Sticky {
 
     private Sticky() {}
 
-    static StickyPermit acquire(Backend backend, String key, String holder, Duration lease, AcquireOptions options)
+    /** The acquire of the short grant. Its result is that acquire, once it is granted. */
+    private static final class Brief extends Pending<Call.Acquire> {
+        private final Backend backend;
+        private final Call.Acquire call;
+
+        Brief(Backend backend, Call.AcquireRequest request) {
+            this.backend = backend;
+            call = backend.acquire(request);
+            call.answer.whenComplete((grant, failure) -> {
+                if (failure == null) answer.complete(call);
+                else answer.completeExceptionally(failure);
+            });
+        }
+
+        @Override
+        void abandon() {
+            backend.abandon(call);
+        }
+    }
+
+    static StickyPermit acquire(Backend backend, Nesting nesting, String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
         if (options.renew() || !options.workBudget().isZero()) {
             throw new IllegalArgumentException("a sticky lock takes neither renewal nor a work budget");
@@ -22,12 +43,12 @@ final class Sticky {
         Step byName = byName(key, holder, options.label(), lease, options.limit());
         Time time = backend.time();
         AcquireOptions brief = options.withLease(SHORT_LEASE).withRetry();
-        Call.AcquireRequest request = Call.AcquireRequest.starting(key, brief, time.now()).atLevel3(holder);
+        Call.AcquireRequest request = Call.AcquireRequest.starting(key, brief, time.now()).forName(holder);
         for (long timeout = request.deadline() - time.now(); ; timeout = stepTimeout(request, time)) {
             Step.Result held = reacquire(backend, byName, timeout);
             if (held != null) return held.held();
             if (time.now() >= request.deadline()) throw new TicketingException(TicketingException.Reason.TIMEOUT);
-            held = convert(backend, request, byName);
+            held = convert(backend, nesting, request, byName);
             if (held != null) return held.held();
         }
     }
@@ -86,19 +107,19 @@ final class Sticky {
     }
 
     /** Acquires a short grant and makes it sticky. Returns null if the call must start over. */
-    private static Step.Result convert(Backend backend, Call.AcquireRequest request, Step byName)
+    private static Step.Result convert(Backend backend, Nesting nesting, Call.AcquireRequest request, Step byName)
             throws InterruptedException {
-        Call.Acquire call = backend.acquire(request);
-        Grant grant = null;
+        Call.Acquire call = null;
         try {
-            grant = Answers.await(call.answer);
-            return await(backend, byName.converting(grant), stepTimeout(request, backend.time()));
+            call = nesting.await(
+                    backend, List.of(request.key()), request.options(), () -> new Brief(backend, request), brief -> List.of());
+            return await(backend, byName.converting(call.answer.join()), stepTimeout(request, backend.time()));
         } catch (InterruptedException interrupted) {
-            backend.abandon(call);
+            if (call != null) backend.abandon(call);
             throw interrupted;
         } catch (TicketingException failure) {
             if (failure.refusal == Cause.HELD_BY_NAME) return null;
-            if (grant == null) throw failure;
+            if (call == null) throw failure;
             backend.abandon(call);
             if (failure.isDefinitive()) throw failure;
             String advice = "the name may hold the key; repeat the call, or release by name";
@@ -115,6 +136,7 @@ final class Sticky {
         Frames.checkName(key, holder);
         boolean isEndless = lease != null && lease.compareTo(AcquireOptions.FOREVER) >= 0;
         long seconds = isEndless ? Step.ENDLESS : lease == null ? 0 : Step.seconds("a sticky lease with an end", lease);
-        return new Step(Step.Kind.STICK, key, holder, label, seconds, null, limit, Attributes.forSlot(limit));
+        // The details are the slot, or the server's reason for a refusal.
+        return new Step(Step.Kind.STICK, key, holder, label, seconds, null, limit, Attributes.DETAILS);
     }
 }

@@ -70,7 +70,7 @@ public final class Ticket implements AutoCloseable {
     /**
      * Returns a future that is completed, with the reason, when the lock is lost: when the lease expires by the
      * client's own clock, a renewal is refused, or the maximum hold is reached. With automatic renewal that is one work
-     * budget before the lease expires, but a maximum hold leaves at least one work budget after the grant. After a sleep
+     * budget before the lease expires; {@link AcquireOptions#workBudget} has the exceptions. After a sleep
      * of the machine it is noticed within a second. A release completes it only if it comes from outside
      * the work: see {@link Loss#RELEASED}.
      */

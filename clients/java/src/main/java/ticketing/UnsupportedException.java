@@ -1,8 +1,8 @@
 package ticketing;
 
 /**
- * The call needs a protocol level or a feature that the leader does not offer. The request had no effect. Its reason is
- * {@link TicketingException.Reason#PROTOCOL}.
+ * The call needs protocol level 4, or a feature that the leader does not offer, as a single server offers no sticky locks and
+ * runs. The request had no effect. Its reason is {@link TicketingException.Reason#PROTOCOL}.
  */
 public final class UnsupportedException extends TicketingException {
     private static final long serialVersionUID = 1L;
@@ -10,8 +10,8 @@ public final class UnsupportedException extends TicketingException {
     /** True if the server knows the feature, and refuses the value. */
     private final boolean isBadValue;
 
-    UnsupportedException(int level) {
-        super(Reason.PROTOCOL, "the leader does not offer protocol level " + level + ", which this call needs", null);
+    UnsupportedException() {
+        super(Reason.PROTOCOL, "the leader does not offer protocol level 4, which this call needs", null);
         isBadValue = false;
     }
 

@@ -20,9 +20,6 @@ public class AttributesTest {
     private static final AcquireOptions POOL = AcquireOptions.DEFAULT.withLease(Duration.ofSeconds(240)).withPermits(3);
     private static final OnceOptions MINUTELY = OnceOptions.schedule("* * * * *", "Europe/Berlin");
 
-    /** Its period does not change during a test, and it names an earlier run. */
-    private static final OnceOptions RARELY = OnceOptions.per(Duration.ofSeconds(1_000_000_000)).withAt(Instant.EPOCH);
-
     public void testAPermitHasTheLowestFreeSlot() throws Exception {
         onBoth(client -> {
             Ticket first = client.acquire("k", POOL);
@@ -32,7 +29,7 @@ public class AttributesTest {
             Check.equal(client.acquireStickyPermit("k", "h", HOUR, POOL).slot(), OptionalInt.of(1));
             Check.equal(client.renewStickyPermit("k", "h", null).slot(), OptionalInt.of(1));
             Check.equal(client.acquire("k", POOL).slot(), OptionalInt.of(0));
-            Check.equal(client.acquire("one").slot(), OptionalInt.of(0));
+            Check.equal(client.acquire("one", POOL.withPermits(1)).slot(), OptionalInt.of(0));
             Check.equal(client.acquireStickyPermit("two", "h", HOUR, AcquireOptions.DEFAULT).slot(), OptionalInt.of(0));
             Check.equal(first.run(), Optional.empty());
         });
@@ -80,9 +77,22 @@ public class AttributesTest {
         }
     }
 
-    public void testTheOutcomeIsTheEndOfTheLabel() {
-        Map.of("a ok", "OK", "a exit 0", "OK", "a started", "STARTED", "ok exit 10", "FAILED", "book", "FAILED")
-                .forEach((label, outcome) -> Check.equal(new OnceResult<>(false, null, label).outcome().name(), outcome));
+    public void testTheOutcomeOfASkipIsTheServers() throws Exception {
+        Node node = new Node(4);
+        var call = Started.of(() -> node.client.once("k", OnceOptions.id("v1").withRemember(HOUR), Ticket::key));
+        node.answer('a', request -> node.peer.grant(7, request));
+        node.answer('u', begin -> {
+            node.peer.say('+', "outcome failed");
+            node.peer.send(Request.reply2('U', "k looks ok", 2, 0x0101, begin.owner()));
+        });
+        Check.equal(call.get().outcome(), RunOutcome.FAILED);
+    }
+
+    public void testASingleServersRefusalOfAStickyLockIsReported() throws Exception {
+        Node node = new Node(4);
+        var call = Started.of(() -> node.client.acquireSticky("k", "h", HOUR, AcquireOptions.DEFAULT));
+        Check.equal(node.answer('s', refuse(node, "volatile")).attributes(), "+details\n");
+        Check.that(Check.thrown(UnsupportedException.class, call::get).getMessage().endsWith(": why"), "it has the message");
     }
 
     /** Answers a step without a record. */
@@ -155,23 +165,26 @@ public class AttributesTest {
         }
     }
 
-    public void testEachConnectionDecidesWhichAttributesAreSent() throws Exception {
+    public void testAJobRunsOnceItsLeaderOffersLevel4() throws Exception {
         Node node = new Node(3);
-        var call = Started.of(() -> node.client.once("k", RARELY.withGrace(HOUR).withRetryFailed(), ticket -> {
-            throw new IOException(ticket.slot() + " " + facts(ticket.run().orElseThrow()));
-        }));
-        node.answer('a', request -> {
-            node.peer.grant(7, request);
+        OnceOptions options = OnceOptions.per(HOUR).withAt(Instant.EPOCH).withGrace(HOUR).withRetryFailed();
+        var early = Started.of(() -> node.client.once("k", options, StickyTest::fail));
+        node.answer('R', probe -> node.peer.answer('N', probe));
+        Check.thrown(UnsupportedException.class, early::get);
+        synchronized (node.cluster.dispatcher) {
+            node.peer.offer(4);
+        }
+        var call = Started.of(() -> node.client.once("k", options, StickyTest::fail));
+        node.answer('a', request -> node.peer.grant(7, request));
+        Check.equal(withoutClock(node.answer('u', proceed(node))), "+due 7200\n+tick 0\n+next 3600\n+now\n+grace 3600\n");
+        // The next connection offers level 4 a moment late, which must not cost the finish.
+        node.answer('u', node::reconnect);
+        node.answer('R', probe -> {
+            node.peer.answer('N', probe);
             node.peer.offer(4);
         });
-        String begin = withoutClock(node.answer('u', node::reconnect));
-        Check.equal(begin, "+due 2000000000\n+tick 0\n+next 1000000000\n+now\n+grace 3600\n");
-        Check.equal(node.answer('u', proceed(node).andThen(request -> node.peer.offer(4))).attributes(), "");
-        // At level 3 the same finish would record the run.
-        Check.equal(node.answer('u', node::reconnect).attributes(), "+outcome failed\n+retry\n");
-        node.answer('w', node.peer::released);
-        Check.equal(Check.thrown(IOException.class, call::get).getMessage(), "OptionalInt.empty 0 0 -");
-        Check.thrown(UnsupportedException.class, () -> node.client.once("k", MINUTELY, StickyTest::fail));
+        Check.equal(node.answer('u', proceed(node)).attributes(), "+outcome failed\n+retry\n");
+        Check.thrown(IOException.class, call::get);
     }
 
     public void testNamingIsRetriedAndCountsTowardsTheWait() throws Exception {
@@ -216,7 +229,7 @@ public class AttributesTest {
         Cluster cluster = new Cluster(1, 4);
         Peer peer = cluster.connect(0);
         Call.Acquire call = cluster.ask("k", POOL.withRetry());
-        Request request = peer.take().get(1);
+        Request request = peer.next('a');
         peer.say('+', "cause new");
         peer.deny(request, Cause.LIMIT);
         Check.equal(Cluster.answerOf(call.answer), TicketingException.Reason.PROTOCOL);

@@ -8,7 +8,7 @@ import java.util.stream.Stream;
 
 /** Releases and withdrawals that get no answer in their 5 s. */
 public class BacklogTest {
-    private final Cluster cluster = new Cluster(1, 3);
+    private final Cluster cluster = new Cluster(1, 4);
     private Peer peer = cluster.connect(0);
 
     private Request lastRequest() {
@@ -62,7 +62,7 @@ public class BacklogTest {
 
     public void testAWithdrawalContinuesUnlessItBelongsToARunOrAStickyLock() {
         var lock = Call.AcquireRequest.starting("k", AcquireOptions.DEFAULT.withRetry(), cluster.time.now());
-        var calls = Stream.of(lock.atLevel3(""), lock.atLevel3("name"), lock).map(cluster.dispatcher::acquire).toList();
+        var calls = Stream.of(lock.forJob(), lock.forName("name"), lock).map(cluster.dispatcher::acquire).toList();
         Request attempt = lastRequest();
         calls.forEach(cluster.dispatcher::abandon);
         outage(10_000);

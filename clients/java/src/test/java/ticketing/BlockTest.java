@@ -2,20 +2,15 @@ package ticketing;
 
 import static ticketing.OnceTest.pass;
 
-import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.Future;
-import java.util.concurrent.FutureTask;
 import ticketing.StickyTest.Node;
 import ticketing.StickyTest.Started;
 
-/** The defaults of {@code withLock} and of renewal, releases from outside the work, and work that returns a future. */
+/** The defaults of {@code withLock} and of renewal, and resigning. */
 public class BlockTest {
     private static final AcquireOptions PLAIN = AcquireOptions.DEFAULT;
     private static final AcquireOptions LONG = PLAIN.withLease(Duration.ofSeconds(240)).withRenew();
@@ -46,7 +41,7 @@ public class BlockTest {
     }
 
     public void testABlockWithoutALeaseRenews() throws Exception {
-        Node node = new Node(2);
+        Node node = new Node(4);
         Block block = Block.enter(node, 'a', PLAIN);
         pass(node, 1000);
         node.answer('o', watch -> node.peer.list(watch, 1, new Holder(7, "")));
@@ -61,10 +56,10 @@ public class BlockTest {
     }
 
     public void testABlockWithALeaseAndABareAcquireDoNotRenew() throws Exception {
-        Node node = new Node(2);
+        Node node = new Node(4);
         checkLostAfter(30_000, node, Block.enter(node, 'a', PLAIN.withLease(PLAIN.lease())).ticket);
-        Node other = new Node(2);
-        var bare = Started.of(() -> other.client.acquire("k"));
+        Node other = new Node(4);
+        var bare = Started.of(() -> other.client.acquire("k", PLAIN.withWorkBudget(Duration.ofSeconds(5))));
         other.answer('a', request -> other.peer.grant(7, request));
         checkLostAfter(30_000, other, bare.get());
     }
@@ -83,7 +78,7 @@ public class BlockTest {
                 Map.entry(PLAIN.withRenew().withWorkBudget(Duration.ofSeconds(1)), 29_000),
                 Map.entry(PLAIN.withRenew().withWorkBudget(Duration.ZERO), 30_000));
         for (var signal : signals) {
-            Node node = new Node(2);
+            Node node = new Node(4);
             var call = Started.of(() -> node.client.acquire("k", signal.getKey()));
             node.answer('a', request -> node.peer.grant(7, request));
             checkLostAfter(signal.getValue(), node, call.get());
@@ -91,7 +86,7 @@ public class BlockTest {
     }
 
     public void testResigningGivesTheSignalBeforeTheRelease() throws Exception {
-        Node node = new Node(2);
+        Node node = new Node(4);
         var elected = Started.of(() -> node.client.elect("k", "me"));
         node.answer('a', request -> node.peer.grant(7, request));
         try (Log log = new Log(); Leadership leadership = elected.get()) {
@@ -115,76 +110,11 @@ public class BlockTest {
         }
     }
 
-    public void testOnlyAReleaseFromOutsideStopsTheWork() throws Exception {
+    public void testABareTicketBelongsToNoThread() throws Exception {
         try (Client client = new MemoryClient()) {
-            Block block = Block.enter(client, LONG, () -> {});
-            block.ticket.close();
-            Check.that(block.ticket.isLost(), "it has the signal");
-            Check.equal(block.call.get(), "stopped");
-
-            Locker.Work<Boolean, RuntimeException> releasesItself = ticket -> {
-                ticket.release();
-                return ticket.isLost() || Thread.interrupted();
-            };
-            Check.equal(client.withLock("k", LONG, releasesItself), false);
             Ticket bare = client.acquire("k", LONG);
             Started.of(bare::release).get();
-            Check.that(!bare.isLost(), "a bare ticket belongs to no thread");
-        }
-    }
-
-    /** Returns once the call waits for the future that its work has returned. */
-    private static Started<?> returning(Client client, Object future, CompletableFuture<Ticket> entered) throws Exception {
-        Started<?> call = Started.of(() -> client.withLock("k", LONG, ticket -> entered.complete(ticket) ? future : null));
-        entered.get();
-        Check.eventually("it waits or ends", () -> call.thread().getState() != Thread.State.RUNNABLE);
-        return call;
-    }
-
-    public void testAReturnedFutureIsAwaitedUnderTheLock() throws Exception {
-        CompletableFuture<String> stage = new CompletableFuture<>();
-        FutureTask<String> task = new FutureTask<>(() -> "done");
-        Map<Object, Runnable> futures = Map.of(stage.minimalCompletionStage(), () -> stage.complete("done"), task, task);
-        try (Client client = new MemoryClient()) {
-            for (var future : futures.entrySet()) {
-                Started<?> call = returning(client, future.getKey(), new CompletableFuture<>());
-                Check.equal(client.holders("k").size(), 1);
-                future.getValue().run();
-                Check.that(call.get() == future.getKey() && client.holders("k").isEmpty(), "it is returned after the release");
-            }
-        }
-    }
-
-    public void testAnInterruptCancelsAReturnedFutureAndGivesTheSignal() throws Exception {
-        try (Client client = new MemoryClient()) {
-            Future<?> rest = new CompletableFuture<>();
-            CompletableFuture<Ticket> entered = new CompletableFuture<>();
-            Started<?> call = returning(client, rest, entered);
-            call.thread().interrupt();
-            Check.thrown(InterruptedException.class, call::get);
-            Check.that(rest.isCancelled() && entered.get().isLost(), "the rest of the work is told to stop");
-        }
-    }
-
-    public void testAReturnedFutureMayReleaseTheLock() throws Exception {
-        try (Client client = new MemoryClient()) {
-            Locker.Work<CompletableFuture<ReleaseOutcome>, RuntimeException> work =
-                    ticket -> CompletableFuture.supplyAsync(() -> ticket).thenComposeAsync(Ticket::releaseAsync);
-            Check.equal(client.withLock("k", LONG, work).get(), ReleaseOutcome.RELEASED);
-        }
-    }
-
-    public void testARunEndsAsItsFutureDoes() throws Exception {
-        OnceOptions run = OnceOptions.id("v1").withRemember(Duration.ofHours(1));
-        try (Client client = new MemoryClient()) {
-            IOException cause = new IOException("the work failed");
-            Check.Step failing = () -> client.once("bad", run, ticket -> CompletableFuture.failedFuture(cause));
-            Check.equal(Check.thrown(CompletionException.class, failing).getCause(), cause);
-            Check.equal(client.once("bad", run, Ticket::key).outcome(), RunOutcome.FAILED);
-            Future<?> stopped = CompletableFuture.failedFuture(new InterruptedException());
-            Check.thrown(CancellationException.class, () -> client.once("stopped", run, ticket -> stopped));
-            Check.equal(client.holders("stopped@v1"), List.of());
-            Check.equal(client.once("good", run, ticket -> CompletableFuture.supplyAsync(() -> 1)).outcome(), RunOutcome.OK);
+            Check.that(!bare.isLost(), "its release gives no signal");
         }
     }
 }

@@ -11,12 +11,12 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 
-/** Negotiation, and acquires at level 2, against scripted servers in memory. */
+/** Negotiation, and acquires at level 4, against scripted servers in memory. */
 public class ClaimTest {
     private static final AcquireOptions ENDLESS =
             AcquireOptions.DEFAULT.withRetry().withMaxWait(AcquireOptions.FOREVER);
 
-    private final Cluster cluster = new Cluster(1, 2);
+    private final Cluster cluster = new Cluster(1, 4);
     private Peer peer = cluster.connect(0);
 
     private static TicketingException failureOf(CompletableFuture<?> answer) {
@@ -25,21 +25,45 @@ public class ClaimTest {
     }
 
     public void testOnlyALeadersLevelDecidesAndWhatItLacksIsNotSent() {
+        for (int level = 1; level < 4; level++) checkCountsAsLevel1(level);
+    }
+
+    private static void checkCountsAsLevel1(int level) {
         Cluster older = new Cluster(1, 0);
         Peer node = older.connect(0);
         Call.Acquire shared = older.ask("k", ENDLESS.withShared());
-        older.ask("plain", ENDLESS.withLabel("dropped"));
+        Call.Acquire plain = older.ask("plain", ENDLESS.withLabel("dropped"));
         Check.that(node.next('R').isHello(), "a hello comes first");
-        node.offer(1);
+        node.offer(level);
         Request probe = node.next('R');
         Check.equal(answerOf(shared.answer), null, "it may be a follower that lags");
         node.answer('N', probe);
-        Check.that(failureOf(shared.answer) instanceof UnsupportedException, "it needs level 2");
-        Check.equal(node.next('A').key(), "plain");
-        node.offer(2);
+        Check.that(failureOf(shared.answer) instanceof UnsupportedException, "it needs level 4");
+        Request unclaimed = node.next('A');
+        // The cluster switches. The earlier acquire has no claim, so its grant is still released by token.
+        node.offer(4);
+        node.grant(7, unclaimed);
+        older.dispatcher.release(plain.answer.join(), false);
+        Check.equal(node.next('R').token(), 7L);
         older.ask("k", ENDLESS.withShared().withLabel("a b"));
         Request request = node.next('a');
         Check.equal(List.of(request.limit(), request.label(), request.attempt()), List.of(1024, "a b", 1));
+    }
+
+    public void testAReleaseWaitsForANewLeaderThatOffersLevel4Late() {
+        Cluster switching = new Cluster(1, 3);
+        Peer former = switching.connect(0);
+        former.offer(4);
+        Call.Acquire call = switching.ask("k", 60);
+        former.grant(7, former.next('a'));
+        former.lose();
+        Peer next = switching.connect(0);
+        CompletableFuture<ReleaseOutcome> released = switching.dispatcher.release(call.answer.join(), false);
+        next.answer('N', next.next('R'));
+        Check.equal(next.take(), List.of());
+        next.offer(4);
+        next.released(next.next('w'));
+        Check.equal(answerOf(released), ReleaseOutcome.RELEASED);
     }
 
     public void testALeaseCountsFromTheEndOfTheWaitWithoutProbes() {
@@ -144,8 +168,9 @@ public class ClaimTest {
     }
 
     public void testAWaiterPingsAndRepeatsAnAttemptThatWasDroppedAsSilent() {
-        Cluster current = new Cluster(1, 3);
+        Cluster current = new Cluster(1, 4);
         Peer node = current.connect(0);
+        node.showsPings = true;
         Call.Acquire call = current.ask("k", 60);
         // A probe takes the place of the second ping.
         current.time.passMs(1500);
@@ -183,7 +208,7 @@ public class ClaimTest {
     }
 
     public void testACallLeavesANodeThatWasNeverAnnouncedAndReturnsFromAStaleLeader() {
-        Cluster two = new Cluster(2, 2);
+        Cluster two = new Cluster(2, 4);
         Peer silent = two.connect(0);
         Peer next = two.connect(1);
         two.ask("k", ENDLESS);
@@ -221,7 +246,7 @@ public class ClaimTest {
     }
 
     public void testARetryMovesToANewLeaderAtOnce() {
-        Cluster two = new Cluster(2, 2);
+        Cluster two = new Cluster(2, 4);
         Peer former = two.connect(0);
         Peer next = two.connect(1);
         former.say('L', "a:1");

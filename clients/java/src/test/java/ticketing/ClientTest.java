@@ -14,7 +14,8 @@ import javax.net.ServerSocketFactory;
 
 /** Following the leader, credentials in files, and the variables. */
 public class ClientTest {
-    private static final AcquireOptions LONG = AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60));
+    private static final AcquireOptions LONG =
+            AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60)).withLease(Duration.ofSeconds(30));
 
     public void testAClientThatFollowsIsReadyAtTheLeaderThatANodeNames() throws Exception {
         try (Log log = new Log();

@@ -13,7 +13,7 @@ public class HeartbeatTest {
     }
 
     public void testOneProbeServesAllWaitersAndAGrantThatComesAtOnceCausesNone() {
-        Cluster cluster = new Cluster(1, 2);
+        Cluster cluster = new Cluster(1, 4);
         Peer peer = cluster.connect(0);
         cluster.ask("k", 60);
         peer.grant(7, peer.next('a'));
@@ -28,12 +28,12 @@ public class HeartbeatTest {
             Check.equal(peer.take(), List.of());
             cluster.time.passMs(1);
             Check.equal(peer.next('R').isHello(), true);
-            peer.offer(2);
+            peer.offer(4);
         }
     }
 
     public void testAStandbyReplacesItsDeadConnectionsAndLogsIt() throws Exception {
-        Cluster cluster = new Cluster(2, 3);
+        Cluster cluster = new Cluster(2, 4);
         List<Peer> dead = List.of(cluster.connect(0), cluster.connect(1));
         dead.get(1).say('L', "b:1");
         Call.Acquire asked = cluster.ask("k", 60, true);
@@ -53,7 +53,7 @@ public class HeartbeatTest {
     }
 
     public void testNeitherAPauseOfTheClientNorABacklogOfTheServerIsADeadConnection() {
-        Cluster cluster = new Cluster(1, 3);
+        Cluster cluster = new Cluster(1, 4);
         Peer peer = cluster.connect(0);
         Call.Acquire asked = cluster.ask("k", 200);
         Request request = acquireAt(peer);

@@ -28,17 +28,26 @@ public class MemoryTest {
         onAServer(check);
     }
 
+    interface ServerCase {
+        void run(Client client, String address) throws Exception;
+    }
+
     static void onAServer(Case check) throws Exception {
+        onAServer((client, address) -> check.run(client));
+    }
+
+    static void onAServer(ServerCase check) throws Exception {
         String binary = System.getenv("SERVER_BINARY");
         if (binary == null) return;
         DatagramSocket reservation = reservePort();
         int port = reservation.getLocalPort();
         ProcessBuilder command = new ProcessBuilder(binary, "serve", "--port", "" + port).redirectErrorStream(true);
         command.environment().clear();
+        command.environment().put("ALLOW_VOLATILE_STATE", "true");
         Process server = command.redirectOutput(ProcessBuilder.Redirect.DISCARD).start();
         try (reservation; Client client = Client.connect("127.0.0.1:" + port)) {
             Check.eventually("the server is ready", () -> isReady(client));
-            check.run(client);
+            check.run(client, "127.0.0.1:" + port);
         } finally {
             server.destroyForcibly().waitFor();
         }
@@ -74,14 +83,36 @@ public class MemoryTest {
 
     public void testAHeldLockIsNoErrorForATry() throws Exception {
         onBoth(client -> {
-            Check.equal(client.tryAcquire("k").map(Ticket::token), Optional.of(1L));
-            Check.equal(client.tryAcquire("k"), Optional.empty());
+            Check.equal(client.tryAcquire("k", LONG).map(Ticket::token), Optional.of(1L));
+            Check.equal(client.tryAcquire("k", LONG), Optional.empty());
         });
+    }
+
+    public void testALockThatNothingRenewsSaysHowLongItIsNeeded() throws Exception {
+        interface Bare {
+            Object call(Client client, AcquireOptions options) throws Exception;
+        }
+        AcquireOptions unsaid = AcquireOptions.DEFAULT.withRetry();
+        for (Bare bare : List.<Bare>of(
+                (client, options) -> client.acquire("k", options),
+                (client, options) -> client.acquireAsync("k", options).get(),
+                (client, options) -> client.tryAcquire("k", options).orElseThrow(),
+                (client, options) -> client.lockAll(List.of("k", "m"), options),
+                (client, options) -> client.lockAllAsync(List.of("k", "m"), options).get())) {
+            try (Client client = new MemoryClient()) {
+                String message = Check.thrown(IllegalArgumentException.class, () -> bare.call(client, unsaid)).getMessage();
+                Check.that(message.matches(".*withWorkBudget.*withLease.*withRenew.*"), message);
+                Check.equal(client.withLock("k", unsaid, Ticket::token), 1L, "nothing was locked");
+                for (AcquireOptions said : List.of(unsaid.withWorkBudget(Duration.ofSeconds(1)), LONG, unsaid.withRenew())) {
+                    ((AutoCloseable) bare.call(client, said)).close();
+                }
+            }
+        }
     }
 
     public void testWaitersAreServedInOrderAndACancelledOneIsSkipped() throws Exception {
         onBoth(client -> {
-            Ticket holder = client.acquire("k");
+            Ticket holder = client.acquire("k", LONG);
             CompletableFuture<Ticket> first = client.acquireAsync("k", LONG);
             CompletableFuture<Ticket> second = client.acquireAsync("k", LONG);
             CompletableFuture<Ticket> third = client.acquireAsync("k", LONG);

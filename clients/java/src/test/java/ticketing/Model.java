@@ -28,7 +28,7 @@ final class Model {
     private int leader;
     private long token;
 
-    /** True if the next grant at level 2 is made, and its reply is lost with the connection. */
+    /** True if the next grant at level 4 is made, and its reply is lost with the connection. */
     boolean losesNextGrant;
 
     Model(int level) {

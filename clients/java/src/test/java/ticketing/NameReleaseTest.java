@@ -5,7 +5,7 @@ import java.util.concurrent.CompletableFuture;
 
 /** The two steps of a release by name, against a scripted server in memory. */
 public class NameReleaseTest {
-    private final Cluster cluster = new Cluster(1, 3);
+    private final Cluster cluster = new Cluster(1, 4);
     private Peer peer = cluster.connect(0);
 
     private CompletableFuture<ReleaseOutcome> release(long token) {
@@ -32,6 +32,20 @@ public class NameReleaseTest {
     static void awaitAll(Log log) throws Exception {
         Threads.warn("the end");
         log.await("the end");
+    }
+
+    public void testOnlyAFailedReleaseByNameResetsItsConnection() {
+        CompletableFuture<ReleaseOutcome> byName = release(0);
+        peer.stuck(7, lookUp());
+        releaseOf(7);
+        cluster.time.passMs(5000);
+        Check.equal(List.of(Cluster.answerOf(byName), peer.isReset), List.of(TicketingException.Reason.INDETERMINATE, true));
+
+        peer = cluster.connect(0);
+        cluster.dispatcher.release("k", 7);
+        cluster.dispatcher.close();
+        cluster.time.passMs(5000);
+        Check.that(peer.isClosed && !peer.isReset, "an ordinary release is still delivered");
     }
 
     public void testAReleaseByNameSendsTheTokenThatItLookedUp() throws Exception {
@@ -109,7 +123,7 @@ public class NameReleaseTest {
 
     public void testAfterAnInterruptAReleaseContinuesOnlyWithAToken() throws Exception {
         for (long given : List.of(0L, 7L)) {
-            var node = new StickyTest.Node(3);
+            var node = new StickyTest.Node(4);
             var call = StickyTest.Started.of(() -> node.client.releaseSticky("k", "h", given));
             Request lookUp = node.next('s');
             call.thread().interrupt();

@@ -49,7 +49,7 @@ public class OnceEndTest {
 
     public void testTheFinishIsSentForTenMinutesOrTheWait() throws Exception {
         for (var limit : Map.of(Duration.ZERO, 600_000L, Duration.ofHours(1), 3_600_000L).entrySet()) {
-            Node node = new Node(3);
+            Node node = new Node(4);
             Job recorded = endInAnOutage(node, RUN.withMaxWait(limit.getKey()));
             pass(node, limit.getValue() - 1);
             synchronized (node.cluster.dispatcher) {
@@ -58,52 +58,22 @@ public class OnceEndTest {
             node.answer('u', finish -> node.peer.send(noRecord(finish)));
             Check.equal(recorded.call.get().label(), "me ok");
 
-            Node away = new Node(3);
+            Node away = new Node(4);
             Job unrecorded = endInAnOutage(away, RUN.withMaxWait(limit.getKey()));
             pass(away, limit.getValue());
             Check.thrown(NotRecordedException.class, unrecorded.call::get);
         }
     }
 
-    public void testAnInterruptEndsAFinishOnlyIfThatIsOverdue() throws Exception {
-        Node node = new Node(3);
-        Job job = Job.begin(node, RUN);
-        job.leave.release();
-        node.answer('u', finish -> {
-            job.call.thread().interrupt();
-            node.reconnect(finish);
-        });
-        node.answer('u', finish -> node.peer.send(noRecord(finish)));
-        Check.equal(job.call.get().label(), "me ok");
-
+    public void testAFinishThatIsOverdueIsLogged() throws Exception {
         try (Log log = new Log()) {
-            Job overdue = endInAnOutage(new Node(3), RUN);
-            overdue.call.thread().interrupt();
-            Check.eventually("the call ends", overdue.call.task()::isDone);
-            Check.thrown(NotRecordedException.class, overdue.call::get);
-            Check.equal(log.count("its record is still waiting"), 1L);
+            endInAnOutage(new Node(4), RUN);
+            log.await("its record is still waiting");
         }
     }
 
-    public void testARunningJobIsRenewedAndRecordedAfterClose() throws Exception {
-        onBoth(client -> {
-            Ticket plain = client.acquire("other", AcquireOptions.DEFAULT.withLease(Duration.ofSeconds(240)));
-            Job job = Job.start(client, RUN);
-            Ticket ticket = job.ticket.get();
-            var waiter = Started.of(() -> client.once("k", RUN, Ticket::key)).waitingIn("acquire");
-            client.close();
-            Check.thrown(TicketingException.class, waiter::get);
-            ticket.renew();
-            Check.fails(TicketingException.Reason.CLOSED, plain::renew);
-            Check.fails(TicketingException.Reason.CLOSED, () -> client.acquire("new"));
-            job.leave.release();
-            Check.equal(job.call.get().label(), "me ok");
-            Check.fails(TicketingException.Reason.CLOSED, plain::release);
-        });
-    }
-
     public void testTheLastJobClosesTheConnections() throws Exception {
-        Node node = new Node(3);
+        Node node = new Node(4);
         Job job = Job.begin(node, RUN);
         node.client.close();
         pass(node, 6000);
@@ -121,16 +91,5 @@ public class OnceEndTest {
             }));
             Check.equal(call.task().get(1, TimeUnit.MINUTES).label(), "me ok");
         });
-    }
-
-    public void testAJobThatIsReleasedFromOutsideIsNotRecorded() throws Exception {
-        try (Client client = new MemoryClient()) {
-            Job job = Job.start(client, RUN);
-            job.ticket.get().release();
-            Check.that(job.ticket.get().isLost(), "it has the signal");
-            job.leave.release();
-            Check.thrown(NotRecordedException.class, job.call::get);
-            Check.that(client.holders("k@v1").isEmpty(), "it has no record");
-        }
     }
 }

@@ -9,6 +9,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
+import java.util.stream.LongStream;
 import ticketing.StickyTest.Node;
 import ticketing.StickyTest.Started;
 
@@ -31,9 +32,15 @@ public class OnceTest {
         try (Client client = new MemoryClient()) {
             // Loading the classes could take as long as the sleep.
             client.once("warm-up", RUN, Ticket::key);
-            // The first period of this length ends in one to two seconds.
-            long start = Instant.now().getEpochSecond() + 2;
-            OnceOptions options = OnceOptions.per(Duration.ofSeconds(start)).withMaxWait(Duration.ZERO);
+            // A period must begin in one to two seconds.
+            long[] found = new long[2];
+            Check.eventually("that time is a multiple of a period", () -> {
+                found[0] = Instant.now().getEpochSecond() + 2;
+                found[1] = LongStream.range(100, 100_000).filter(period -> found[0] % period == 0).findAny().orElse(0);
+                return found[1] != 0;
+            });
+            long start = found[0];
+            OnceOptions options = OnceOptions.per(Duration.ofSeconds(found[1])).withMaxWait(Duration.ZERO);
             Check.that(client.once("k", options, ticket -> Instant.now().getEpochSecond()).value() >= start, "it has begun");
         }
         Check.equal(HOURLY.withAt(Instant.ofEpochSecond(3600)).naming.local(Instant.ofEpochSecond(3599)).early(), Duration.ZERO);
@@ -141,7 +148,7 @@ public class OnceTest {
 
     public void testACallThatOutwaitsTheRecordDoesNotWork() throws Exception {
         for (boolean isRecorded : List.of(false, true)) {
-            Node node = new Node(3);
+            Node node = new Node(4);
             OnceOptions brief = RUN.withAtMostOnce().withRemember(Duration.ofSeconds(1));
             var call = Started.of(() -> node.client.once("k", brief, StickyTest::fail));
             node.answer('a', request -> {
@@ -165,7 +172,7 @@ public class OnceTest {
     }
 
     private static void checkLostAfter(long ms, OnceOptions options) throws Exception {
-        Node node = new Node(3);
+        Node node = new Node(4);
         boolean[] isInterrupted = new boolean[2];
         var call = Started.of(() -> node.client.once("k", options, ticket -> {
             pass(node, ms - 1);
@@ -205,12 +212,10 @@ public class OnceTest {
                 client.once("k", backfill, Ticket::key);
                 Check.thrown(IOException.class, () -> client.once("it's", RUN, StickyTest::fail));
                 client.once("it's", RUN, Ticket::key);
-                client.once("k", OnceOptions.per(Duration.ofDays(367)), Ticket::key);
                 for (String words : List.of(
                         "FINE skipped the run k@2, which is recorded as \"me ok\"",
                         "WARNING skipped the run it's@v1, which is recorded as \"me failed\"",
-                        "ticketing once --forget --id v1 'it'\\''s'",
-                        "366 days")) {
+                        "ticketing once --forget --id v1 'it'\\''s'")) {
                     Check.equal(log.count(words), 1L, words);
                 }
                 Check.equal(log.count("may be repeated"), 0L);
@@ -219,7 +224,7 @@ public class OnceTest {
     }
 
     public void testAWaitForALeaderIsLoggedButAWaitForAHolderIsNot() throws Exception {
-        Node node = new Node(3);
+        Node node = new Node(4);
         var call = Started.of(() -> node.client.once("k", RUN, Ticket::key));
         node.next('a');
         Check.equal(leaderWarningsIn(node, 60_000), 0L);

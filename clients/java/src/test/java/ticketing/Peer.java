@@ -8,6 +8,10 @@ import java.util.List;
 final class Peer implements Link {
     Session session;
     boolean isClosed;
+    boolean isReset;
+
+    /** True if the test gets the pings too. */
+    boolean showsPings;
 
     /** True if it does not even answer a hello. */
     boolean isFrozen;
@@ -27,6 +31,7 @@ final class Peer implements Link {
     public void send(ByteBuffer bytes) {
         while (bytes.hasRemaining()) {
             Request request = Request.take(bytes);
+            if (request.op() == 'p' && !showsPings) continue;
             if (!request.isHello() || level == 0 || isFrozen) requests.add(request);
             else time.after(roundTripMs * 1_000_000, level == 1 ? () -> answer('N', request) : () -> offer(level));
         }
@@ -36,6 +41,11 @@ final class Peer implements Link {
     @Override
     public void close() {
         isClosed = true;
+    }
+
+    @Override
+    public void reset() {
+        isClosed = isReset = true;
     }
 
     /** Returns the requests that came and were not returned before. */

@@ -20,7 +20,7 @@ public class RandomTest {
     public void testWhateverHappensEveryGrantHasAHolderOrIsGivenBackAndEveryCallIsAnswered() {
         for (int seed = 1; seed <= SEEDS; seed++) {
             try {
-                run(new Random(seed), 1 + seed % 2);
+                run(new Random(seed), seed % 2 == 0 ? 1 : 4);
             } catch (AssertionError | RuntimeException failure) {
                 throw new AssertionError("seed " + seed, failure);
             }

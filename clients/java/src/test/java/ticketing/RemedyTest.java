@@ -11,7 +11,7 @@ public class RemedyTest {
     }
 
     public void testALostAcquireNamesRetry() {
-        Cluster cluster = new Cluster(1, 2);
+        Cluster cluster = new Cluster(1, 4);
         Peer peer = cluster.connect(0);
         Call.Acquire asked = cluster.ask("k", 60);
         peer.next('a');
@@ -20,7 +20,7 @@ public class RemedyTest {
     }
 
     public void testAnExpiredLeaseNamesRenew() {
-        Cluster cluster = new Cluster(1, 2);
+        Cluster cluster = new Cluster(1, 4);
         Peer peer = cluster.connect(0);
         Call.Acquire asked = cluster.ask("k", 60);
         peer.grant(7, peer.next('a'));
@@ -41,7 +41,7 @@ public class RemedyTest {
     }
 
     public void testAnUnansweredReleaseByNameSaysToRepeatIt() {
-        Cluster cluster = new Cluster(1, 3);
+        Cluster cluster = new Cluster(1, 4);
         Peer peer = cluster.connect(0);
         CompletableFuture<?> released = cluster.dispatcher.releaseName("k", "host", 0);
         peer.stuck(7, peer.next('s'));

@@ -13,7 +13,7 @@ public class RenewalTest {
     /** A reader does not watch its key. */
     private static final AcquireOptions READER = WRITER.withShared();
 
-    private final Cluster cluster = new Cluster(2, 2);
+    private final Cluster cluster = new Cluster(2, 4);
     private final Peer leader = cluster.connect(0);
     private final Peer other = cluster.connect(1);
 

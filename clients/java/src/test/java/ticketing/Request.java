@@ -54,7 +54,7 @@ record Request(
         return key.equals(Frames.HELLO_KEY);
     }
 
-    /** Returns a server's frame at level 2, whose header ends with {@code detail} in so many bytes. */
+    /** Returns a server's frame at level 4, whose header ends with {@code detail} in so many bytes. */
     static byte[] reply2(char op, String text, int detailBytes, int detail, long... numbers) {
         byte[] plain = reply(op, text, numbers);
         int at = 1 + 8 * numbers.length;

@@ -130,11 +130,11 @@ public class RuntimeTest {
     public void testManyRenewalsNeedFewThreadsAndNoCallbackDelaysThem() throws Exception {
         Set<String> renewed = new HashSet<>();
         List<Request> last = new ArrayList<>();
-        BiPredicate<Request, Socket> level2 =
+        BiPredicate<Request, Socket> level4 =
                 (request, socket) -> {
                     String key = request.key();
                     if (request.isHello()) {
-                        write(socket, Request.reply2('H', "", 1, 2));
+                        write(socket, Request.reply2('H', "", 1, 4));
                     } else if (key.equals("renewed")) {
                         last.clear();
                         last.add(request);
@@ -150,7 +150,7 @@ public class RuntimeTest {
                     }
                     return true;
                 };
-        try (Service service = new Service(ServerSocketFactory.getDefault(), level2, "secret")) {
+        try (Service service = new Service(ServerSocketFactory.getDefault(), level4, "secret")) {
             run("many-renewals", 2, service);
         }
     }

@@ -100,7 +100,7 @@ final class Service implements AutoCloseable {
 
     /** Returns the next request, or null at the end of the input. */
     private static Request read(InputStream in) throws IOException {
-        ByteBuffer frame = ByteBuffer.allocate(Frames.LEVEL_2_FRAME_BYTES_MAX + 1);
+        ByteBuffer frame = ByteBuffer.allocate(Frames.LEVEL_4_FRAME_BYTES_MAX + 1);
         for (int next = in.read(); next >= 0; next = in.read()) {
             frame.put((byte) next);
             boolean isInHeader = frame.position() <= 1 + Request.headerBytes(frame.get(0));

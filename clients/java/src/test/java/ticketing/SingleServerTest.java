@@ -13,7 +13,7 @@ public class SingleServerTest {
     }
 
     public void testTheGrantGoesBackOnItsOwnConnection() {
-        for (int level : List.of(1, 2)) {
+        for (int level : List.of(1, 4)) {
             Cluster cluster = new Cluster(2, level);
             Peer single = cluster.connect(1);
             Call.Acquire call = cluster.ask("k", 60);
@@ -30,7 +30,7 @@ public class SingleServerTest {
     }
 
     public void testATimeoutIsRefusedWithoutARetry() {
-        Cluster cluster = new Cluster(2, 2);
+        Cluster cluster = new Cluster(2, 4);
         Peer single = cluster.connect(1);
         Call.Acquire call = cluster.ask("k", 600, true);
         cluster.time.passMs(100);
@@ -40,7 +40,7 @@ public class SingleServerTest {
     }
 
     public void testEveryFormOfAcquireFailsButAReleaseWorks() throws Exception {
-        AcquireOptions options = AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60));
+        AcquireOptions options = AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60)).withLease(Duration.ofSeconds(30));
         try (Service one = new Service(); Service other = new Service();
                 Client client = Client.builder(one.address(), other.address()).authToken("secret").build()) {
             Check.thrown(IllegalArgumentException.class, () -> client.withLock("k", options, Ticket::key));
@@ -56,7 +56,7 @@ public class SingleServerTest {
             ManualTime time = new ManualTime();
             List<String> addresses = List.of("127.0.0.1:5226", "127.0.0.1:5225", isDefault ? "127.0.0.1:5227" : "c:1");
             Dispatcher dispatcher = new Dispatcher(addresses, 0, lock -> time, index -> {});
-            Peer peer = new Peer(time, 2, 0);
+            Peer peer = new Peer(time, 4, 0);
             peer.session = dispatcher.connected(1, peer, 0);
             if (!isDefault) peer.say('L', addresses.get(1));
             Call.Acquire call = dispatcher.acquire(Call.AcquireRequest.starting("k", AcquireOptions.DEFAULT, 0));

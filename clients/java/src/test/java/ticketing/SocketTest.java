@@ -28,7 +28,8 @@ import javax.net.ssl.SSLContext;
 
 /** What users call, over real sockets. No test depends on how long anything takes. */
 public class SocketTest {
-    private static final AcquireOptions LONG = AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60));
+    private static final AcquireOptions LONG =
+            AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60)).withLease(Duration.ofSeconds(30));
     private static final Path RESOURCES = Path.of("src/test/resources");
     static final Path CERTIFICATE = RESOURCES.resolve("cert.pem");
     private static final BiPredicate<Request, Socket> AS_USUAL = (request, socket) -> false;
@@ -150,19 +151,16 @@ public class SocketTest {
         }
     }
 
-    public void testWorkThatSetsItsInterruptFlagStillAwaitsASlowRelease() throws Exception {
+    public void testAnInterruptAfterTheWorkStillAwaitsASlowRelease() throws Exception {
+        Thread caller = Thread.currentThread();
         BiPredicate<Request, Socket> slow =
                 (request, socket) -> {
+                    if (request.op() == 'R' && request.key().equals("k")) caller.interrupt();
                     LockSupport.parkNanos(300_000_000L);
                     return false;
                 };
         try (Service service = service(slow); Client client = client(service)) {
-            Locker.Work<String, RuntimeException> work =
-                    ticket -> {
-                        Thread.currentThread().interrupt();
-                        return "done";
-                    };
-            Check.equal(List.of(client.withLock("k", LONG, work), Thread.interrupted()), List.of("done", true));
+            Check.equal(List.of(client.withLock("k", LONG, ticket -> "done"), Thread.interrupted()), List.of("done", true));
         }
     }
 

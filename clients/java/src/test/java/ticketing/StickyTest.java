@@ -159,18 +159,18 @@ public class StickyTest {
             // The label is cut inside a character.
             OnceOptions good = RUN.withLabel("\u00e9".repeat(64));
             String label = "\u00e9".repeat(62) + " ok";
-            Check.equal(client.once("k", good, Ticket::key), new OnceResult<>(true, "k", label));
-            Check.equal(client.once("k", good, StickyTest::fail), new OnceResult<>(false, null, label));
+            Check.equal(client.once("k", good, Ticket::key), new OnceResult<>(true, "k", label, RunOutcome.OK));
+            Check.equal(client.once("k", good, StickyTest::fail), new OnceResult<>(false, null, label, RunOutcome.OK));
             Check.thrown(IOException.class, () -> client.once("bad", RUN, StickyTest::fail));
-            Check.equal(client.once("bad", RUN, Ticket::key), new OnceResult<>(false, null, "me failed"));
+            Check.equal(client.once("bad", RUN, Ticket::key), new OnceResult<>(false, null, "me failed", RunOutcome.FAILED));
             Check.equal(List.of(client.holders("k"), client.holders("bad")), List.of(List.of(), List.of()));
         });
     }
 
     public void testAWaiterTakesOverFromALostRunnerUnlessAtMostOnce() throws Exception {
         onBoth(client -> {
-            Check.equal(afterALostRunner(client, "k", RUN), new OnceResult<>(true, "k", "next ok"));
-            Check.equal(afterALostRunner(client, "m", RUN.withAtMostOnce()), new OnceResult<>(false, null, "me started"));
+            Check.equal(afterALostRunner(client, "k", RUN), new OnceResult<>(true, "k", "next ok", RunOutcome.OK));
+            Check.equal(afterALostRunner(client, "m", RUN.withAtMostOnce()), new OnceResult<>(false, null, "me started", RunOutcome.STARTED));
         });
     }
 
@@ -201,8 +201,7 @@ public class StickyTest {
 
     public void testAPeriodNamesItsRun() throws Exception {
         onBoth(client -> {
-            // Period 1 lasts from 2019 to 2069.
-            client.once("k", OnceOptions.per(Duration.ofDays(50 * 365)), Ticket::key);
+            client.once("k", OnceOptions.per(Step.LEASE_MAX).withAt(Instant.EPOCH.plus(Step.LEASE_MAX)), Ticket::key);
             Check.that(client.holders("k@1").get(0).label().endsWith(ProcessHandle.current().pid() + " ok"), "it has a record");
         });
         Check.equal(OnceOptions.per(Duration.ofSeconds(1)).naming.local(Instant.EPOCH).rememberSeconds(), 300L);
@@ -216,6 +215,7 @@ public class StickyTest {
                     () -> client.once("k", OnceOptions.id("a b").withRemember(HOURS), StickyTest::fail),
                     () -> OnceOptions.id("a@b"),
                     () -> OnceOptions.per(Duration.ofMillis(1500)),
+                    () -> OnceOptions.per(Step.LEASE_MAX.plusSeconds(1)),
                     () -> OnceOptions.per(HOURS).withAt(Instant.ofEpochSecond(-1)),
                     () -> RUN.withMaxHold(Duration.ZERO),
                     () -> client.once("k", RUN.withWorkBudget(HOURS), StickyTest::fail),
@@ -246,7 +246,7 @@ public class StickyTest {
 
         List<Request> take() {
             synchronized (cluster.dispatcher) {
-                return peer.take().stream().filter(request -> request.op() != 'p').toList();
+                return peer.take();
             }
         }
 
@@ -278,7 +278,9 @@ public class StickyTest {
     }
 
     public void testAnOldServerGetsNoStickyCall() throws Exception {
-        Node node = new Node(2);
+        Node node = new Node(3);
+        var ready = node.cluster.dispatcher.release(Session.READY_KEY, 0);
+        while (!ready.isDone()) node.answer('R', probe -> node.peer.answer('N', probe));
         for (Callable<?> call : List.<Callable<?>>of(
                 () -> node.client.acquireSticky("k", "h", HOURS, LONG),
                 () -> node.client.renewSticky("k", "h"),
@@ -294,7 +296,7 @@ public class StickyTest {
     }
 
     public void testAnAcquireByNameSendsItsLimitAndIsNotRetriedAfterARefusal() throws Exception {
-        Node node = new Node(3);
+        Node node = new Node(4);
         Started<StickyGrant> call = sticky(node.client, LONG.withPermits(258));
         node.answer('s', node::reconnect);
         Request acquire = node.answer('s', request -> node.peer.deny(request, Cause.HELD_BY_NAME));
@@ -312,7 +314,7 @@ public class StickyTest {
     }
 
     public void testAConversionIsRepeatedAndWithdrawnIfItFails() throws Exception {
-        Node node = new Node(3);
+        Node node = new Node(4);
         Started<StickyGrant> call = sticky(node.client, LONG);
         node.grantShort();
         node.answer('s', request -> node.peer.deny(request, Cause.ENDED));
@@ -336,13 +338,13 @@ public class StickyTest {
     }
 
     public void testAFinishIsRepeatedAndReleasesTheLock() throws Exception {
-        Node node = new Node(3);
+        Node node = new Node(4);
         var call = Started.of(() -> node.client.once("k", RUN, Ticket::token));
         node.answer('a', request -> node.peer.grant(7, request));
         node.answer('u', request -> node.peer.send(Request.reply2('U', "k", 2, 0x0001, request.owner())));
         node.answer('u', node::reconnect);
         node.answer('u', request -> node.peer.send(Request.reply2('U', "k me ok", 2, 0x0101, request.owner())));
-        Check.equal(call.get(), new OnceResult<>(true, 7L, "me ok"));
+        Check.equal(call.get(), new OnceResult<>(true, 7L, "me ok", RunOutcome.OK));
         Check.equal(node.take(), List.of());
     }
 }

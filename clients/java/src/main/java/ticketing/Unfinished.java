@@ -1,0 +1,92 @@
+package ticketing;
+
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collection;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.Future;
+import java.util.stream.BaseStream;
+
+/**
+ * The part of some work that has not happened when it returns: futures, which are awaited, and lazy values, which are refused.
+ *
+ * <p>Handles: work that runs after the release or never, and is reported as a success. Only types are examined, so no
+ * result is consumed.
+ */
+record Unfinished(List<Future<?>> futures, List<Object> lazyValues) {
+    private static final Unfinished NOTHING = new Unfinished(List.of(), List.of());
+
+    /** The number of finished elements after which a list counts as an ordinary result, so that a long one costs nothing. */
+    private static final int FINISHED_ELEMENTS_MAX = 16;
+
+    /** The types that do their work only when they are consumed. Reactor's and Rx's {@code Flowable} are publishers. */
+    private static final String LAZY_TYPES = String.join("|",
+            "java.util.stream.BaseStream",
+            "java.util.concurrent.Flow\\$Publisher",
+            "org.reactivestreams.Publisher",
+            "io.reactivex.(rxjava\\d.core.)?(Observable|Single|Maybe|Completable)Source",
+            "rx.(Observable|Single|Completable)",
+            "io.smallrye.mutiny.Uni",
+            "kotlin.sequences.Sequence",
+            "kotlinx.coroutines.flow.Flow");
+
+    private static final ClassValue<Boolean> IS_LAZY = new ClassValue<>() {
+        @Override
+        protected Boolean computeValue(Class<?> type) {
+            return type.getName().matches(LAZY_TYPES)
+                    || type.getSuperclass() != null && get(type.getSuperclass())
+                    || Arrays.stream(type.getInterfaces()).anyMatch(this::get);
+        }
+    };
+
+    /** The work has returned a lazy value. */
+    static final class Refusal extends IllegalArgumentException {
+        private static final long serialVersionUID = 1L;
+
+        private Refusal(Object value) {
+            super("the work returned a " + value.getClass().getName() + ", which would run after the lock is released, or"
+                    + " never: consume it in the work, as with toList() or block(), or return a future of it");
+        }
+    }
+
+    /** Examines a result, or the elements of a list, set or array. */
+    static Unfinished of(Object result) {
+        if (result == null) return NOTHING;
+        Unfinished found = new Unfinished(new ArrayList<>(), new ArrayList<>());
+        if (found.add(result)) return found;
+        try {
+            int finished = 0;
+            for (Object element : elementsOf(result)) {
+                if (!found.add(element) && ++finished == FINISHED_ELEMENTS_MAX && found.equals(NOTHING)) break;
+            }
+        } catch (RuntimeException unreadable) {
+            // A view of a collection that another thread changes, or whose session is closed. The work itself has not failed.
+        }
+        return found;
+    }
+
+    /** Leaves out other libraries' collections, because reading one may run an ORM's query. */
+    private static Collection<?> elementsOf(Object result) {
+        if (result instanceof Object[] array) return Arrays.asList(array);
+        String type = result.getClass().getName();
+        boolean isPlain = type.startsWith("java.util.") || type.startsWith("com.google.common.collect.");
+        return isPlain && (result instanceof List || result instanceof Set) ? (Collection<?>) result : List.of();
+    }
+
+    private boolean add(Object value) {
+        if (value instanceof CompletionStage<?> stage) return futures.add(stage.toCompletableFuture());
+        if (value instanceof Future<?> future) return futures.add(future);
+        return value != null && IS_LAZY.get(value.getClass()) && lazyValues.add(value);
+    }
+
+    void refuseLazyValues() {
+        if (lazyValues.isEmpty()) return;
+        // The caller never gets a stream, so it cannot close the file or cursor behind it.
+        for (Object value : lazyValues) {
+            if (value instanceof BaseStream<?, ?> stream) stream.close();
+        }
+        throw new Refusal(lazyValues.get(0));
+    }
+}
