@@ -145,7 +145,9 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 	var granted grant
 	var err error
 	if isNested && r.isUnlimited && !hasDeadline {
+		// Its error names the cause already.
 		granted, err = c.acquireNested(ctx, r, outer)
+		isNested = false
 	} else {
 		granted, err = c.backend.acquire(ctx, r)
 	}
@@ -162,7 +164,7 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 		// A failover fails all waiters at once.
 		c.retryWarning.Do(func() { c.log.Warn("ticketing: an acquire got no reply", "key", r.key, "remedy", retryRemedy) })
 	}
-	if isNested && outer.Remaining() > 0 && err != errNestedTimeout && (errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded)) {
+	if isNested && outer.Remaining() > 0 && (errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded)) {
 		err = &causedError{errNested, err}
 	}
 	return grant{}, err

@@ -146,7 +146,8 @@ func aHungRunLosesItsKeyAtTheMaximumHold(t *testing.T, client *Client) {
 	// On a busy machine so short a lease can end before the work starts.
 	eventually(t, "the work starts", func() bool {
 		hung, err := client.Once(background, "k", options, func(ctx context.Context, _ *Ticket) error {
-			expect(t, await(t, startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour, Label: "next"}, nil)).value, OnceResult{true, "next ok", RunOK})
+			next := await(t, startOnce(client, OnceOptions{ID: "v1", Remember: time.Hour, Label: "next"}, nil))
+			expect(t, next.value, OnceResult{true, "next ok", RunOK})
 			await(t, ctx.Done())
 			return nil
 		})

@@ -157,7 +157,8 @@ func aRunIsRecordedWhateverItsOutcome(t *testing.T, client *Client) {
 }
 
 func aWaiterTakesOverFromALostRunner(t *testing.T, client *Client) {
-	for isAtMostOnce, expected := range map[bool]OnceResult{false: {true, "second ok", RunOK}, true: {false, "first started", RunStarted}} {
+	results := map[bool]OnceResult{false: {true, "second ok", RunOK}, true: {false, "first started", RunStarted}}
+	for isAtMostOnce, expected := range results {
 		options := OnceOptions{ID: fmt.Sprint(isAtMostOnce), Remember: time.Hour, AtMostOnce: isAtMostOnce, Label: "first"}
 		var second <-chan result[OnceResult]
 		_, err := client.Once(background, "k", options, func(ctx context.Context, ticket *Ticket) error {

@@ -287,7 +287,8 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      *
      * <p>The run is recorded when the work returns or throws. It is not recorded if the work was interrupted, if the lock
      * was lost, or if the work throws after {@link #close}. So a crash between the work and its record repeats the work, unless
-     * {@link OnceOptions#withAtMostOnce} is set. The work must not release its ticket, whose {@link Ticket#run} describes the run.
+     * {@link OnceOptions#withAtMostOnce} is set. The work must not release its ticket, whose {@link Ticket#run}
+     * describes the run.
      *
      * <p>During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. The
      * call gives up 5 s after an interrupt, whose flag it keeps, and ten minutes after {@link #close}.

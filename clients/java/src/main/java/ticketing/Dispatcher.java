@@ -218,7 +218,8 @@ final class Dispatcher implements Backend, Session.Events {
 
     /** Ends a finish that began before {@link #close}, whose call may have set no limit. */
     private void limitFinish(Call.Query finish) {
-        Time.Timer limit = time.after(FINISH_TIMEOUT, () -> fail(finish, new TicketingException(TicketingException.Reason.CLOSED)));
+        Runnable end = () -> fail(finish, new TicketingException(TicketingException.Reason.CLOSED));
+        Time.Timer limit = time.after(FINISH_TIMEOUT, end);
         finish.answer.whenComplete((result, failure) -> limit.cancel());
     }
 

@@ -35,7 +35,8 @@ final class Sticky {
         }
     }
 
-    static StickyPermit acquire(Backend backend, Nesting nesting, String key, String holder, Duration lease, AcquireOptions options)
+    static StickyPermit acquire(
+            Backend backend, Nesting nesting, String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
         if (options.renew() || !options.workBudget().isZero()) {
             throw new IllegalArgumentException("a sticky lock takes neither renewal nor a work budget");

@@ -194,6 +194,11 @@ public class EndingsTest {
             return entered.get();
         }
 
+        void awaitEndOr(String method) throws Exception {
+            Check.eventually("it ends, or is in " + method, () -> call.task().isDone()
+                    || Stream.of(call.thread().getStackTrace()).anyMatch(frame -> frame.toString().contains(method + "(")));
+        }
+
         /** Lets the work end. {@code thrown} is null if the call must return its value. */
         void end(Class<? extends Exception> thrown) throws Exception {
             leave.release();
@@ -264,7 +269,8 @@ public class EndingsTest {
     private static void lazy(Scene scene) throws Exception {
         boolean[] isClosed = {false};
         Flow.Publisher<Object> publisher = subscriber -> Check.that(false, "it is consumed");
-        for (Object lazy : List.of(Stream.of(1).onClose(() -> isClosed[0] = true), IntStream.of(1), publisher, List.of(publisher))) {
+        Stream<?> stream = Stream.of(1).onClose(() -> isClosed[0] = true);
+        for (Object lazy : List.of(stream, IntStream.of(1), publisher, List.of(publisher))) {
             String message = Check.thrown(IllegalArgumentException.class, () -> scene.call(ticket -> lazy)).getMessage();
             Check.that(message.contains("consume it in the work") && isClosed[0], message);
             scene.checkLeft("failed");
@@ -280,9 +286,11 @@ public class EndingsTest {
         checkAwaited(scene, new Object[] {"done", task, last}, last, null, "ok");
         // The others still run under the lock when one has failed.
         FutureTask<String> slow = new FutureTask<>(() -> "done");
-        checkAwaited(scene, List.of(CompletableFuture.failedFuture(new IOException()), slow), slow, CompletionException.class, "failed");
+        Object failed = CompletableFuture.failedFuture(new IOException());
+        checkAwaited(scene, List.of(failed, slow), slow, CompletionException.class, "failed");
         CompletableFuture<String> stopped = new CompletableFuture<>();
-        checkAwaited(scene, stopped, () -> stopped.completeExceptionally(new InterruptedException()), CancellationException.class, "");
+        Runnable stop = () -> stopped.completeExceptionally(new InterruptedException());
+        checkAwaited(scene, stopped, stop, CancellationException.class, "");
 
         List<CompletableFuture<?>> rest = List.of(new CompletableFuture<>(), new CompletableFuture<>());
         Running interrupted = awaiting(scene, rest);
@@ -301,13 +309,12 @@ public class EndingsTest {
         Running running = scene.start(() -> futures);
         running.ticket();
         running.leave.release();
-        Check.eventually("it waits or ends", () -> running.call.task().isDone() || Stream.of(running.call.thread().getStackTrace())
-                .anyMatch(frame -> frame.getClassName().endsWith("LeaseWatch") && frame.getMethodName().equals("await")));
+        running.awaitEndOr("LeaseWatch.await");
         return running;
     }
 
-    private static void checkAwaited(Scene scene, Object futures, Runnable complete, Class<? extends Exception> thrown, String record)
-            throws Exception {
+    private static void checkAwaited(
+            Scene scene, Object futures, Runnable complete, Class<? extends Exception> thrown, String record) throws Exception {
         Running running = awaiting(scene, futures);
         Check.equal(scene.standby.holders("k").size(), 1);
         complete.run();
@@ -513,8 +520,7 @@ public class EndingsTest {
             Running job = endInAnOutage(node, true, Way.RETURNS);
             pass(node, 60_000);
             job.call.thread().interrupt();
-            Check.eventually("the grace begins", () -> job.call.task().isDone() || Stream.of(job.call.thread().getStackTrace())
-                    .anyMatch(frame -> frame.getMethodName().equals("join")));
+            job.awaitEndOr("CompletableFuture.join");
             pass(node, isInTime ? 4999 : 5000);
             if (isInTime) recover(node);
             job.end(isInTime ? null : NotRecordedException.class);

@@ -170,7 +170,8 @@ public class StickyTest {
     public void testAWaiterTakesOverFromALostRunnerUnlessAtMostOnce() throws Exception {
         onBoth(client -> {
             Check.equal(afterALostRunner(client, "k", RUN), new OnceResult<>(true, "k", "next ok", RunOutcome.OK));
-            Check.equal(afterALostRunner(client, "m", RUN.withAtMostOnce()), new OnceResult<>(false, null, "me started", RunOutcome.STARTED));
+            var skipped = new OnceResult<>(false, null, "me started", RunOutcome.STARTED);
+            Check.equal(afterALostRunner(client, "m", RUN.withAtMostOnce()), skipped);
         });
     }
 
