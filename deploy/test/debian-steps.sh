@@ -62,7 +62,8 @@ systemctl stop ticketing
 rm -r /etc/ticketing/* /var/lib/private/ticketing
 cd /root
 ticketing init 127.0.0.1
-install -D -m 0600 -t /etc/ticketing/node ticketing-cluster/nodes/127.0.0.1/*
+install -d -m 0700 /etc/ticketing
+install -D -m 0644 -t /etc/ticketing/node ticketing-cluster/nodes/127.0.0.1/*
 systemctl enable --now ticketing
 ticketing bootstrap
 await_ready

@@ -63,6 +63,14 @@ class Systemd(Runbooks, unittest.TestCase):
             refusal = self.operator.run("sudo --user nobody ticketing data inspect 2>&1 || true")
             self.assertIn("run this as root", refusal)
 
+    def test_the_unit_changes_no_mode_that_the_manual_sets(self) -> None:
+        with Network() as network:
+            node = network.machine("node")
+            install, start = pages.INSTALL.replace("lock1.example.net", "ticketing-cluster/nodes/node").splitlines()
+            modes = "find /etc/ticketing -printf '%m %p\\n' | sort"
+            installed = node.run(f"ticketing init node >/dev/null; {install}; {modes}")
+            self.assertEqual(node.run(f"{start}; {modes}"), installed)
+
     def test_a_link_to_the_folder_exposes_no_secret(self) -> None:
         with Network() as network:
             node = network.machine("node")

@@ -64,7 +64,7 @@ const WHEN_TO_RETRY: &str = "If this is the first start, run this command again 
 const WITHOUT_LEADER: &str = "No new cluster was formed. Start the other nodes with their data. If \
     that is lost, see `ticketing recover`. Empty a data directory only if it is left from a trial";
 
-/// What the listed nodes report about themselves.
+/// The status of each listed node.
 struct Survey {
     nodes: Vec<NodeStatus>,
     /// A sentence for each node that has not responded.
