@@ -56,6 +56,8 @@ until [ -e /mnt/finish ]; do sleep 0.1; done
 seq 501 1000
 """
 
+RESTART = "\n".join(re.findall(r"`(Restart\w*=.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text().split("## systemd timers")[1])[:2])
+
 # Its first attempt lasts until TERM, and then exits 0.
 TRAPPING = """#!/bin/sh
 trap 'exit 0' TERM
@@ -326,33 +328,39 @@ class Machines(unittest.TestCase):
             self.assertEqual(steps, expected)
         self.assertEqual([state(host, "post-3", "ActiveState") for host in self.hosts], ["failed"] * 3)
 
-    def test_a_restart_repeats_a_failed_run_only_with_retry_failed(self) -> None:
-        host = self.hosts[0]
-        limits = re.findall(r"`(StartLimit.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
-        restart = "\n".join(["ExecStartPre=step start", "Restart=on-failure", "[Unit]", *limits])
-        self.assertEqual(self.start_unit(host, "retried", "--retry-failed -- step make 3", restart), " ".join(["start make"] * 3))
-        self.assertEqual(state(host, "retried", "ActiveState"), "failed")
+    def test_restarts_on_three_hosts_repeat_a_failed_run_only_as_often_as_it_allows(self) -> None:
+        (flags,) = re.findall(r"add `(--retry-failed .*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
+        for name, work, expected in [
+            ("failed", "-- step make 3", ["make", "", ""]),
+            ("retried", f"{flags} -- step make 3", ["make make make", "", ""]),
+            ("exits-1", f"{flags} -- step make 1", ["make"] * 3),
+        ]:
+            self.assertEqual([self.start_unit(host, name, work, RESTART) for host in self.hosts], expected)
+            self.assertEqual([state(host, name, "Result") for host in self.hosts], ["exit-code"] * 3)
 
         # With this pause, systemd's default limit of five starts in ten seconds is never reached.
+        host = self.hosts[0]
         self.begin_unit(host, "restarted", "-- step make 3", "Restart=on-failure\nRestartSec=3")
         self.addCleanup(host.run, "systemctl stop restarted")
         await_that("it keeps restarting", lambda: int(state(host, "restarted", "NRestarts")) > 5, pause=1)
         self.assertEqual(host.run("cat /home/report/restarted"), "make")
 
-    def test_the_limit_of_restarts_also_blocks_a_healthy_job_that_runs_more_often(self) -> None:
-        host = self.hosts[0]
-        limits = re.findall(r"`(StartLimit.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
-        host.write("/etc/systemd/system/often.timer", "[Timer]\nOnCalendar=*:*:*\nAccuracySec=1ms\n")
-        self.begin_unit(host, "often", "-- step make", "\n".join(["[Unit]", *limits]))
-        host.run("systemctl start often.timer")
-        self.addCleanup(host.run, "systemctl stop often.timer")
-        await_that("systemd refuses a start", lambda: state(host, "often", "Result") == "start-limit-hit", pause=0.5)
+    def test_a_lock_survives_a_failover_with_the_default_timers(self) -> None:
+        """The cluster had its first start with them too. Only `start_cron` sets others."""
+        client = ". ticketing-cluster/clients/env.sh; ticketing"
+        self.hosts[0].run(f"{client} acquire --holder me --lease 1h --wait 2m failover")
+        leads = "curl -fsS http://127.0.0.1:7225/metrics | grep -x 'ticketing_active 1'"
+        leader = await_that("a node leads", lambda: [node for node in self.nodes if node.succeeds(leads)])[0]
+        self.assertFalse(leader.succeeds("grep -az ^CLUSTER_ELECTION /proc/$(pgrep -x ticketing)/environ"))
+        self.addCleanup(leader.run, "systemctl start ticketing")
+        leader.run("systemctl kill --signal KILL ticketing; systemctl stop ticketing")
+        await_that("the lock is renewed", lambda: self.hosts[0].succeeds(f"{client} renew --holder me failover"))
 
     def test_a_restart_repeats_an_interrupted_run_although_it_exited_0_but_not_after_systemctl_stop(self) -> None:
         host = self.hosts[0]
         host.write("/usr/local/bin/trapping", TRAPPING, "755")
         for name, command, steps in [("killed", "kill --kill-who=main", "1 2"), ("stopped", "stop", "1")]:
-            self.begin_unit(host, name, "-- trapping", "Restart=on-failure")
+            self.begin_unit(host, name, "-- trapping", RESTART)
             await_that("the job runs", lambda name=name: host.succeeds(f"test -s /home/report/{name}"), pause=0.5)
             host.run(f"systemctl {command} {name}")
             self.assertEqual(self.steps_at_the_end(host, name), steps)

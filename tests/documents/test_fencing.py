@@ -86,19 +86,17 @@ class Fencing(ServerTest):
         said(*client, input=f"{setup}\nCREATE TABLE writes (token bigint);")
         return client
 
-    def test_mysql_keeps_the_row_locked_until_a_rejected_holder_rolls_back(self):
+    def test_mysql_frees_the_row_and_refuses_the_writes_of_a_client_that_ignores_the_error(self) -> None:
         client = self.start_mysql_with_fence()
         said(*client, input=fence(self.current))
-        # Like a program with a connection pool, this client stays connected after the error.
         late = self.enterContext(running(*client, "--force", stdin=PIPE, stdout=PIPE, stderr=STDOUT))
         self.assertIn("stale fencing token", ask(late, f"START TRANSACTION; {fence(self.late)}"))
-
-        current = self.enterContext(running(*client, stdin=PIPE))
-        print(fence(self.current), file=current.stdin, flush=True)
-        await_that("the current holder waits", lambda: said(*client, input=MYSQL_WAITING) != "0")
-        self.assertEqual(ask(late, "ROLLBACK; SELECT 'still connected';"), "still connected")
-        current.communicate(timeout=PATIENCE)
-        self.assertEqual(current.returncode, 0)
+        said(*client, input=fence(self.current))
+        write = "INSERT INTO writes VALUES (1); COMMIT; SELECT count(*) FROM writes;"
+        self.assertIn("READ ONLY transaction", ask(late, write))
+        self.assertEqual(late.stdout.readline(), "0\n")
+        # Like one from a pool, the connection can be used again.
+        self.assertEqual(ask(late, f"START TRANSACTION; {fence(self.current)} {write}"), "1")
 
     def test_mysql_hides_the_previous_holders_write_after_a_read_before_the_check(self):
         client, count = self.start_mysql_with_fence(), "SELECT count(*) FROM writes;"

@@ -607,6 +607,19 @@ class Recipes(ServerTest):
         # The command line names the same run.
         self.assertEqual((self.code(cron.replace("cron/", "http/0")), self.runs()), (0, [0, 3]))
 
+    def test_curl_records_a_run_although_its_node_restarts_at_the_end(self) -> None:
+        require("curl or jq", shutil.which("curl") and shutil.which("jq"))
+        recipe = due_at(block("guide/RECIPES.md", "A job with curl"), hours_ago=3)
+        script = recipe.replace("lock1.example.net:8225", f"127.0.0.1:{self.cluster.http_ports[0]}")
+        self.script("make-report", "echo 0 >>runs; touch begun; until [ -e end ]; do sleep 0.1; done")
+        host = self.start(script)
+        await_that("the job runs", (self.folder / "begun").exists)
+        self.cluster.kill(0)
+        (self.folder / "end").touch()
+        next(line for line in host.stderr if line.startswith("curl: (7)"))
+        self.cluster.start(0)
+        self.assertEqual((host.wait(PATIENCE), self.code(script), self.runs()), (0, 0, [0]))
+
     def test_pipelines_get_different_environments_and_reuse_a_free_one(self) -> None:
         require("jq", shutil.which("jq"))
         self.use_settings(block("guide/RECIPES.md", "A lock across CI steps"))

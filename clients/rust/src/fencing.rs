@@ -44,12 +44,15 @@
 //! # MySQL
 //!
 //! The table must use InnoDB. Read nothing before the `CALL`, because the first read fixes the
-//! snapshot. The error does not abort the transaction, so roll back at once to unlock the row:
+//! snapshot. After an error the transaction is read-only, so roll back before you continue:
 //!
 //! ```sql
 //! CREATE TABLE fence (name varbinary(128) PRIMARY KEY, token bigint unsigned NOT NULL);
 //! DELIMITER //
 //! CREATE PROCEDURE check_fence(k varbinary(128), t bigint unsigned) BEGIN
+//!     DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN
+//!         ROLLBACK; START TRANSACTION READ ONLY; RESIGNAL;
+//!     END;
 //!     INSERT INTO fence VALUES (k, t) ON DUPLICATE KEY UPDATE token = GREATEST(token, t);
 //!     IF (SELECT token FROM fence WHERE name = k FOR UPDATE) > t THEN
 //!         SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'stale fencing token';
