@@ -186,9 +186,6 @@ async fn begin<T>(
             let hint = ": this identity needs room for a second key, and KEY@ID must not be a lock";
             (failure.code(), hint)
         }
-        Error::Unsupported if args.max_attempts > Some(1) => {
-            (failure.code(), ", or leave out --max-attempts")
-        }
         _ if error.is_lock_lost() => (EXIT_LEASE_OVER, ""),
         _ => (failure.code(), ""),
     };
