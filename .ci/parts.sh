@@ -462,6 +462,25 @@ part_recipes_on_machines() {
         --pattern 'machines_*.py'
 }
 
+# Real programs and wrappers under each kind of stop, beside their results without a lock.
+part_programs() {
+    if [ "$(id -u)" != 0 ]; then
+        not_run "the table of real programs needs root"
+        return
+    fi
+    for tool in make:make sudo:sudo tini:tini setcap:libcap2-bin script:bsdutils node:nodejs npm:npm \
+        /usr/bin/python3:python3 /usr/lib/openssh/sftp-server:openssh-sftp-server; do
+        install "${tool%:*}" "${tool#*:}"
+    done
+    conda_tool tofu opentofu=1.11
+    conda_tool task go-task=3.51.1
+    pinned restic conda restic=0.18.1
+    restic=$prefix/bin/restic
+    python_tools programs celery==5.7.0 uv==0.13.8
+    run env SERVER_BINARY="$server" RESTIC="$restic" python3 -B -m unittest discover --verbose \
+        --start-directory tests/programs
+}
+
 # The image is the real one but for its binary, which is the debug build that the other parts test.
 part_containers() {
     has_containers || return 0

@@ -1,135 +1,174 @@
-"""Stops a job under each real wrapper in each way, and prints what became of its processes as JSON.
+"""Starts one job in a copy of `jobs`, stops it, and tells what became of its processes. It needs root.
 
-machines_wrappers.py runs it as root in a container that has the user `report`.
+A job creates the file `ready` when it runs, and `cleaned` when it has cleaned up. Its processes are those whose
+working directory is that copy.
 """
 
 import contextlib
-import json
 import os
 import secrets
+import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import NamedTuple
 
-PATIENCE = 60
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
+from servers import BINARY, PATIENCE, await_that, free_port, listens
+
 LEASE = 16
 
-# The job dies of any signal. Its worker cleans up after TERM, but must then be killed.
-# The worker and the daemon each lock a file for as long as they live.
-DAEMON = """#!/bin/sh
-cd "$(dirname "$0")"
-setsid -f sh -c 'exec 9>daemon; flock 9; echo; exec sleep 600 >&-' </dev/null 2>&1 | read -r line
-"""
-JOB = DAEMON + """\
-sh -c 'trap "" HUP; trap "trap \\"\\" TERM; sleep 0.5; : >cleaned" TERM; exec 9>work; flock 9
-    sleep 1; : >ready; while :; do sleep 1; done' >/dev/null 2>&1 &
-wait
-"""
-
-# Scripts with a trap and a foreground command. Their cleanup counts only if that command has ended.
-TRAP = """cd "$(dirname "$0")"; trap 'flock --wait 1 work touch cleaned; exit'"""
-SCRIPTS = {
-    "job": JOB,
-    "job.plain": DAEMON + "exec 9>work; flock 9; sleep 1; : >ready; exec sleep 600\n",
-    "job.lines": '#!/bin/sh\ncd "$(dirname "$0")"; ./job.plain; : >continued\n',
-    "job.term": f"#!/bin/sh\n{TRAP} TERM; ./job.plain; : >continued\n",
-    "job.exit": f"#!/bin/bash\n{TRAP} EXIT; ./job.plain; : >continued\n",
-    "capture": f'#!/bin/sh\n{TRAP} TERM; x=$("$@"); : >continued\n',
-}
-
-# Each of these runs the job in another session, and still needs it for a moment after TERM.
-SHIELDS = {
-    # Like unattended-upgrade with dpkg, it waits until its child has finished.
-    "installer": """trap : TERM
-setsid sh -c '"$0" & until [ -e finish ]; do sleep 0.2; done' "$1" & child=$!
-wait; sleep 1; : >finish; wait $child && : >finished""",
-    # Like postgres with its backends, it later stops the child itself.
-    "database": """trap : TERM
-setsid "$1" & child=$!
-wait; sleep 1; kill -USR1 $child; wait $child; [ "$(kill -l $?)" = USR1 ] && : >finished""",
-    # Like ssh-agent, it starts a helper, and becomes a program that never stops it.
-    "agent": """setsid "$1" &
-exec sh -c 'trap : TERM; sleep 600 & wait $!; kill $!; sleep 2; [ -e cleaned ] || : >finished'""",
-}
+# The scripts that run their job in another session, and create `finished` if it was left to them.
+SHIELDS = ("installer", "database", "agent")
 
 
-def await_that(condition: Callable[[], object]) -> None:
-    until = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < until, condition
-        time.sleep(0.1)
+class Job(NamedTuple):
+    """How to observe a program that does not create the two files."""
+
+    ready: str = "ready"
+    is_clean: Callable[[Path], bool] = lambda folder: (folder / "cleaned").exists()
+    setup: str = ""
+    user: str | None = None
 
 
-def succeeds(*command: str | Path) -> bool:
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+class Row(NamedTuple):
+    # What follows the key of `once`. Without `--` or `-c`, it runs unwrapped. JOB is the path of `job`.
+    words: str
+    stop: str
+    place: str = "cron"
+    kill_after: int = 4
+    job: Job = Job()
 
 
-def observe(port: int, case: list[str]) -> str:
-    """Runs `once` with the shell words of a case, on a server of its own."""
-    words, place, stop = case
-    folder = Path(tempfile.mkdtemp())
-    for name, script in SCRIPTS.items():
-        (folder / name).write_text(script)
-    for name, script in SHIELDS.items():
-        (folder / name).write_text(f"#!/bin/sh\n{script}\n")
-    for path in (folder, *folder.iterdir()):
-        path.chmod(0o777)
-    address, admin = f"--addrs=127.0.0.1:{port}", f"127.0.0.1:{port + 1000}"
-    is_gone = ["flock", "--nonblock", str(folder / "work"), "true"]
+class Trial(contextlib.ExitStack):
+    def __init__(self, row: Row) -> None:
+        super().__init__()
+        self.row, self.words = row, row.words
+        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory())).resolve()
+        self.away = self.folder / "away"
+        self.callback(self.kill_all)
 
-    with contextlib.ExitStack() as stack:
+    def observe(self) -> str:
+        shutil.copytree(Path(__file__).with_name("jobs"), self.folder, dirs_exist_ok=True)
+        self.away.mkdir()
+        for path in (self.folder, *self.folder.iterdir()):
+            path.chmod(0o777)
+        self.log = self.enter_context((self.away / "log").open("w"))
+        subprocess.run(["sh", "-ec", self.row.job.setup], cwd=self.folder, stdout=self.log, stderr=self.log, check=True)
+        self.words = self.words.replace("JOB", str(self.folder / "job"))
+        return self.wrapped() if self.words.startswith("-") else self.unwrapped()
 
-        def start(*command: str, streams: int = subprocess.DEVNULL) -> subprocess.Popen[bytes]:
-            process = stack.enter_context(subprocess.Popen(command, stdin=streams, stdout=streams, stderr=streams, cwd=folder))
-            stack.callback(process.kill)
-            return process
+    def unwrapped(self) -> str:
+        process = self.start_job(self.words)
+        self.terminate(process)
+        process.wait(PATIENCE)
+        await_that(f"{self.words} has ended", lambda: not self.processes())
+        return self.cleanup()
 
-        server = start("env", "ALLOW_VOLATILE_STATE=true", "ticketing", "serve", f"--port={port}", f"--admin-bind={admin}")
-        await_that(lambda: succeeds("ticketing", "lock", address, "probe", "--", "true"))
+    def wrapped(self) -> str:
+        # Each row has a server of its own, because some freeze it.
+        port, token = free_port((0, 1000)), secrets.token_hex()
+        address, admin = f"--addrs=127.0.0.1:{port}", f"127.0.0.1:{port + 1000}"
+        settings = {"ALLOW_VOLATILE_STATE": "true", "ADMIN_TOKEN": token}
+        server = self.start(BINARY, "serve", f"--port={port}", f"--admin-bind={admin}", env=settings, stderr=subprocess.DEVNULL)
+        await_that("the server listens", lambda: listens(port))
+        stop = self.row.stop
         limit = f"--max-hold={LEASE}" if stop == "--max-hold" else f"--lease={LEASE}"
-        line = f"exec ticketing once {address} --id=1 --remember=1h {limit} --kill-after=4 job {words.replace('JOB', str(folder / 'job'))}"
-        keyboard, terminal = os.openpty()
-        once = start("setsid", "--ctty", "sh", "-c", line, streams=terminal) if place == "terminal" else start("setsid", "sh", "-c", line)
-        await_that(lambda: (folder / "ready").exists() or once.poll() is not None)
-        if not (folder / "ready").exists():
+        once = self.start_job(f"ticketing once -q {address} --id=1 --remember=1h {limit} --kill-after={self.row.kill_after} job {self.words}")
+        if once.poll() is not None:
             return f"exits {once.returncode} before the job is ready"
 
         if stop == "lost lease":
             server.send_signal(signal.SIGSTOP)
             time.sleep(LEASE)
-            in_time = succeeds(*is_gone)
+            left = self.processes()
             server.send_signal(signal.SIGCONT)
         elif stop == "forced release":
             flags = ["--force", "--yes", "--reason=test", "--timeout-ms=60s", f"--admin={admin}"]
-            subprocess.run(["ticketing", "release", *flags, "job"], stdout=subprocess.DEVNULL, check=True)
+            assert self.start(BINARY, "release", *flags, "job", env={"TICKETING_ADMIN_TOKEN": token}).wait(PATIENCE) == 0
             once.wait(PATIENCE)
-            in_time = succeeds(*is_gone)
+            left = self.processes()
         else:
-            successor = start("ticketing", "lock", address, f"--wait={2 * LEASE}", "job", "--", *is_gone)
-            if stop == "TERM":
-                once.terminate()
+            # The next holder lists the job's processes under the lock.
+            find = ["find", "/proc", "-maxdepth", "2", "-name", "cwd", "-lname", str(self.folder)]
+            successor = self.start(BINARY, "lock", "-q", address, f"--wait={3 * LEASE}", "job", "--", *find, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+            if stop == "suspension":
+                once.send_signal(signal.SIGSTOP)
             elif stop == "Ctrl-C":
-                os.write(keyboard, b"\x03")
-            if successor.wait(PATIENCE) == os.EX_TEMPFAIL and not succeeds(*is_gone):
+                os.write(self.keyboard, b"\x03")
+            elif "TERM" in stop:
+                self.terminate(once)
+            left = {int(path.split(b"/")[2]) for path in successor.communicate(timeout=PATIENCE)[0].split()}
+            if successor.returncode == os.EX_TEMPFAIL:
                 return "still holds the key"
-            in_time = successor.returncode == 0
+            once.send_signal(signal.SIGCONT)
         once.wait(PATIENCE)
-        work = "overlaps" if not in_time else "cleans up" if (folder / "cleaned").exists() else "is killed"
-        if stop == "TERM" and any(name in words for name in SHIELDS) and not (folder / "finished").exists():
-            work += ", shutdown cut short"
-        if (folder / "continued").exists():
-            work += ", next line ran"
-        return f"{work}, daemon killed" if succeeds("flock", "--nonblock", folder / "daemon", "true") else work
+        if left - {once.pid}:
+            return "overlaps"
+        # How far a real program gets in the last seconds of a lease depends on the machine.
+        return "ends in time" if stop == "suspension" else self.cleanup()
+
+    def cleanup(self) -> str:
+        result = "cleans up" if self.row.job.is_clean(self.folder) else "is killed"
+        if self.row.stop == "TERM" and any(name in self.row.words for name in SHIELDS) and not (self.folder / "finished").exists():
+            result += ", shutdown cut short"
+        if (self.folder / "continued").exists():
+            result += ", next line ran"
+        if (self.away / "daemon").exists() and self.start("flock", "--nonblock", "daemon", "true").wait() == 0:
+            result += ", daemon killed"
+        return result
+
+    def start(self, *command: str | Path, **options: object) -> subprocess.Popen[bytes]:
+        defaults = {"cwd": self.away, "stdin": subprocess.DEVNULL, "stdout": self.log, "stderr": self.log}
+        process = self.enter_context(subprocess.Popen(command, **defaults | options))
+        self.callback(process.kill)
+        return process
+
+    def start_job(self, line: str) -> subprocess.Popen[bytes]:
+        """Runs `line` in a session of its own, and returns when the job is ready or has ended."""
+        options: dict[str, object] = {"cwd": self.folder, "user": self.row.job.user, "env": os.environ | {"HOME": str(self.away)}}
+        setsid = ["setsid"]
+        if self.row.place == "terminal":
+            self.keyboard, terminal = os.openpty()
+            for descriptor in (self.keyboard, terminal):
+                self.callback(os.close, descriptor)
+            options |= dict.fromkeys(("stdin", "stdout", "stderr"), terminal)
+            setsid.append("--ctty")
+        process = self.start(*setsid, "sh", "-c", f"exec {line}", **options)
+        await_that(f"{line} is ready", lambda: any(self.folder.glob(self.row.job.ready)) or process.poll() is not None, pause=0.2)
+        assert self.words.startswith("-") or process.poll() is None, (self.away / "log").read_text()
+        return process
+
+    def terminate(self, process: subprocess.Popen[bytes]) -> None:
+        process.terminate()
+        (self.folder / "stopped").touch()
+        if self.row.stop == "TERM twice":
+            # Two that come together count as one.
+            time.sleep(3)
+            process.terminate()
+
+    def processes(self, folder: Path | None = None) -> set[int]:
+        found = set()
+        for pid in filter(str.isdigit, os.listdir("/proc")):
+            with contextlib.suppress(OSError):
+                if os.readlink(f"/proc/{pid}/cwd") == str(folder or self.folder):
+                    found.add(int(pid))
+        return found
+
+    def kill_all(self) -> None:
+        for pid in self.processes() | self.processes(self.away):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
 
 
-if __name__ == "__main__":
-    # Children would inherit an INT that is ignored.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    os.environ["ADMIN_TOKEN"] = os.environ["TICKETING_ADMIN_TOKEN"] = secrets.token_hex()
-    with ThreadPoolExecutor(12) as pool:
-        json.dump(list(pool.map(observe, range(10_000, 11_000), json.load(sys.stdin))), sys.stdout)
+def observe(row: Row) -> str:
+    with Trial(row) as trial:
+        try:
+            return trial.observe()
+        except (AssertionError, subprocess.SubprocessError) as error:
+            # One row must not hide the results of the others.
+            return f"{error!r}: {(trial.away / 'log').read_text()}"

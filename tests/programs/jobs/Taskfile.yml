@@ -1,0 +1,4 @@
+version: "3"
+tasks:
+  step: ./step
+  worker: ./worker.sh
