@@ -52,12 +52,13 @@ pub enum Error {
          which counts from the grant (more than 250 s needs the right `sticky`)"
     )]
     Forbidden,
-    /// The leader is an [old server](crate#older-servers), which lacks renewal, shared locks,
-    /// several keys and watches, or it lacks a later level that the call needs. Nothing was sent.
+    /// The leader is an [old server](crate#older-servers), and the call needs more than a plain
+    /// lock. Nothing was sent.
     #[error("the leader lacks the protocol level for this call: finish upgrading the cluster")]
     Unsupported,
-    /// The leader refused an option that it does not support yet, or the run of a caller whose
-    /// clock is behind. The text is its explanation. Nothing was changed.
+    /// The leader refused an option that it does not support yet, the run of a caller whose clock
+    /// is behind, or a run or sticky lock that it would forget in a restart. The text is its
+    /// explanation. Nothing was changed.
     #[error("the leader refused this call: {0}")]
     UnsupportedOption(String),
     /// The request may have reached a server, and its outcome is unknown. An acquire may have been

@@ -48,22 +48,20 @@
 //!
 //! # Older servers
 //!
-//! Each connection negotiates its protocol level. An *old server* offers only level 1, as a cluster
-//! does until its upgrade is complete. With one:
+//! Each connection negotiates its protocol level. An *old server* offers less than level 4, as a
+//! cluster with old data does until its upgrade is complete. The client speaks level 1 to it, and
+//! changes to level 4 as soon as that is offered. With an old server:
 //!
-//! - Renewal, shared locks, several keys and watches fail with [`Error::Unsupported`].
+//! - Renewal, shared and urgent locks, several keys, watches, sticky locks and [`Client::once`]
+//!   fail with [`Error::Unsupported`].
 //! - [`Client::with_lock`] and [`Acquire::run`] get a plain lease, unless they ask for renewal.
-//! - Labels are dropped, and a ticket has no [claim](Ticket::claim).
+//! - Labels are dropped, and a ticket has no [claim](Ticket::claim) and no [slot](Ticket::slot).
 //! - [`Error::Busy`] has no cause and may also mean [`Error::Forbidden`], so it is not retried.
 //! - A grant whose reply was lost stays until its lease expires. A call that retries after such a
 //!   loss and gets no grant ends with [`Error::Indeterminate`], even if the server reports the lock
 //!   as held.
 //! - A ticket is released by its token alone. A ticket that is known to be lost is not released,
 //!   because a restarted server may have given that token to the next holder.
-//!
-//! Sticky locks and [`Client::once`] need level 3, and fail with [`Error::Unsupported`] below it.
-//! [`Acquire::urgent`], [`Once::schedule`] and [`Once::max_attempts`] above 1 need level 4. Below
-//! it, a lock has no [slot](Ticket::slot), and a [`Run`] no attempt and no last success.
 //!
 //! # Waiting
 //!

@@ -1,4 +1,5 @@
-//! The level of one connection's server, and its effect on a call.
+//! The level of one connection's server, and its effect on a call. The client speaks levels 1 and
+//! 4, and treats any offer below 4 as level 1.
 //!
 //! Fault answered: a call that fails as unsupported although the leader supports it. Any node
 //! answers a hello, and a follower that lags may still offer a lower level. So a call that needs
@@ -14,8 +15,8 @@ use crate::level1::PROBE_KEY;
 /// key and returns its number.
 #[derive(Default)]
 pub(crate) struct Negotiation {
-    /// The highest offer so far. A level never falls.
-    level: Level,
+    /// True once the server has offered level 4. A level never falls.
+    has_level_4: bool,
     phase: Phase,
 }
 
@@ -51,11 +52,15 @@ impl Negotiation {
     }
 
     /// Decides about a request, and starts the negotiation that it has to wait for.
-    pub(crate) fn place(&mut self, needed: Level, ask: impl FnOnce(&str) -> u64) -> Placement {
+    pub(crate) fn place(
+        &mut self,
+        needs_level_4: bool,
+        ask: impl FnOnce(&str) -> u64,
+    ) -> Placement {
         match self.phase {
             Phase::Unasked => self.greet(ask),
             Phase::Asked(_) => {}
-            _ if self.level >= needed => return Placement::Send,
+            _ if self.has_level_4 || !needs_level_4 => return Placement::Send,
             Phase::Offered => self.phase = Phase::Confirming(ask(PROBE_KEY)),
             Phase::Confirming(_) => {}
             Phase::Settled => return Placement::Unsupported,
@@ -73,7 +78,7 @@ impl Negotiation {
 
     /// Takes an `H`.
     pub(crate) fn offered(&mut self, level: Level) {
-        self.level = self.level.max(level);
+        self.has_level_4 |= level >= Level::Four;
         if let Phase::Unasked | Phase::Asked(_) = self.phase {
             self.phase = Phase::Offered;
         }
@@ -84,13 +89,7 @@ impl Negotiation {
         self.phase = Phase::Settled;
     }
 
-    /// Returns whether the server accepts claims.
-    pub(crate) fn has_claims(&self) -> bool {
-        self.level >= Level::Two
-    }
-
-    /// Returns whether the server accepts attributes.
-    pub(crate) fn has_attributes(&self) -> bool {
-        self.level >= Level::Four
+    pub(crate) fn has_level_4(&self) -> bool {
+        self.has_level_4
     }
 }

@@ -315,7 +315,7 @@ fn the_check_fails_with_an_older_format_until_the_switch() {
     let mut cluster = Cluster::prepare(gate::shared(), 1, &[]);
     cluster.nodes[0].set_binary(Some(&older_format(3)));
     cluster.start_all();
-    run_one(&cluster);
+    cluster.settle();
     expect(&cluster.nodes[0], "jobs --check", 69, "format version 4");
     cluster.nodes[0].kill();
     cluster.nodes[0].set_binary(None);

@@ -281,26 +281,20 @@ fn the_next_run_is_due_at_the_next_tick_or_the_end_of_the_next_period() {
 
 #[test]
 #[ignore = "needs the next version"]
-fn a_cluster_of_an_older_format_runs_jobs_without_attempts_and_slots() {
-    avoid_ticks();
+fn a_cluster_of_an_older_format_gives_only_plain_locks() {
     let mut cluster = crate::recovery::prepare(1, &[]);
     cluster.nodes[0].set_binary(Some(&older_format(3)));
     cluster.start_all();
     let server = &cluster.nodes[0];
-    for (flags, end, code) in [
-        ("--schedule @daily --tz UTC --grace 1h", "exit 3", 3),
-        ("--id a --retry-failed", "exit 3", 3),
-        ("--id a --max-attempts 2", "true", code::NO_SERVER),
-        ("--id a --max-attempts 1", "exit 4", 4),
-        ("--id a --max-attempts 1", "true", 1),
-    ] {
-        let (exit, out, error) = nested(server, flags, end);
-        assert_eq!((exit, &*out), (code, ""), "{flags}: {error}");
-    }
     let acquire = |words| ran("acquire", &server.address, words);
-    let (exit, out, _) = acquire("--permits 2 --wait forever --json k");
+    let (exit, out, _) = acquire("--lease 30 --wait forever --json k");
     assert!(exit == 0 && !out.contains("slot"), "{out}");
-    assert_eq!(acquire("--urgent free").0, code::NO_SERVER);
+    for words in ["--lease 30 --urgent free", "--lease 30 --permits 2 free"] {
+        assert_eq!(acquire(words).0, code::NO_SERVER, "{words}");
+    }
+    let (exit, out, error) = nested(server, "--id a", "true");
+    assert_eq!((exit, &*out), (code::NO_SERVER, ""), "{error}");
+    assert!(error.contains("finish upgrading the cluster"), "{error}");
 }
 
 #[test]

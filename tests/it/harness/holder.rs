@@ -25,14 +25,14 @@ impl Holder {
         Self { client, runtime }
     }
 
-    /// Acquires a lock that renews itself, which needs level 2.
+    /// Acquires a lock that renews itself.
     pub(crate) fn try_hold(&self, key: &str) -> Result<Ticket, Error> {
         let acquire = self.client.lock(key, Duration::ZERO).lease(LEASE).renew();
         self.runtime
             .block_on(acquire.wait(SETTLE).retry().into_future())
     }
 
-    /// Acquires a sticky lock without an end, which needs level 3.
+    /// Acquires a sticky lock without an end.
     pub(crate) fn try_hold_as(&self, key: &str, name: &str) -> Result<Token, Error> {
         let acquire = self.client.acquire_sticky(key, name, FOREVER).wait(SETTLE);
         Ok(self.runtime.block_on(acquire.into_future())?.token)

@@ -5,7 +5,8 @@ use std::time::Duration;
 use client::{Client, Error, FOREVER, ReleaseOutcome, Token, testing};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use wire::{Decode, NONCE_RANDOM_BYTES, Nonce, Reply, decode_reply};
+use wire::envelope::decode_reply;
+use wire::{Decode, NONCE_RANDOM_BYTES, Nonce, Reply};
 
 use super::{Connect, LONG, SECOND, is_held, lock, run};
 use crate::harness::Server;
@@ -186,7 +187,7 @@ async fn forward_until_converted((mut near, mut far): (TcpStream, TcpStream)) ->
         assert!(read > 0, "the connection ended before the convert");
         far.write_all(&std::mem::take(&mut requests)).await?;
         while let Decode::Complete(reply, length) = decode_reply(&replies) {
-            if matches!(reply, Reply::Sticky { .. }) {
+            if matches!(reply.message, Reply::Sticky { .. }) {
                 return Ok(());
             }
             near.write_all(replies.drain(..length).as_slice()).await?;

@@ -9,6 +9,7 @@
 mod encryption;
 mod jobs;
 mod mixed;
+mod old_levels;
 
 use std::path::Path;
 use std::process::Command;
@@ -23,8 +24,7 @@ use crate::harness::{
 };
 use crate::recovery::jobs::{await_jobs, call, slot_of};
 use crate::recovery::{
-    assert_held, await_ready, await_status, grant, kill_all, prepare, run_until_done,
-    start_clients, status,
+    assert_held, await_ready, grant, kill_all, prepare, run_until_done, start_clients, status,
 };
 
 const SNAPSHOT_ENTRIES: u64 = 50;
@@ -44,12 +44,6 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
 #[ignore = "needs the released version"]
 fn a_cluster_of_format_4_is_rolled_back_before_its_last_node_and_then_upgraded() {
     upgrade_with_sticky_locks_and_records(&older_format(4), ALL_BUT_ONE);
-}
-
-#[test]
-#[ignore = "needs the released version"]
-fn a_cluster_of_level_3_is_rolled_back_before_its_last_node_and_then_upgraded() {
-    upgrade_with_sticky_locks_and_records(&older_format(3), ALL_BUT_ONE);
 }
 
 /// Upgrades `count` nodes, rolls them back, and upgrades all for good.
@@ -79,14 +73,18 @@ fn upgrade_with_sticky_locks_and_records(released: &Path, count: usize) {
         }
     };
     upgrade_and_roll_back(&mut cluster, released, count, &mut assert_all_is_kept);
+    upgrade_for_good(&mut cluster);
+    assert_all_is_kept();
+}
 
+/// Upgrades all nodes, and lets them crash after the switch.
+fn upgrade_for_good(cluster: &mut Cluster) {
     for node in &mut cluster.nodes {
         restart_with(node, None);
     }
-    await_format_5(&cluster);
-    kill_all(&mut cluster);
+    await_format_5(cluster);
+    kill_all(cluster);
     cluster.start_all();
-    assert_all_is_kept();
 }
 
 #[test]
@@ -95,8 +93,10 @@ fn jobs_and_slots_begin_at_the_switch_and_include_those_of_released_clients() {
     let released = released_version();
     let old = || clean(Command::new(&released));
     let mut cluster = start_released(&older_format(3));
+    // Only the released command line runs jobs and takes permits at level 3.
     let assert_each_skips_the_other = |cluster: &Cluster, id: &str| {
-        for (key, programs) in [("old", [old(), binary()]), ("new", [binary(), old()])] {
+        let new = || if id == "after" { binary() } else { old() };
+        for (key, programs) in [("old", [old(), new()]), ("new", [new(), old()])] {
             let line = format!("once --id {id} --remember 1d {key} -- echo ran");
             let ends = programs.map(|program| call(program, cluster, &line));
             let found = ends.each_ref().map(|end| (end.code, &*end.output));
@@ -105,24 +105,43 @@ fn jobs_and_slots_begin_at_the_switch_and_include_those_of_released_clients() {
     };
     assert_each_skips_the_other(&cluster, "before");
     assert_eq!(
-        call(old(), &cluster, "once --id 1 earlier -- false").code,
+        call(
+            old(),
+            &cluster,
+            "once --id 1 --remember 1d earlier -- false"
+        )
+        .code,
         1
     );
-    assert_eq!(["a", "c"].map(|name| slot_of(&cluster, name)), [None; 2]);
+    let has_slot = |cluster: &Cluster, name: &str| {
+        let line = format!("acquire --json --permits 3 --lease 1h --wait 60 --holder {name} pool");
+        let ended = call(old(), cluster, &line);
+        assert_eq!(ended.code, 0, "{ended:?}");
+        ended.output.contains("slot")
+    };
+    assert_eq!(["a", "c"].map(|name| has_slot(&cluster, name)), [false; 2]);
     (0..2).for_each(|index| restart_with(&mut cluster.nodes[index], None));
     transfer(&mut cluster, 0);
     assert_each_skips_the_other(&cluster, "mixed");
-    assert_eq!(slot_of(&cluster, "b"), None);
+    assert!(!has_slot(&cluster, "b"));
     assert_eq!(call(old(), &cluster, "release --holder a pool").code, 0);
     await_equal_states(&cluster);
 
     // The leader serves through the switch.
     restart_with(&mut cluster.nodes[2], None);
-    eventually("level 4", SETTLE, || slot_of(&cluster, "b"));
+    eventually("level 4", SETTLE, || has_slot(&cluster, "b").then_some(()));
     assert_each_skips_the_other(&cluster, "after");
-    assert_eq!(call(old(), &cluster, "once --id 1 later -- false").code, 1);
     assert_eq!(
-        call(old(), &cluster, "once --id 1 earlier -- echo ran").output,
+        call(old(), &cluster, "once --id 1 --remember 1d later -- false").code,
+        1
+    );
+    assert_eq!(
+        call(
+            old(),
+            &cluster,
+            "once --id 1 --remember 1d earlier -- echo ran"
+        )
+        .output,
         ""
     );
     let assert_all_is_shown = |cluster: &Cluster| {
@@ -156,71 +175,6 @@ fn await_equal_states(cluster: &Cluster) {
         let [a, b, c] = [0, 1, 2].map(|index| status(&cluster.nodes[index])["state_hash"].clone());
         (!a.is_null() && a == b && b == c).then_some(())
     });
-}
-
-#[test]
-#[ignore = "needs the released version"]
-fn a_cluster_of_level_2_is_rolled_back_before_its_last_node() {
-    let released = older_format(2);
-    let mut cluster = start_released(&released);
-    let holder = Holder::connect(&cluster.nodes);
-    let ticket = holder.try_hold("renewed").unwrap();
-    upgrade_and_roll_back(&mut cluster, &released, ALL_BUT_ONE, || {
-        assert!(holder.renew(&ticket));
-        assert_level_3_is_refused(&holder);
-    });
-}
-
-fn assert_level_3_is_refused(holder: &Holder) {
-    for error in [
-        holder.try_hold_as("freeze", "ops").err(),
-        holder.release_as("freeze", "ops").err(),
-        holder.try_run("job", "1").err(),
-    ] {
-        assert!(matches!(error, Some(Error::Unsupported)), "{error:?}");
-    }
-}
-
-#[test]
-#[ignore = "needs the released version"]
-fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_back() {
-    let released = older_format(2);
-    let mut cluster = start_released(&released);
-    let (clients, holder) = (start_clients(&cluster), Holder::connect(&cluster.nodes));
-    let ticket = holder.try_hold("renewed").unwrap();
-    for index in 0..3 {
-        let reason = format!("{} runs an older version", cluster.nodes[index].address);
-        assert!(
-            await_status(&cluster, &reason).contains("level 2, format version 2: not switched")
-        );
-        assert_level_3_is_refused(&holder);
-        clients.check("before the switch");
-        restart_with(&mut cluster.nodes[index], None);
-        transfer(&mut cluster, index);
-    }
-    let token = eventually("level 3", SETTLE, || {
-        holder.try_hold_as("freeze", "ops").ok()
-    });
-    assert!(holder.try_run("job", "1").expect("a leader"));
-    clients.check("after the switch");
-    await_format_5(&cluster);
-
-    kill_all(&mut cluster);
-    let node = &mut cluster.nodes[1];
-    node.set_binary(Some(&released));
-    node.spawn();
-    eventually("the released build refuses the data", SETTLE, || {
-        node.log()
-            .find("has format version 5, and this build reads up to 2")
-    });
-    node.kill();
-    node.set_binary(None);
-    cluster.start_all();
-    assert!(holder.renew(&ticket));
-    assert_eq!(holder.token_of("freeze", "ops"), Some(token));
-    assert!(!holder.try_run("job", "1").expect("a leader"));
-    clients.check("after the switch and a crash of all nodes");
-    clients.finish();
 }
 
 #[test]
@@ -303,7 +257,7 @@ fn empty_nodes_of_both_builds_form_one_cluster() {
 
 #[test]
 #[ignore = "needs the released version"]
-fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_connected() {
+fn an_upgraded_cluster_offers_level_4_after_the_switch_to_clients_that_stay_connected() {
     let released = older_format(1);
     let mut cluster = prepare(3, &[]);
     for node in &mut cluster.nodes {
@@ -330,7 +284,7 @@ fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_conn
 
     // The leader keeps its connections, and announces the switch on them.
     restart_with(&mut cluster.nodes[2], None);
-    let ticket = eventually("level 2", SETTLE, || holder.try_hold("job").ok());
+    let ticket = eventually("level 4", SETTLE, || holder.try_hold("job").ok());
     assert_eq!(status(&cluster.nodes[1])["format_version_written"], 5);
     kill_all(&mut cluster);
     cluster.start_all();
@@ -431,31 +385,4 @@ fn replace(cluster: &mut Cluster, index: usize) {
     node.wipe();
     node.start();
     await_ready(node);
-}
-
-#[test]
-#[ignore = "needs the released version"]
-fn sticky_calls_are_unsupported_by_a_cluster_of_level_2() {
-    let mut cluster = prepare(1, &[]);
-    cluster.nodes[0].set_binary(Some(&older_format(2)));
-    cluster.start_all();
-    await_ready(&cluster.nodes[0]);
-    let builder = client::Client::builder().addresses([&cluster.nodes[0].address]);
-    let client = builder.build_blocking().unwrap();
-    let request = client.lock("k", std::time::Duration::ZERO).wait(SETTLE);
-    let ticket = request.retry().acquire().unwrap();
-    for error in [
-        client
-            .acquire_sticky("k", "me", client::FOREVER)
-            .acquire()
-            .err(),
-        client.renew_sticky("k", "me", None).err(),
-        client.release_sticky("k", "me", None).err(),
-        client
-            .once("k", client::Once::id("1").remember(SETTLE), |_| Ok(()))
-            .err(),
-    ] {
-        assert!(matches!(error, Some(Error::Unsupported)), "{error:?}");
-    }
-    assert_eq!(ticket.release().unwrap(), client::ReleaseOutcome::Released);
 }

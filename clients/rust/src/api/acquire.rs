@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::{HOLDERS_MAX, Key, LEASE_SECONDS_MAX, Label, Lease, Level, Limit};
+use wire::{HOLDERS_MAX, Key, LEASE_SECONDS_MAX, Label, Lease, Limit};
 
 use crate::call::attempts::{CheckedAcquire, FRAME_WAIT_MAX, OnRetry};
 use crate::call::claim::ClaimTerms;
@@ -74,8 +74,6 @@ pub(super) struct LockRequest {
     pub(super) holder: Option<String>,
     /// True if the label is only for a new sticky grant.
     pub(super) keeps_label: bool,
-    /// The lowest level that the server must have, whatever the options are.
-    pub(super) level: Level,
     permits: usize,
     is_urgent: bool,
     announces_wait: bool,
@@ -129,7 +127,6 @@ impl<Held> Acquire<Held> {
             label: None,
             holder: None,
             keeps_label: false,
-            level: Level::One,
             permits: 1,
             is_urgent: false,
             announces_wait: false,
@@ -288,7 +285,6 @@ impl<Held> Acquire<Held> {
     /// its holder. It can starve others, so an identity needs the right `urgent`.
     pub fn urgent(mut self) -> Self {
         self.request.is_urgent = true;
-        self.request.level = Level::Four;
         self
     }
 
@@ -532,15 +528,16 @@ impl LockRequest {
         }
         let limit = self.limit()?;
         let label = Label::try_from(self.label.as_deref().unwrap_or_default());
-        let needs_claim =
-            self.renewal == Renewal::Required || limit != Limit::EXCLUSIVE || keys.len() > 1;
+        let needs_claim = self.renewal == Renewal::Required
+            || limit != Limit::EXCLUSIVE
+            || keys.len() > 1
+            || self.is_urgent
+            || self.holder.is_some();
         let has_backlog = self.retries && self.holder.is_none() && !self.is_run;
         let terms = ClaimTerms {
             limit,
             label: label.map_err(invalid)?,
-            level: self
-                .level
-                .max(if needs_claim { Level::Two } else { Level::One }),
+            needs_claim,
             holder: self
                 .holder
                 .as_deref()

@@ -19,8 +19,8 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 use wire::{
-    Attributes, Envelope, Key, Label, Level, Owner, Reply, Request, Run, RunOutcome, RunStep,
-    TIME_MAX, name,
+    Attributes, Envelope, Key, Label, Owner, Reply, Request, Run, RunOutcome, RunStep, TIME_MAX,
+    name,
 };
 
 use crate::api::acquire::{check_key, invalid};
@@ -173,10 +173,6 @@ impl Client {
             acquire = acquire.max_hold(max_hold);
         }
         acquire.request.is_run = true;
-        acquire.request.level = match run.max_attempts {
-            Some(2..) => Level::Four,
-            _ => Level::Three,
-        };
         let wait = once.wait.unwrap_or(LONG_TIME);
         let acquire = acquire.label(run.runner.as_str()).wait(wait);
         tokio::select! {
@@ -285,7 +281,7 @@ impl Ticket {
     /// Reports the run that has [begun](Self::begin_run) as failed, leaves it to the next caller,
     /// and releases the lock. Under [`Once::max_attempts`], `outcome` ends the record's label:
     /// `failed`, `exit N` or `signal N`. It is tried for 5 s, because the run is repeated in any
-    /// case. Below level 4 this only releases.
+    /// case.
     ///
     /// # Errors
     ///
@@ -362,7 +358,7 @@ impl Ticket {
         let timeout = self.remaining().max(RELEASE_TIMEOUT);
         let begun = self.step(&run, step, "started", begin_attributes(&run), timeout);
         let answer = begun.await?;
-        let (record, details) = (record(answer.reply)?, answer.attributes.unwrap_or_default());
+        let (record, details) = (record(answer.reply)?, answer.attributes);
         run.facts.attempt = details.parse(name::ATTEMPT);
         run.facts.last_success = details.parse(name::LAST_SUCCESS);
         self.run = None;
@@ -455,7 +451,7 @@ async fn sleep_if_early(dispatcher: &Dispatcher, run: &CheckedRun) -> Result<(),
 
 pub(super) fn begin_attributes(run: &CheckedRun) -> Attributes {
     let tick = run.tick;
-    // A step without any attribute counts as one of level 3, which removes the due time.
+    // A step without any attribute would get no details, and would remove the due time.
     let mut attributes = Attributes::default().with(name::DETAILS, "");
     if let Some(due) = run.facts.due {
         attributes = attributes.with(name::DUE, tick.map_or(unix_seconds(due), |tick| tick.due));

@@ -111,7 +111,7 @@ async fn ask_leader(
         match answer.map_err(Error::from) {
             // The next try needs time for its reply, too.
             Err(Error::Busy) if next + BUSY_PAUSE_FIRST < end => dispatcher.pause_until(next).await,
-            answer => return Ok(answer?.attributes.unwrap_or_default()),
+            answer => return Ok(answer?.attributes),
         }
         pause = (pause * 2).min(BUSY_PAUSE_MAX);
     }

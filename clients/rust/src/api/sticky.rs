@@ -16,14 +16,14 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use wire::{
-    Cause, Envelope, HolderName, Key, Level, Limit, Owner, Reply, Request, STICKY_SECONDS_MAX,
-    Stick, StickForm, StickyLease, Token, Unstick, name,
+    Attributes, Cause, Envelope, HolderName, Key, Owner, Reply, Request, STICKY_SECONDS_MAX, Stick,
+    StickForm, StickyLease, Token, Unstick, name,
 };
 
 use crate::api::acquire::{Renewal, check_key, invalid};
 use crate::call::carrier::Carrier as _;
 use crate::call::limits::Permit;
-use crate::call::request::{RELEASE_TIMEOUT, Repeatable, StickyAnswer, slot, whole_seconds};
+use crate::call::request::{RELEASE_TIMEOUT, Repeatable, StickyAnswer, whole_seconds};
 use crate::connection::dispatcher::Dispatcher;
 use crate::{Acquire, AcquireError, Client, Error, ReleaseOutcome, logging};
 
@@ -80,7 +80,6 @@ impl Client {
         let keys = check_key(key).map(|key| vec![key]);
         let mut acquire = Acquire::new(self.0.clone(), keys, Duration::ZERO);
         acquire.request.holder = Some(holder.to_owned());
-        acquire.request.level = Level::Three;
         // The request by name takes a part of a second, which the server's wait does not count.
         acquire.lease(lease).retry().await_answer()
     }
@@ -105,12 +104,7 @@ impl Client {
             holder: holder.parse().map_err(invalid)?,
             label: None,
         };
-        let renewed = stick(
-            self.dispatcher(),
-            request,
-            None,
-            Instant::now() + RELEASE_TIMEOUT,
-        );
+        let renewed = stick(self.dispatcher(), request, Instant::now() + RELEASE_TIMEOUT);
         renewed.await?.ok_or(Error::LockLost)
     }
 
@@ -234,10 +228,10 @@ impl Acquire<StickyGrant> {
             label: (request.label.is_some() && !request.keeps_label)
                 .then(|| checked.terms.label.clone()),
         };
-        let (limit, mut deadline) = (Some(checked.terms.limit), checked.deadline);
+        let mut deadline = checked.deadline;
         // Each round waits for a grant, so the deadline of that wait ends the loop.
         loop {
-            if let Some(grant) = stick(dispatcher, by_name.clone(), limit, deadline).await? {
+            if let Some(grant) = stick(dispatcher, by_name.clone(), deadline).await? {
                 return Ok(grant);
             }
             let waited = checked.grant(dispatcher, &by_name.key).await;
@@ -252,7 +246,7 @@ impl Acquire<StickyGrant> {
                 short: short.claim.map(|claim| (short.token, claim)),
                 ..by_name.clone()
             };
-            if let Some(grant) = stick(dispatcher, convert, limit, deadline).await? {
+            if let Some(grant) = stick(dispatcher, convert, deadline).await? {
                 short.disarm();
                 return Ok(grant);
             }
@@ -269,17 +263,15 @@ impl IntoFuture for Acquire<StickyGrant> {
     }
 }
 
-/// Extends or converts a grant. Returns `None` if there is none. A renewal knows no `limit`.
+/// Extends or converts a grant. Returns `None` if there is none.
 async fn stick(
     dispatcher: &Dispatcher,
     request: Stick,
-    limit: Option<Limit>,
     deadline: Instant,
 ) -> Result<Option<StickyGrant>, AcquireError> {
     let (key, request) = (request.key.clone(), Request::Stick(Box::new(request)));
-    let (mut request, is_exclusive) = (Envelope::from(request), limit == Some(Limit::EXCLUSIVE));
-    // Also for an exclusive lock, which needs no slot: a refusal then has its explanation.
-    request.attributes = request.attributes.with(name::DETAILS, "");
+    // Without an attribute, a grant would come without its slot, and a refusal without its message.
+    let request = Envelope::new(request, Attributes::default().with(name::DETAILS, ""));
     let permit = dispatcher.limits.admit_renewal()?;
     let answer = ask(dispatcher, key, request, deadline, permit).await?;
     let Reply::Sticky { token, left_ms, .. } = answer.reply else {
@@ -291,7 +283,7 @@ async fn stick(
     Ok(Some(StickyGrant {
         token,
         remaining,
-        slot: answer.attributes.and_then(|all| slot(&all, is_exclusive)),
+        slot: answer.attributes.parse(name::SLOT),
     }))
 }
 
@@ -340,7 +332,7 @@ async fn send(
     let Reply::Refused { cause, .. } = answer.reply else {
         return Ok(answer);
     };
-    if let Some(error) = answer.attributes.as_ref().and_then(Error::of_refusal) {
+    if let Some(error) = Error::of_refusal(&answer.attributes) {
         return Err(error.into());
     }
     let error = match cause {

@@ -76,7 +76,7 @@ impl CheckedRun {
 pub struct Run {
     /// Its id: the caller's text, the number of a period, or a tick such as `2027-03-28T23:30Z`.
     pub id: String,
-    /// The number of this attempt, from 1. A cluster below level 4 does not count them.
+    /// The number of this attempt, from 1, if the server has reported it.
     pub attempt: Option<u32>,
     /// The id of the job's last successful run, if the cluster knows one.
     pub last_success: Option<String>,
@@ -174,9 +174,9 @@ impl Ticket {
     }
 
     /// Returns the number of this [permit](crate::Acquire::permits): the lowest from 0 that no
-    /// other holder of the key had. An exclusive lock has 0. It is `None` below
-    /// [level 4](crate#older-servers). A paused holder can lose its slot like any lock, so what the
-    /// number selects must still check the [token](Self::token).
+    /// other holder of the key had. An exclusive lock has 0. It is `None` from an
+    /// [old server](crate#older-servers). A paused holder can lose its slot like any lock, so what
+    /// the number selects must still check the [token](Self::token).
     pub fn slot(&self) -> Option<u16> {
         self.grant.slot
     }

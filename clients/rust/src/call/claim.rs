@@ -9,7 +9,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use wire::{Attributes, CLAIM_BYTES, Cause, Claim, HolderName, Key, Label, Level, Limit, name};
+use wire::{Attributes, CLAIM_BYTES, Cause, Claim, HolderName, Key, Label, Limit, name};
 
 use crate::Error;
 use crate::call::backlog::{Backlog, EndingClaim};
@@ -24,8 +24,8 @@ pub(crate) trait BackgroundWithdrawal: Send + Sync {
 pub(crate) struct ClaimTerms {
     pub(crate) limit: Limit,
     pub(crate) label: Label,
-    /// The lowest level of a server that may get the call. An old server gets no claim.
-    pub(crate) level: Level,
+    /// False if an old server may get the call, without its claim.
+    pub(crate) needs_claim: bool,
     /// The name under which the grant is to become sticky.
     pub(crate) holder: Option<HolderName>,
     /// True if the caller sends another attempt when one gets no answer.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::envelope::encode_request;
-use wire::{ClaimedAcquire, Envelope, Key, Lease, Level, Named, Owner, Request};
+use wire::{ClaimedAcquire, Envelope, Key, Lease, Named, Owner, Request};
 
 use crate::Error;
 use crate::call::claim::CallClaim;
@@ -17,7 +17,6 @@ use crate::call::state::{AcquireAction, AcquireEvent, AcquireFailure, AcquireSta
 use crate::clock::ClockReading;
 use crate::error::DisconnectReason;
 use crate::level1;
-use crate::negotiation::Negotiation;
 
 /// The longest round trip for which a caller waits after its deadline.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
@@ -142,10 +141,10 @@ impl PendingAcquires {
         self.unclaimed > 0
     }
 
-    /// Returns the level that this acquire needs, if it is there and unsent.
-    pub(crate) fn needed_level(&self, owner: Owner) -> Option<Level> {
+    /// Returns whether this acquire needs level 4, if it is there and unsent.
+    pub(crate) fn needs_level_4(&self, owner: Owner) -> Option<bool> {
         let entry = self.entries.get(&owner)?;
-        entry.sent.is_none().then(|| entry.claim.terms.level)
+        entry.sent.is_none().then(|| entry.claim.terms.needs_claim)
     }
 
     /// Returns whether this acquire is for a sticky grant.
@@ -203,7 +202,7 @@ impl PendingAcquires {
         out: &mut Vec<u8>,
         now: Instant,
         sent: SentFrame,
-        negotiation: &Negotiation,
+        is_claimed: bool,
     ) {
         // A call that left for another leader and came back has two places in the queue.
         let entry = self.entries.get_mut(&owner);
@@ -222,7 +221,7 @@ impl PendingAcquires {
             let _ = self.happen(owner, event, now);
             return;
         }
-        if negotiation.has_claims() && !entry.claim.open(call.attempt) {
+        if is_claimed && !entry.claim.open(call.attempt) {
             let _ = self.happen(owner, AcquireEvent::Closing, now);
             return;
         }
@@ -239,17 +238,17 @@ impl PendingAcquires {
         };
         let mut request = Envelope::from(match entry.claim.terms.holder.clone() {
             Some(holder) => Request::Named(Box::new(Named { acquire, holder })),
-            None if negotiation.has_claims() => Request::Claim(acquire),
+            None if is_claimed => Request::Claim(acquire),
             None => level1::unclaimed(acquire),
         });
-        if negotiation.has_attributes() {
+        if is_claimed {
             request.attributes = entry.claim.terms.attributes(call.attempt);
         }
         let wait_over = now + Duration::from_secs(wait.0.into());
         let deadline = call.await_answer.then(|| wait_over.max(call.deadline));
         entry.sent = Some(sent);
         entry.wait_over = wait_over;
-        entry.is_claimed = negotiation.has_claims();
+        entry.is_claimed = is_claimed;
         self.unclaimed += usize::from(entry.is_unclaimed());
         encode_request(&request, out);
         if let Some(deadline) = deadline {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use wire::{
-    Attributes, Claim, Holders, Key, Lease, Level, Owner, Reply, Request, StickForm, Token,
-    Version, Wait, name,
+    Attributes, Claim, Holders, Key, Lease, Owner, Reply, Request, StickForm, Token, Version, Wait,
+    name,
 };
 
 use crate::Error;
@@ -220,8 +220,7 @@ pub(crate) enum Repeatable {
         needs_contact: bool,
         reply: oneshot::Sender<Result<Arc<Holders>, Error>>,
     },
-    /// An `s`, `x` or `u`, whose owner is set when it is written. A server below level 4 gets it
-    /// without its attributes.
+    /// An `s`, `x` or `u`, whose owner is set when it is written.
     Sticky {
         request: Request,
         attributes: Attributes,
@@ -232,8 +231,7 @@ pub(crate) enum Repeatable {
 /// The server's reply to a [`Repeatable::Sticky`].
 pub(crate) struct StickyAnswer {
     pub(crate) reply: Reply,
-    /// `None` below level 4.
-    pub(crate) attributes: Option<Attributes>,
+    pub(crate) attributes: Attributes,
     /// The time at which the answered request was written.
     pub(crate) since: ClockReading,
     /// True if an earlier try may have taken effect.
@@ -241,20 +239,6 @@ pub(crate) struct StickyAnswer {
 }
 
 impl Repeatable {
-    /// Returns the lowest level of a server that may get the request.
-    pub(crate) fn level(&self) -> Level {
-        let Self::Sticky { attributes, .. } = self else {
-            return Level::Two;
-        };
-        // Without one of these, the frame would mean something else.
-        let essential = [name::SCHEDULE, name::MAX_ATTEMPTS, name::RETRY];
-        if attributes.iter().any(|(name, _)| essential.contains(&name)) {
-            Level::Four
-        } else {
-            Level::Three
-        }
-    }
-
     /// Answers the caller, if there is one.
     pub(crate) fn fail(self, error: Error) {
         match self {
@@ -322,11 +306,6 @@ impl RepeatableCall {
             false => error,
         });
     }
-}
-
-/// Returns the slot in a grant of level 4. An exclusive holder has slot 0 without asking.
-pub(crate) fn slot(attributes: &Attributes, is_exclusive: bool) -> Option<u16> {
-    attributes.parse(name::SLOT).or(is_exclusive.then_some(0))
 }
 
 /// Returns the duration in seconds, rounded up; `None` if that exceeds a `u64`.

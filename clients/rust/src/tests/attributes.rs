@@ -1,11 +1,11 @@
-//! The attributes that calls send at level 4, and what they do without it.
+//! The attributes that calls send, and those that they read.
 
 use std::time::UNIX_EPOCH;
 
-use wire::Level::{Four, Three};
+use wire::Level::Four;
 use wire::{Envelope, name};
 
-use super::level2::{Attempt, Cause, Request, accept_at, connected_at};
+use super::level4::{Attempt, Cause, Request, accept, connected4};
 use super::*;
 use crate::{OnceOutcome, Run};
 
@@ -70,28 +70,20 @@ async fn each_attempt_has_only_the_attributes_that_it_needs() {
     type Set = fn(Acquire) -> Acquire;
     let pool: Set = |it| it.permits(3).wait_forever();
     let announced: Set = |it| it.wait_forever().announce_wait();
-    // The level, the request, its two attempts, the grant's attributes, and the slot.
-    for (level, set, sent, reply, slot) in [
-        (Three, pool, ["", ""], "", None),
-        (Three, announced, ["", ""], "", None),
-        (Four, Acquire::retry, ["", ""], "", Some(0)),
-        (Four, Acquire::wait_forever, ["", "+forever"], "", Some(0)),
-        (Four, announced, ["+forever"; 2], "", Some(0)),
-        (Four, Acquire::urgent, ["+urgent"; 2], "", Some(0)),
-        (Four, Acquire::shared, ["+details"; 2], "", None),
-        (
-            Four,
-            pool,
-            ["+details+forever"; 2],
-            "+x\n+slot 2\n",
-            Some(2),
-        ),
+    // The request, its two attempts, the grant's attributes, and the slot.
+    for (set, sent, reply, slot) in [
+        (Acquire::retry as Set, ["", ""], "", Some(0)),
+        (Acquire::wait_forever, ["", "+forever"], "", Some(0)),
+        (announced, ["+forever"; 2], "", Some(0)),
+        (Acquire::urgent, ["+urgent"; 2], "", Some(0)),
+        (Acquire::shared, ["+details"; 2], "", None),
+        (pool, ["+details+forever"; 2], "+x\n+slot 2\n", Some(2)),
     ] {
-        let (mut server, client, mut peer) = connected_at(level).await;
+        let (mut server, client, mut peer) = connected4().await;
         let call = ask_with(&client, "k", 0, move |it| set(it).retry());
         peer.attempt_with(sent[0]).await;
         drop(peer);
-        let mut peer = accept_at(&mut server, level).await;
+        let mut peer = accept(&mut server).await;
         let attempt = peer.attempt_with(sent[1]).await;
         peer.raw(reply.as_bytes()).await;
         peer.grant_attempt(7, &attempt).await;
@@ -105,7 +97,7 @@ async fn a_named_cause_ends_a_call_that_retries() {
         ("bad_attribute", r#"InvalidInput("why")"#),
         ("of_tomorrow", r#"UnsupportedOption("why")"#),
     ] {
-        let (_server, client, mut peer) = connected_at(Four).await;
+        let (_server, client, mut peer) = connected4().await;
         let call = ask_with(&client, "k", 0, |it| it.urgent().retry());
         let attempt = peer.attempt_with("+urgent").await;
         let attributes = format!("+cause {cause}\n+message why\n");
@@ -116,36 +108,35 @@ async fn a_named_cause_ends_a_call_that_retries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn level_3_is_sent_nothing_that_it_would_misread() {
-    let (_server, client, mut peer) = connected_at(Three).await;
-    let urgent = ask_with(&client, "k", 0, Acquire::urgent);
-    peer.expect_probe().await;
-    assert_error!(failure(urgent).await, Error::Unsupported);
-    for once in [Once::schedule("@daily", "UTC"), by_id().max_attempts(2)] {
-        assert_error!(start(&client, once).await.unwrap(), Err(Error::Unsupported));
-    }
-    peer.expect_silence(1000).await;
+async fn the_refusal_of_an_exclusive_sticky_lock_has_the_servers_message() {
+    let (_server, client, mut peer) = connected4().await;
+    let (refused, ()) = tokio::join!(client.acquire_sticky("k", "me", ms(1000)), async {
+        let (Request::Stick(stick), sent) = peer.attributed().await else {
+            panic!("expected an `s`");
+        };
+        assert_eq!(sent, "+details");
+        peer.raw(b"+cause volatile\n+message why\n").await;
+        peer.refuse(stick.owner, &stick.key, Cause::Forbidden).await;
+    });
+    assert_eq!(
+        refused.unwrap_err().to_string(),
+        "the leader refused this call: why"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_that_is_to_be_retried_is_reported_or_else_released() {
-    let details = "+details+due 200000000000+grace 2+tick 0+next 100000000000";
-    for (level, begin) in [(Three, ""), (Four, details)] {
-        let (_server, client, mut peer) = connected_at(level).await;
-        let once = Once::per(Duration::from_secs(100_000_000_000)).grace(ms(1500));
-        let fail = async |_: &Ticket| Err::<(), _>(Error::Busy);
-        let (failed, ()) = tokio::join!(client.once("k", once.retry_failed(), fail), async {
-            peer.grant_job().await;
-            assert_eq!(without_clock(&peer.answer_step(Ok("")).await), begin);
-            if level == Four {
-                return assert_eq!(peer.answer_step(Ok("")).await, "+outcome failed+retry");
-            }
-            peer.expect_probe().await;
-            peer.expect_claimed_release(7).await;
-        });
-        assert_error!(failed, Err(Error::Busy));
-        peer.expect_silence(60_000).await;
-    }
+async fn a_failure_that_is_to_be_retried_is_reported() {
+    let (_server, client, mut peer) = connected4().await;
+    let once = Once::per(ms(100_000)).at(UNIX_EPOCH).grace(ms(1500));
+    let fail = async |_: &Ticket| Err::<(), _>(Error::Busy);
+    let (failed, ()) = tokio::join!(client.once("k", once.retry_failed(), fail), async {
+        peer.grant_job().await;
+        let begin = without_clock(&peer.answer_step(Ok("")).await);
+        assert_eq!(begin, "+details+due 200+grace 2+tick 0+next 100");
+        assert_eq!(peer.answer_step(Ok("")).await, "+outcome failed+retry");
+    });
+    assert_error!(failed, Err(Error::Busy));
+    peer.expect_silence(60_000).await;
 }
 
 /// Removes `now` from the attributes of a begin. It must be there if they have a tick.
@@ -159,7 +150,7 @@ fn without_clock(attributes: &str) -> String {
 #[tokio::test(start_paused = true)]
 async fn a_refused_begin_runs_nothing_and_fails_with_the_servers_message() {
     for cause in [name::UNKNOWN_ATTRIBUTE, name::SLOW_CLOCK] {
-        let (_server, client, mut peer) = connected_at(Four).await;
+        let (_server, client, mut peer) = connected4().await;
         let call = start(&client, Once::schedule("@daily", "UTC").wait(ms(20_000)));
         let named = "+id x\n+remember 300\n+due 900\n+tick 5\n+next 9\n+late 3\n";
         peer.answer_step(Ok(named)).await;
@@ -176,13 +167,13 @@ async fn a_refused_begin_runs_nothing_and_fails_with_the_servers_message() {
 
 #[tokio::test(start_paused = true)]
 async fn a_schedule_is_named_through_a_failover_and_a_busy_leader() {
-    let (mut server, client, mut peer) = connected_at(Four).await;
+    let (mut server, client, mut peer) = connected4().await;
     let call = start(&client, Once::schedule("@daily", "UTC").wait(ms(20_000)));
     let (_, question) = peer.attributed().await;
     assert!(question.ends_with("+schedule @daily+tz UTC"), "{question}");
     tokio::time::sleep(ms(3000)).await;
     drop(peer);
-    let mut peer = accept_at(&mut server, Four).await;
+    let mut peer = accept(&mut server).await;
     let named = "+id x\n+remember 300\n+due 9\n+tick 5\n+next 9\n";
     for answer in [Err(Cause::Limit), Ok(named)] {
         assert_eq!(peer.answer_step(answer).await, question);
@@ -219,7 +210,7 @@ async fn naming_gives_up_after_the_wait_or_five_minutes() {
 
 #[tokio::test(start_paused = true)]
 async fn an_early_call_sleeps_until_its_tick_and_then_begins_to_wait() {
-    let (_server, client, mut peer) = connected_at(Four).await;
+    let (_server, client, mut peer) = connected4().await;
     let tick = UNIX_EPOCH.elapsed().unwrap().as_secs() + 30;
     let (once, started) = (Once::schedule("@daily", "UTC"), Instant::now());
     let call = start(&client, once.remember(ms(5000)));

@@ -2,7 +2,7 @@
 
 use tokio::time::sleep;
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 
 /// Leaves all dials unanswered for this long, and accepts the next one.
@@ -14,7 +14,7 @@ async fn after_outage(server: &mut Server, millis: u64) -> Peer {
 
 /// Returns a client without a connection, whose release of token 7 has just failed.
 async fn failed_release(set: fn(Acquire) -> Acquire) -> (Server, Client, Attempt) {
-    let (server, client, mut peer) = connected2().await;
+    let (server, client, mut peer) = connected4().await;
     let (ticket, attempt) = hold(&client, &mut peer, set).await;
     let started = Instant::now();
     assert_error!(ticket.release().await.unwrap_err(), Error::Indeterminate);
@@ -61,7 +61,7 @@ async fn a_silent_connection_does_not_keep_a_release() {
 
 #[tokio::test(start_paused = true)]
 async fn a_withdrawal_continues_and_keeps_the_pauses_between_dials_short() {
-    let (mut server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected4().await;
     let call = ask_with(&client, "k", 0, Acquire::retry);
     let attempt = peer.attempt().await;
     drop(peer);
@@ -85,7 +85,7 @@ async fn closing_does_not_wait_for_the_backlog() {
 
 #[tokio::test(start_paused = true)]
 async fn a_renewal_passes_a_long_backlog_of_dropped_tickets() {
-    let (mut server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected4().await;
     let mut tickets = Vec::new();
     for _ in 0..=200 {
         tickets.push(hold(&client, &mut peer, Acquire::retry).await.0);

@@ -2,7 +2,7 @@
 
 use tokio::time::sleep;
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 use crate::BusyCause;
 
@@ -14,7 +14,7 @@ fn retrying(client: &Client, wait_ms: u64) -> JoinHandle<Result<Ticket, Error>> 
 
 #[tokio::test(start_paused = true)]
 async fn each_call_has_a_claim_of_its_own_and_a_ticket_is_never_withdrawn() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (first, one) = hold(&client, &mut peer, |request| {
         request.label("a b").permits(3)
     })
@@ -35,7 +35,7 @@ async fn each_call_has_a_claim_of_its_own_and_a_ticket_is_never_withdrawn() {
 #[tokio::test(start_paused = true)]
 async fn a_lease_counts_from_the_sending_plus_the_wait_but_never_from_the_future() {
     for (waited_ms, remaining_ms) in [(0, 22_000), (7500, 29_500), (u32::MAX, 30_000)] {
-        let (_server, client, mut peer) = connected2().await;
+        let (_server, client, mut peer) = connected4().await;
         let call = ask(&client, "k", 10_000);
         let attempt = peer.attempt().await;
         peer.expect_silence(8000).await;
@@ -46,7 +46,7 @@ async fn a_lease_counts_from_the_sending_plus_the_wait_but_never_from_the_future
 
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_call_is_withdrawn_and_keeps_the_connection() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let call = ask(&client, "k", 60_000);
     let attempt = peer.attempt().await;
     call.abort();
@@ -58,7 +58,7 @@ async fn a_cancelled_call_is_withdrawn_and_keeps_the_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn a_grant_that_follows_its_withdrawal_is_withdrawn_again() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let call = ask(&client, "k", 60_000);
     let attempt = peer.attempt().await;
     call.abort();
@@ -81,7 +81,7 @@ async fn an_unknown_outcome_is_reported_and_withdrawn_on_the_next_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_withdrawal_waits_for_the_connection_after_one_that_broke_the_protocol() {
-    let (mut server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected4().await;
     let call = ask(&client, "k", 5000);
     let attempt = peer.attempt().await;
     peer.raw(b"Zebra\n").await;
@@ -92,7 +92,7 @@ async fn a_withdrawal_waits_for_the_connection_after_one_that_broke_the_protocol
 
 #[tokio::test(start_paused = true)]
 async fn a_grant_with_too_little_lease_is_withdrawn() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let call = ask_with(&client, "k", 29_000, |request| request);
     let attempt = peer.attempt().await;
     sleep(ms(2000)).await;
@@ -107,7 +107,7 @@ async fn a_grant_with_too_little_lease_is_withdrawn() {
 #[tokio::test(start_paused = true)]
 async fn closing_waits_for_the_withdrawals() {
     for retries in [false, true] {
-        let (_server, client, mut peer) = connected2().await;
+        let (_server, client, mut peer) = connected4().await;
         let call = if retries {
             retrying(&client, 5000)
         } else {
@@ -128,7 +128,7 @@ async fn closing_waits_for_the_withdrawals() {
 
 #[tokio::test(start_paused = true)]
 async fn refusals_are_told_apart_and_need_no_withdrawal() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     for (cause, busy) in [
         (Cause::Limit, BusyCause::Limit),
         (Cause::Quarantine, BusyCause::Quarantine),
@@ -151,7 +151,7 @@ async fn refusals_are_told_apart_and_need_no_withdrawal() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retrying_call_waits_for_a_busy_server_with_growing_pauses() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (started, call) = (Instant::now(), retrying(&client, 4000));
     for (number, at_ms) in (1..).zip([0, 50, 150, 350, 750, 1550, 2550, 3550]) {
         let attempt = peer.attempt().await;
@@ -182,7 +182,7 @@ async fn the_grant_of_an_older_attempt_is_neither_used_nor_released() {
 
 #[tokio::test(start_paused = true)]
 async fn a_timeout_after_a_lost_attempt_is_one_and_the_claim_is_still_withdrawn() {
-    let (mut server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected4().await;
     let call = retrying(&client, 5000);
     let first = peer.attempt().await;
     drop(peer);
@@ -195,7 +195,7 @@ async fn a_timeout_after_a_lost_attempt_is_one_and_the_claim_is_still_withdrawn(
 
 #[tokio::test(start_paused = true)]
 async fn a_long_wait_repeats_its_claim_before_the_frames_wait_ends() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     assert_error!(
         failure(ask(&client, "k", 256_000)).await,
         Error::UnsupportedDuration { .. }
@@ -233,7 +233,7 @@ async fn a_wait_without_end_outlasts_an_outage_and_works_at_level_1() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_options_are_refused_before_anything_is_sent() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let lock = || client.lock("k", ms(0));
     for request in [
         lock().label("two\nlines"),

@@ -100,7 +100,7 @@ async fn a_server_that_cannot_be_reached_does_not_hold_up_the_end() {
 #[tokio::test(start_paused = true)]
 async fn an_abandoned_look_up_does_not_hold_up_the_end() {
     let unreachable = Network::default().start(Client::builder().addresses(["nowhere:1"]));
-    let (_server, unanswered, _peer) = level2::connected2().await;
+    let (_server, unanswered, _peer) = level4::connected4().await;
     for client in [unreachable, unanswered] {
         let look_up = tokio::time::timeout(ms(100), client.holders("k"));
         look_up.await.unwrap_err();

@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::sleep;
 use wire::{AuthToken, DIGEST_BYTES, Nonce, Reason, verify};
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 use crate::clock::Clock;
 use crate::connection::dial::Transport;

@@ -1,11 +1,11 @@
 //! Leader election.
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_campaign_outlasts_failures_and_its_leader_is_told_in_time_to_stop() {
-    let (mut server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected4().await;
     let campaign = client.elect("k", "me", ms(30_000), ms(5000));
     let (won, _peer) = tokio::join!(campaign, async {
         let first = peer.attempt().await;
@@ -28,7 +28,7 @@ async fn a_campaign_outlasts_failures_and_its_leader_is_told_in_time_to_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn a_campaign_that_cannot_be_won_ends() {
-    let (_server, client, _peer) = connected2().await;
+    let (_server, client, _peer) = connected4().await;
     let refusal = async |lease, notice| client.elect("k", "me", lease, notice).await.unwrap_err();
     assert_error!(
         refusal(ms(251_000), ms(0)).await,
@@ -45,7 +45,7 @@ async fn a_campaign_that_cannot_be_won_ends() {
 #[tokio::test(start_paused = true)]
 async fn resigning_stops_the_work_of_another_task_before_the_key_is_free() {
     for is_dropped in [false, true] {
-        let (_server, client, mut peer) = connected2().await;
+        let (_server, client, mut peer) = connected4().await;
         let (won, ()) = tokio::join!(client.elect("k", "me", ms(30_000), ms(0)), async {
             let attempt = peer.attempt().await;
             peer.grant_attempt(7, &attempt).await;

@@ -2,13 +2,18 @@
 
 use tokio::time::timeout;
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 
-/// Returns the request that comes within 20 s, even if it is a probe.
+/// Returns the request that comes within 20 s, even if it is a probe. It skips pings.
 async fn next_frame(peer: &mut Peer) -> Option<Request> {
-    let next = timeout(ms(20_000), peer.next_at(wire::Level::Two)).await;
-    Some(next.ok()?.expect("an open connection").message)
+    loop {
+        let next = timeout(ms(20_000), peer.next_at(Level::Four)).await;
+        let request = next.ok()?.expect("an open connection").message;
+        if request != Request::Ping {
+            return Some(request);
+        }
+    }
 }
 
 /// Expects a probe, and returns the time since `since`.
@@ -19,7 +24,7 @@ async fn probe(peer: &mut Peer, since: Instant) -> Duration {
 
 #[tokio::test(start_paused = true)]
 async fn one_probe_serves_all_waiters_and_an_idle_connection_sends_none() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (ticket, _) = hold(&client, &mut peer, |acquire| acquire).await;
     let _ = ticket.detach();
     assert_eq!(next_frame(&mut peer).await, None);
@@ -28,7 +33,7 @@ async fn one_probe_serves_all_waiters_and_an_idle_connection_sends_none() {
     let attempts = [peer.attempt().await, peer.attempt().await];
     for due_ms in [1000, 4000, 7000, 10_000] {
         assert_eq!(probe(&mut peer, started).await, ms(due_ms));
-        peer.say(Reply::Level(Level::Two)).await;
+        peer.say(Reply::Level(Level::Four)).await;
     }
     for (call, attempt) in calls.into_iter().zip(&attempts) {
         peer.grant_attempt(7, attempt).await;
@@ -67,7 +72,7 @@ async fn a_standby_replaces_its_dead_connections_and_logs_one_line() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_moves_to_a_new_connection() {
-    let (mut server, client, mut dead) = connected2().await;
+    let (mut server, client, mut dead) = connected4().await;
     let mut watch = client.watch("k");
     let (holders, _peer) = tokio::join!(watch.next(), async {
         dead.poll().await;
@@ -81,7 +86,7 @@ async fn a_watch_moves_to_a_new_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn without_retry_the_error_names_it() {
-    let (_server, client, _dead) = connected2().await;
+    let (_server, client, _dead) = connected4().await;
     let started = Instant::now();
     let request = client.lock("k", ms(1000)).wait(ms(60_000));
     let failure = request.detailed().await.unwrap_err();
@@ -92,7 +97,7 @@ async fn without_retry_the_error_names_it() {
 
 #[tokio::test(start_paused = true)]
 async fn with_retry_the_error_does_not_advise_it() {
-    let (_server, client, _dead) = connected2().await;
+    let (_server, client, _dead) = connected4().await;
     let request = client.lock("k", ms(1000)).wait(ms(60_000)).retry();
     let failure = request.detailed().await.unwrap_err();
     assert!(!failure.to_string().contains("`.retry()`"), "{failure}");
@@ -101,7 +106,7 @@ async fn with_retry_the_error_does_not_advise_it() {
 
 #[tokio::test(start_paused = true)]
 async fn neither_a_pause_of_the_client_nor_a_backlog_of_the_server_is_a_dead_connection() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let call = ask(&client, "k", 200_000);
     let attempt = peer.attempt().await;
     probe(&mut peer, Instant::now()).await;

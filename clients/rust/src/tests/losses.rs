@@ -2,7 +2,7 @@
 
 use tokio::time::sleep;
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 use crate::{Loss, ReleaseOutcome};
 
@@ -17,7 +17,7 @@ async fn the_lost_signal_comes_one_budget_early_but_at_most_half_a_lease() {
         (3000, |request| request, 30_000),
     ];
     for (budget_ms, set, lost_ms) in cases {
-        let (_server, client, mut peer) = connected2().await;
+        let (_server, client, mut peer) = connected4().await;
         let (started, call) = (Instant::now(), ask_with(&client, "k", budget_ms, set));
         let attempt = peer.attempt().await;
         peer.grant_attempt(7, &attempt).await;
@@ -46,7 +46,7 @@ async fn the_maximum_hold_signals_after_one_budget_at_the_earliest() {
         (6000, |request| request.lease(ms(7000)), 3500, Loss::Expired),
     ];
     for (budget_ms, set, lost_ms, loss) in cases {
-        let (_server, client, mut peer) = connected2().await;
+        let (_server, client, mut peer) = connected4().await;
         let limited = move |request: Acquire| set(request.max_hold(ms(8000)));
         let (started, call) = (Instant::now(), ask_with(&client, "k", budget_ms, limited));
         let attempt = peer.attempt().await;
@@ -71,7 +71,7 @@ async fn grant_for_8_s_only(peer: &mut Peer) {
 #[tokio::test(start_paused = true)]
 async fn the_identitys_maximum_hold_leaves_one_budget_to_a_holder_and_to_a_leader() {
     for is_election in [false, true] {
-        let (_server, client, mut peer) = connected2().await;
+        let (_server, client, mut peer) = connected4().await;
         let (started, lease, budget) = (Instant::now(), ms(8000), ms(6000));
         let lost = async {
             if is_election {
@@ -90,7 +90,7 @@ async fn the_identitys_maximum_hold_leaves_one_budget_to_a_holder_and_to_a_leade
 
 #[tokio::test(start_paused = true)]
 async fn the_budget_of_several_keys_counts_from_the_last_grant() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let started = Instant::now();
     let request = client.lock_all(["a", "b"], ms(6000)).max_hold(ms(8000));
     let (tickets, ()) = tokio::join!(request, async {
@@ -106,7 +106,7 @@ async fn the_budget_of_several_keys_counts_from_the_last_grant() {
 
 #[tokio::test(start_paused = true)]
 async fn an_election_without_a_notice_signals_a_third_of_the_lease_early() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let started = Instant::now();
     let (leadership, ()) = tokio::join!(client.elect("k", "", ms(30_000), ms(0)), async {
         let attempt = peer.attempt().await;
@@ -118,7 +118,7 @@ async fn an_election_without_a_notice_signals_a_third_of_the_lease_early() {
 
 #[tokio::test(start_paused = true)]
 async fn a_budget_that_is_close_to_the_lease_keeps_its_lock() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let call = ask_with(&client, "k", 29_000, Acquire::renew);
     let attempt = peer.attempt().await;
     peer.grant_attempt(7, &attempt).await;
@@ -151,7 +151,7 @@ async fn renewing_until_refused_outlasts_the_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn the_maximum_hold_includes_the_wait_for_a_later_key() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let started = Instant::now();
     let request = client.lock_all(["a", "b"], ms(0)).max_hold(ms(5000));
     let (tickets, ()) = tokio::join!(request, async {
@@ -174,7 +174,7 @@ async fn a_release_names_the_claim_and_its_reply_never_hides_a_loss() {
         (0, false, ReleaseOutcome::NotCurrent),
         (30_000, true, ReleaseOutcome::NotCurrent),
     ] {
-        let (_server, client, mut peer) = connected2().await;
+        let (_server, client, mut peer) = connected4().await;
         let (ticket, attempt) = hold(&client, &mut peer, |request| request).await;
         sleep(ms(work_ms)).await;
         let (outcome, ()) = tokio::join!(ticket.release(), async {
@@ -211,7 +211,7 @@ async fn a_release_with_a_claim_follows_the_leader_and_takes_the_first_reply() {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_without_the_right_has_released_nothing() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (ticket, _) = hold(&client, &mut peer, |request| request).await;
     let (outcome, ()) = tokio::join!(ticket.release(), async {
         let release = peer.claimed_release(7).await;

@@ -22,7 +22,7 @@ mod heartbeat;
 mod in_memory;
 mod leadership;
 mod lease;
-mod level2;
+mod level4;
 mod limits;
 mod liveness;
 mod losses;

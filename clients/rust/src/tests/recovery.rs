@@ -2,7 +2,7 @@
 
 use tokio::time::sleep;
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -34,7 +34,7 @@ async fn a_stale_announcement_of_a_silent_node_does_not_cost_the_lock() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_connection_is_replaced_before_the_early_lost_signal() {
-    let (mut server, client, mut dead) = connected2().await;
+    let (mut server, client, mut dead) = connected4().await;
     let (ticket, _) = hold(&client, &mut dead, |request| {
         request.renew().notice(ms(15_000))
     })

@@ -2,14 +2,14 @@
 
 use tokio::time::sleep;
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 use crate::Loss;
 use crate::call::limits::TICKET_WATCHES_MAX;
 
 #[tokio::test(start_paused = true)]
 async fn a_renewal_counts_from_before_it_was_sent() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (ticket, attempt) = hold(&client, &mut peer, |request| request).await;
     peer.expect_silence(20_000).await;
     let (remaining, (), ()) = tokio::join!(ticket.renew(), ticket.renewed(), async {
@@ -24,7 +24,7 @@ async fn a_renewal_counts_from_before_it_was_sent() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_was_lost_stays_lost_when_its_renewal_arrives() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (ticket, _) = hold(&client, &mut peer, |request| request).await;
     sleep(ms(29_000)).await;
     let (renewed, ()) = tokio::join!(ticket.renew(), async {
@@ -42,7 +42,7 @@ async fn a_lock_that_was_lost_stays_lost_when_its_renewal_arrives() {
 
 #[tokio::test(start_paused = true)]
 async fn renewals_come_at_each_third_until_the_ticket_is_dropped() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (ticket, _) = hold(&client, &mut peer, Acquire::renew).await;
     let started = Instant::now();
     for third in 1..=100 {
@@ -58,7 +58,7 @@ async fn renewals_come_at_each_third_until_the_ticket_is_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn unanswered_renewals_extend_nothing_and_their_connection_is_replaced() {
-    let (mut server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected4().await;
     let (ticket, _) = hold(&client, &mut peer, Acquire::renew).await;
     let started = Instant::now();
     peer.renewal().await;
@@ -85,7 +85,7 @@ async fn a_renewal_follows_the_leader() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_renewal_cancels_the_work_at_once() {
     for cause in [Cause::Ended, Cause::Forbidden] {
-        let (_server, client, mut peer) = connected2().await;
+        let (_server, client, mut peer) = connected4().await;
         let started = Instant::now();
         let work = client
             .lock("k", ms(0))
@@ -108,7 +108,7 @@ async fn a_refused_renewal_cancels_the_work_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn the_callers_maximum_hold_ends_the_lock_and_shortens_the_last_lease() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (ticket, _) = hold(&client, &mut peer, |request| request.max_hold(ms(44_500))).await;
     let started = Instant::now();
     for lease in [30, 25] {
@@ -123,7 +123,7 @@ async fn the_callers_maximum_hold_ends_the_lock_and_shortens_the_last_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn the_identitys_maximum_hold_ends_the_renewals() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (ticket, _) = hold(&client, &mut peer, Acquire::renew).await;
     let started = Instant::now();
     let renew = peer.renewal().await;
@@ -135,7 +135,7 @@ async fn the_identitys_maximum_hold_ends_the_renewals() {
 
 #[tokio::test(start_paused = true)]
 async fn a_token_that_is_missing_in_a_watch_is_lost_only_if_a_renewal_says_so() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (ticket, _) = hold(&client, &mut peer, Acquire::renew).await;
     let started = Instant::now();
     let poll = peer.poll().await;
@@ -153,7 +153,7 @@ async fn a_token_that_is_missing_in_a_watch_is_lost_only_if_a_renewal_says_so() 
 
 #[tokio::test(start_paused = true)]
 async fn a_reader_does_not_watch_its_key() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let _ticket = hold(&client, &mut peer, |request| request.shared().renew()).await;
     peer.expect_silence(9999).await;
 }
@@ -192,7 +192,7 @@ async fn many_tickets_are_all_renewed_with_few_watches_while_acquires_are_at_the
 
 #[tokio::test(start_paused = true)]
 async fn an_elected_leader_stays_until_only_its_notice_is_left_and_never_returns() {
-    let (mut server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected4().await;
     let elected = client.elect("k", "host:80", ms(30_000), ms(15_000));
     let (leadership, ()) = tokio::join!(elected, async {
         let attempt = peer.attempt().await;
@@ -217,7 +217,7 @@ async fn an_elected_leader_stays_until_only_its_notice_is_left_and_never_returns
 
 #[tokio::test(start_paused = true)]
 async fn a_detached_grant_is_renewed_by_its_claim() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (ticket, attempt) = hold(&client, &mut peer, Acquire::renew).await;
     let token = ticket.detach();
     peer.expect_silence(20_000).await;

@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::sleep;
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 use crate::{BusyCause, Obstacle};
 
 #[tokio::test(start_paused = true)]
 async fn each_call_gets_its_own_cause_of_busy() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let ask = |key| client.lock(key, ms(0)).detailed();
     let (first, second, ()) = tokio::join!(ask("a"), ask("b"), async {
         for cause in [Cause::Quarantine, Cause::DiskFull] {
@@ -29,7 +29,7 @@ async fn each_call_gets_its_own_cause_of_busy() {
 
 #[tokio::test(start_paused = true)]
 async fn the_listener_gets_the_error_of_each_attempt_that_is_retried() {
-    let (mut server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected4().await;
     let seen = Arc::new(Mutex::new(Vec::new()));
     let log = Arc::clone(&seen);
     let _call = ask_with(&client, "k", 0, |request| {
@@ -52,7 +52,7 @@ async fn the_listener_gets_the_error_of_each_attempt_that_is_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn an_error_names_the_leader_that_is_not_followed_and_the_setting() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (failure, ()) = tokio::join!(client.lock("k", ms(0)).detailed(), async {
         peer.attempt().await;
         peer.say(Reply::Moved("b:1".into())).await;
@@ -79,7 +79,7 @@ async fn a_timeout_reports_that_the_caller_holds_the_key_itself() {
         (1, false, true, false),
         (2, false, false, false),
     ] {
-        let (_server, client, mut peer) = connected2().await;
+        let (_server, client, mut peer) = connected4().await;
         let request = client.lock("k", ms(0)).permits(permits);
         let first = request.clone().into_future();
         let first = async {
@@ -109,7 +109,7 @@ async fn a_timeout_reports_that_the_caller_holds_the_key_itself() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_reports_an_outage_and_an_overdue_answer_but_no_short_gap() {
-    let (mut server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected4().await;
     let (sender, mut reports) = unbounded_channel();
     let mut watch = client
         .watch("k")
@@ -154,7 +154,7 @@ async fn a_watch_reports_an_outage_and_an_overdue_answer_but_no_short_gap() {
 #[tokio::test(start_paused = true)]
 async fn a_loss_a_nested_acquire_and_a_name_of_another_identity_are_logged_once() {
     let logged = capture_log();
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let mut tickets = Vec::new();
     for key in ["log-released", "log-checked", "log-unchecked"] {
         let (ticket, ()) = tokio::join!(client.lock(key, ms(0)), async {
@@ -170,9 +170,7 @@ async fn a_loss_a_nested_acquire_and_a_name_of_another_identity_are_logged_once(
     assert!(tickets[0].is_lost() && tickets[0].is_lost());
     drop(tickets);
 
-    let (_server, client, mut peer) = connected2().await;
-    peer.say(Reply::Level(Level::Three)).await;
-    peer.expect_silence(1).await;
+    let (_server, client, mut peer) = connected4().await;
     let (released, ()) = tokio::join!(client.release_sticky("log-foreign", "me", None), async {
         let Request::Stick(look_up) = peer.any_request().await else {
             panic!("expected a look-up");
@@ -200,7 +198,7 @@ async fn a_loss_a_nested_acquire_and_a_name_of_another_identity_are_logged_once(
 async fn only_a_lock_without_renewal_is_advised_to_renew() {
     let logged = capture_log();
     for (key, renews) in [("log-plain", false), ("log-kept-alive", true)] {
-        let (_server, client, mut peer) = connected2().await;
+        let (_server, client, mut peer) = connected4().await;
         let request = client.lock(key, ms(0)).lease(ms(30_000));
         let request = if renews { request.renew() } else { request };
         let (ended, ()) = tokio::join!(request.run(async |_| sleep(ms(600_000)).await), async {

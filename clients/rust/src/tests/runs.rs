@@ -238,7 +238,7 @@ async fn a_run_that_waits_at_a_leader_with_another_name_does_not_warn() {
     let mut server = Server::alone();
     let client = server.client();
     let mut peer = Peer::authenticate(server.connection().await).await;
-    peer.offer(wire::Level::Three).await;
+    peer.offer(wire::Level::Four).await;
     peer.say(Reply::Leader("alias:1".into())).await;
     let run = timeout(ms(100_000), succeed(&client, "alias", by_id()));
     tokio::select! {

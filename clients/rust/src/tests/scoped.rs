@@ -4,7 +4,7 @@ use std::future::pending;
 
 use tokio::time::sleep;
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 
 #[cfg(feature = "testing")]
@@ -33,7 +33,7 @@ async fn work_keeps_its_keys_unless_the_caller_chose_a_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn work_whose_renewals_fail_is_cancelled_one_budget_before_the_deadline() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let started = Instant::now();
     let work = client.with_lock("k", ms(10_000), async |_| pending::<()>().await);
     let (ended, ()) = tokio::join!(work, async {

@@ -1,6 +1,6 @@
 //! Several keys under one call.
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 use crate::{Loss, ReleaseOutcome, TicketSet};
 
@@ -26,7 +26,7 @@ async fn first_of_two(
 
 #[tokio::test(start_paused = true)]
 async fn earlier_keys_are_renewed_only_while_a_later_one_is_awaited() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (call, second) = first_of_two(&client, &mut peer).await;
     for _ in 0..4 {
         let renew = peer.renewal().await;
@@ -51,7 +51,7 @@ async fn earlier_keys_are_renewed_only_while_a_later_one_is_awaited() {
 
 #[tokio::test(start_paused = true)]
 async fn earlier_keys_are_released_when_a_later_one_fails() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (call, second) = first_of_two(&client, &mut peer).await;
     peer.time_out_attempt(&second).await;
     assert_error!(call.await.unwrap().unwrap_err(), Error::Timeout);
@@ -60,7 +60,7 @@ async fn earlier_keys_are_released_when_a_later_one_fails() {
 
 #[tokio::test(start_paused = true)]
 async fn the_loss_of_an_earlier_key_ends_the_call() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let (call, second) = first_of_two(&client, &mut peer).await;
     let renew = peer.renewal().await;
     peer.refuse(renew.owner, &renew.key, Cause::Ended).await;

@@ -1,6 +1,6 @@
 //! A single server among several addresses.
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 
 fn assert_refused(error: &Error) {
@@ -11,7 +11,7 @@ fn assert_refused(error: &Error) {
 
 #[tokio::test(start_paused = true)]
 async fn its_grant_is_given_back_on_the_same_connection_and_not_retried() {
-    for level in [Level::One, Level::Two] {
+    for level in [Level::One, Level::Four] {
         let ([mut first, mut second], client) = network::client();
         let mut peer = accept_at(&mut first, level).await;
         let mut other = accept_at(&mut second, level).await;

@@ -1,8 +1,8 @@
-//! Sticky locks and runs against servers that are old, refuse, or fall silent.
+//! Sticky locks and runs against servers that refuse or fall silent.
 
 use wire::{Limit, RunStep, Stick, StickForm, Unstick};
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 use crate::{FOREVER, OnceOutcome, ReleaseOutcome, StickyGrant};
 
@@ -37,25 +37,16 @@ async fn finishing(
 }
 
 impl Peer {
-    async fn after_pings(&mut self) -> Request {
-        loop {
-            match self.any_request().await {
-                Request::Ping => {}
-                request => return request,
-            }
-        }
-    }
-
     /// Expects an ordinary acquire, and grants it under token 7.
     async fn grant_key(&mut self) {
-        let Request::Claim(attempt) = self.after_pings().await else {
+        let Request::Claim(attempt) = self.any_request().await else {
             panic!("expected an acquire");
         };
         self.grant_attempt(7, &attempt).await;
     }
 
     async fn stick(&mut self) -> Stick {
-        match self.after_pings().await {
+        match self.any_request().await {
             Request::Stick(stick) => *stick,
             other => panic!("expected an `s`, got {other:?}"),
         }
@@ -66,7 +57,7 @@ impl Peer {
         let by_name = self.stick().await;
         assert_eq!(by_name.short, StickForm::Acquire(Limit::EXCLUSIVE).short());
         self.refuse(by_name.owner, &by_name.key, Cause::Ended).await;
-        match self.after_pings().await {
+        match self.any_request().await {
             Request::Named(named) => named.acquire,
             other => panic!("expected an `n`, got {other:?}"),
         }
@@ -122,7 +113,7 @@ impl Peer {
 
     /// Expects an `x` with this token, and answers it if `released` is given.
     async fn unstick(&mut self, expected: u64, released: Option<bool>) {
-        let Request::Unstick(unstick) = self.after_pings().await else {
+        let Request::Unstick(unstick) = self.any_request().await else {
             panic!("expected an `x`");
         };
         let Unstick {
@@ -141,7 +132,7 @@ impl Peer {
 
     /// Expects this step of a run, and answers it if `recorded` is given.
     async fn step(&mut self, step: RunStep, recorded: Option<bool>) {
-        let Request::Run(run) = self.after_pings().await else {
+        let Request::Run(run) = self.any_request().await else {
             panic!("expected a `u`");
         };
         assert_eq!(run.step, step);
@@ -159,44 +150,8 @@ impl Peer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_below_level_3_is_sent_nothing() {
-    for level in [Level::One, Level::Two] {
-        let mut server = Server::alone();
-        let client = server.client();
-        let mut peer = accept_at(&mut server, level).await;
-        let call = acquire(&client);
-        peer.expect_probe().await;
-        for error in [
-            call.await.unwrap().unwrap_err(),
-            client.renew_sticky("k", "me", None).await.unwrap_err(),
-            client.release_sticky("k", "me", None).await.unwrap_err(),
-            succeed(client.clone()).await.unwrap_err(),
-        ] {
-            assert_error!(error, Error::Unsupported, level);
-        }
-        peer.expect_silence(1000).await;
-        peer.say(Reply::Level(Level::Three)).await;
-        peer.expect_silence(1).await;
-        let _call = acquire(&client);
-        peer.named().await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_follower_that_still_offers_level_2_does_not_decide() {
-    let ([mut lagging, mut leader], client) = network::client();
-    let mut old = accept_at(&mut lagging, Level::Two).await;
-    let mut new = accept_at(&mut leader, Level::Three).await;
-    old.say(Reply::Leader(lagging.address.clone())).await;
-    let _call = acquire(&client);
-    assert_eq!(old.release().await.token, Token::new(0));
-    old.say(Reply::Moved(leader.address.clone())).await;
-    new.named().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_convert_that_ended_starts_over_and_the_lease_counts_from_the_request() {
-    let (_server, client, mut peer) = connected_at(Level::Three).await;
+    let (_server, client, mut peer) = connected4().await;
     let call = acquire(&client);
     let first = peer.convert().await;
     peer.refuse(first.owner, &first.key, Cause::Ended).await;
@@ -211,7 +166,7 @@ async fn a_convert_that_ended_starts_over_and_the_lease_counts_from_the_request(
 
 #[tokio::test(start_paused = true)]
 async fn a_convert_that_is_refused_or_cancelled_gives_the_short_grant_back() {
-    let (_server, client, mut peer) = connected_at(Level::Three).await;
+    let (_server, client, mut peer) = connected4().await;
     let call = acquire(&client);
     let convert = peer.convert().await;
     peer.refuse(convert.owner, &convert.key, Cause::Forbidden)
@@ -227,11 +182,11 @@ async fn a_convert_that_is_refused_or_cancelled_gives_the_short_grant_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_convert_whose_first_reply_is_lost_is_not_reported_as_refused() {
-    let (mut server, client, mut peer) = connected_at(Level::Three).await;
+    let (mut server, client, mut peer) = connected4().await;
     let call = acquire(&client);
     let first = peer.convert().await;
     drop(peer);
-    let mut peer = accept_at(&mut server, Level::Three).await;
+    let mut peer = accept(&mut server).await;
     let repeat = peer.stick().await;
     assert_eq!(repeat.short, first.short);
     peer.refuse(repeat.owner, &repeat.key, Cause::Limit).await;
@@ -241,11 +196,11 @@ async fn a_convert_whose_first_reply_is_lost_is_not_reported_as_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn an_ordinary_limit_is_retried_and_the_sticky_limit_is_not() {
-    let (_server, client, mut peer) = connected_at(Level::Three).await;
+    let (_server, client, mut peer) = connected4().await;
     let call = acquire(&client);
     let first = peer.named().await;
     peer.refuse(first.owner, &first.key, Cause::Limit).await;
-    let Request::Named(second) = peer.after_pings().await else {
+    let Request::Named(second) = peer.any_request().await else {
         panic!("expected another attempt");
     };
     peer.refuse(second.acquire.owner, &first.key, Cause::StickyLimit)
@@ -260,12 +215,12 @@ async fn an_ordinary_limit_is_retried_and_the_sticky_limit_is_not() {
 
 #[tokio::test(start_paused = true)]
 async fn a_repeated_release_that_finds_nothing_is_over() {
-    let (mut server, client, mut peer) = connected_at(Level::Three).await;
+    let (mut server, client, mut peer) = connected4().await;
     let call = release(&client, None);
     peer.finds(Ok(7)).await;
     peer.unstick(7, None).await;
     drop(peer);
-    let mut peer = accept_at(&mut server, Level::Three).await;
+    let mut peer = accept(&mut server).await;
     peer.unstick(7, Some(false)).await;
     assert_eq!(call.await.unwrap().unwrap(), (ReleaseOutcome::Over, false));
 }
@@ -279,7 +234,7 @@ async fn an_acquire_names_its_limit_and_is_not_retried_after_a_refusal() {
             "maximum hold, which counts from the grant",
         ),
     ] {
-        let (_server, client, mut peer) = connected_at(Level::Three).await;
+        let (_server, client, mut peer) = connected4().await;
         let call = tokio::spawn(
             client
                 .acquire_sticky("k", "me", FOREVER)
@@ -303,11 +258,11 @@ async fn an_acquire_names_its_limit_and_is_not_retried_after_a_refusal() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stricter_acquire_is_refused_definitively_after_a_lost_reply() {
-    let (mut server, client, mut peer) = connected_at(Level::Three).await;
+    let (mut server, client, mut peer) = connected4().await;
     let call = acquire(&client);
     peer.stick().await;
     drop(peer);
-    let mut peer = accept_at(&mut server, Level::Three).await;
+    let mut peer = accept(&mut server).await;
     let repeat = peer.stick().await;
     peer.refuse(repeat.owner, &repeat.key, Cause::HeldByName)
         .await;
@@ -327,12 +282,12 @@ async fn a_release_acts_on_the_answer_to_its_look_up() {
     ] {
         // A look-up changes nothing, so a lost reply to an earlier one makes no difference.
         for is_repeat in [false, true] {
-            let (mut server, client, mut peer) = connected_at(Level::Three).await;
+            let (mut server, client, mut peer) = connected4().await;
             let call = release(&client, given);
             if is_repeat {
                 peer.look_up().await;
                 drop(peer);
-                peer = accept_at(&mut server, Level::Three).await;
+                peer = accept(&mut server).await;
             }
             peer.finds(found).await;
             if let Some(token) = sent {
@@ -351,7 +306,7 @@ async fn a_release_acts_on_the_answer_to_its_look_up() {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_whose_look_up_is_forbidden_fails() {
-    let (_server, client, mut peer) = connected_at(Level::Three).await;
+    let (_server, client, mut peer) = connected4().await;
     let call = release(&client, None);
     peer.finds(Err(Cause::Forbidden)).await;
     peer.expect_silence(1000).await;
@@ -361,13 +316,13 @@ async fn a_release_whose_look_up_is_forbidden_fails() {
 /// Whichever frame is delayed, it is a look-up or names the token of the old grant.
 #[tokio::test(start_paused = true)]
 async fn a_release_that_gives_up_leaves_no_frame_that_could_end_a_later_grant() {
-    let (_server, client, mut peer) = connected_at(Level::Three).await;
+    let (_server, client, mut peer) = connected4().await;
     let call = release(&client, None);
     peer.look_up().await;
     assert_error!(call.await.unwrap().unwrap_err(), Error::NoLeader);
     assert_eq!(peer.next().await, None);
 
-    let (_server, client, mut peer) = connected_at(Level::Three).await;
+    let (_server, client, mut peer) = connected4().await;
     let (call, started) = (release(&client, None), Instant::now());
     tokio::time::sleep(ms(4000)).await;
     peer.finds(Ok(7)).await;
@@ -379,7 +334,7 @@ async fn a_release_that_gives_up_leaves_no_frame_that_could_end_a_later_grant() 
 
 #[tokio::test(start_paused = true)]
 async fn closing_finishes_a_release_and_cancelling_stops_it() {
-    let (_server, client, mut peer) = connected_at(Level::Three).await;
+    let (_server, client, mut peer) = connected4().await;
     let cancelled = release(&client, None);
     let look_up = peer.look_up().await;
     cancelled.abort();
@@ -398,7 +353,7 @@ async fn closing_finishes_a_release_and_cancelling_stops_it() {
 
 #[tokio::test(start_paused = true)]
 async fn work_does_not_start_if_the_lock_was_lost_during_the_begin() {
-    let (_server, client, mut peer) = connected_at(Level::Three).await;
+    let (_server, client, mut peer) = connected4().await;
     // This is the part that the blocking client shares.
     let begin = client.begin_once(Ok("k".parse().unwrap()), by_id().max_hold(ms(1000)));
     let (begun, ()) = tokio::join!(begin, async {
@@ -412,11 +367,11 @@ async fn work_does_not_start_if_the_lock_was_lost_during_the_begin() {
 #[tokio::test(start_paused = true)]
 async fn a_finish_outlasts_a_silent_connection_and_the_lease() {
     for is_current in [true, false] {
-        let (mut server, client, mut peer) = connected_at(Level::Three).await;
+        let (mut server, client, mut peer) = connected4().await;
         let call = finishing(&client, &mut peer, by_id().wait(ms(0))).await;
         tokio::time::sleep(ms(500_000)).await;
         while server.is_dialled() {}
-        let mut next = accept_at(&mut server, Level::Three).await;
+        let mut next = accept(&mut server).await;
         if is_current {
             next.step(RunStep::Finish, Some(true)).await;
             assert_eq!(call.await.unwrap().unwrap(), OnceOutcome::Ran(()));
@@ -439,7 +394,7 @@ async fn a_finish_is_given_up_after_ten_minutes_or_a_longer_wait() {
         (hourly(), 3600),
         (by_id().wait(ms(700_000)), 700),
     ] {
-        let (server, client, mut peer) = connected_at(Level::Three).await;
+        let (server, client, mut peer) = connected4().await;
         let (call, started) = (finishing(&client, &mut peer, once).await, Instant::now());
         drop((server, peer));
         assert_error!(call.await.unwrap(), Err(Error::NotRecorded(_)));
@@ -451,7 +406,7 @@ async fn a_finish_is_given_up_after_ten_minutes_or_a_longer_wait() {
 #[tokio::test(start_paused = true)]
 async fn a_finish_warns_once_after_30_s_without_a_leader() {
     let log = capture_log();
-    let (server, client, mut peer) = connected_at(Level::Three).await;
+    let (server, client, mut peer) = connected4().await;
     let _call = finishing(&client, &mut peer, Once::id("stuck").remember(ms(1000))).await;
     drop((server, peer));
     for (wait_ms, count) in [(29_000, 0), (2000, 1), (100_000, 1)] {
@@ -464,7 +419,7 @@ async fn a_finish_warns_once_after_30_s_without_a_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_that_is_to_be_retried_is_reported_for_only_5_s() {
-    let (_server, client, mut peer) = connected_at(Level::Four).await;
+    let (_server, client, mut peer) = connected4().await;
     let (fail, started) = (async |_: &Ticket| Err::<(), _>(Error::Busy), Instant::now());
     let (failed, ()) = tokio::join!(client.once("k", by_id().retry_failed(), fail), async {
         peer.grant_key().await;
@@ -476,7 +431,7 @@ async fn a_failure_that_is_to_be_retried_is_reported_for_only_5_s() {
 
 #[tokio::test(start_paused = true)]
 async fn the_finish_of_a_supervised_run_continues_until_it_is_cancelled() {
-    let (mut server, client, mut peer) = connected_at(Level::Three).await;
+    let (mut server, client, mut peer) = connected4().await;
     let call = ask_with(&client, "k", 0, Acquire::renew);
     peer.grant_key().await;
     let mut ticket = outcome(call).await.unwrap();
@@ -489,21 +444,21 @@ async fn the_finish_of_a_supervised_run_continues_until_it_is_cancelled() {
     let finish = tokio::time::timeout(ms(1_000_000), ticket.finish_run("ok"));
     finish.await.expect_err("an id waits without a limit");
     while server.is_dialled() {}
-    let mut peer = accept_at(&mut server, Level::Three).await;
+    let mut peer = accept(&mut server).await;
     peer.expect_claimed_release(7).await;
     peer.expect_silence(60_000).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn sticky_locks_and_runs_stay_out_of_the_backlog() {
-    let (mut server, client, mut peer) = connected_at(Level::Three).await;
+    let (mut server, client, mut peer) = connected4().await;
     let sticky = acquire(&client);
     peer.convert().await;
     let waiting = tokio::spawn(succeed(client.clone()));
-    assert!(matches!(peer.after_pings().await, Request::Claim(_)));
+    assert!(matches!(peer.any_request().await, Request::Claim(_)));
     let (mut ticket, _) = hold(&client, &mut peer, Acquire::retry).await;
     let begun = tokio::spawn(async move { ticket.begin_run(by_id()).await });
-    assert!(matches!(peer.after_pings().await, Request::Run(_)));
+    assert!(matches!(peer.any_request().await, Request::Run(_)));
 
     drop(peer);
     sticky.abort();
@@ -511,6 +466,6 @@ async fn sticky_locks_and_runs_stay_out_of_the_backlog() {
     begun.abort();
     tokio::time::sleep(ms(6000)).await;
     while server.is_dialled() {}
-    let mut peer = accept_at(&mut server, Level::Three).await;
+    let mut peer = accept(&mut server).await;
     peer.expect_silence(60_000).await;
 }

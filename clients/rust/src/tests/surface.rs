@@ -137,8 +137,8 @@ fn keys_and_tokens_are_serialized_as_text_and_number() {
 
 #[tokio::test(start_paused = true)]
 async fn no_secret_is_printed() {
-    let (_server, client, mut peer) = level2::connected2().await;
-    let (ticket, _) = level2::hold(&client, &mut peer, Acquire::renew).await;
+    let (_server, client, mut peer) = level4::connected4().await;
+    let (ticket, _) = level4::hold(&client, &mut peer, Acquire::renew).await;
     let (builder, request) = (Client::builder().token("secret"), client.lock("k", ms(0)));
     let printed = format!(
         "{builder:?} {client:?} {request:?} {ticket:?} {:?}",

@@ -2,7 +2,7 @@
 
 use tokio::time::timeout;
 
-use super::level2::*;
+use super::level4::*;
 use super::*;
 
 fn tokens(holders: Result<Vec<crate::Holder>, Error>) -> Vec<u64> {
@@ -15,7 +15,7 @@ fn tokens(holders: Result<Vec<crate::Holder>, Error>) -> Vec<u64> {
 
 #[tokio::test(start_paused = true)]
 async fn the_longest_list_of_holders_arrives_whole() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let all: Vec<u64> = (1..=1024).collect();
     let (holders, ()) = tokio::join!(client.holders("k"), async {
         let poll = peer.poll().await;
@@ -51,7 +51,7 @@ async fn a_watch_reports_only_changes_and_survives_a_limit_and_a_failover() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_wait_leaves_its_poll_to_the_next_one() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let mut leaders = client.leaders("k");
     for _ in 0..10 {
         assert!(timeout(ms(10), leaders.next()).await.is_err());
@@ -64,7 +64,7 @@ async fn a_dropped_wait_leaves_its_poll_to_the_next_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_ends_without_the_right_and_does_not_delay_closing() {
-    let (_server, client, mut peer) = connected2().await;
+    let (_server, client, mut peer) = connected4().await;
     let mut watch = client.watch("k");
     let (refused, ()) = tokio::join!(watch.next(), async {
         let poll = peer.poll().await;
@@ -82,7 +82,7 @@ async fn a_watch_ends_without_the_right_and_does_not_delay_closing() {
 
 #[tokio::test(start_paused = true)]
 async fn an_observer_that_lists_an_alias_keeps_contact_with_one_more_poll_for_each_leader() {
-    let (mut server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected4().await;
     let mut leaders = client.leaders("k").on_contact(|_| panic!("a false alarm"));
     let observer = tokio::spawn(async move {
         leaders.next().await.unwrap();

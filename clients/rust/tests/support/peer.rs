@@ -37,7 +37,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     pub(crate) async fn expect_hello(&mut self) {
-        let hello = soon("the hello", self.next_at(Level::Two)).await;
+        let hello = soon("the hello", self.next_at(Level::Four)).await;
         assert_eq!(hello.map(|hello| hello.message), Some(Request::Hello));
     }
 
@@ -47,8 +47,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         self.say(Reply::Level(level)).await;
     }
 
-    /// Returns the next request, which the offered level must allow. It answers a repeated hello
-    /// itself.
+    /// Returns the next request, which the offered level must allow. It skips pings, and answers a
+    /// repeated hello itself.
     pub(crate) async fn request(&mut self) -> Request {
         let request = soon("a request", self.next()).await;
         request.expect("the client closed the connection")
@@ -59,6 +59,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         loop {
             match self.next_at(self.offered).await?.message {
                 Request::Hello => self.say(Reply::Level(self.offered)).await,
+                Request::Ping => {}
                 request => return Some(request),
             }
         }

@@ -1,5 +1,5 @@
 //! Every order of events on one connection, shortest first: for two acquires and a release at
-//! level 1, and for two acquires under claims and a renewal at level 2.
+//! level 1, and for two acquires under claims and a renewal at level 4.
 //!
 //! The real table runs between callers and a server that knows only the frames. A table has
 //! channels and can't be copied, so each order is played from the start. `SIMULATION_DEPTH` sets
@@ -171,7 +171,7 @@ impl Trial {
             let terms = ClaimTerms {
                 limit: Limit::EXCLUSIVE,
                 label: Label::default(),
-                level: Level::One,
+                needs_claim: false,
                 holder: None,
                 retries,
                 backlog: None,
@@ -222,15 +222,15 @@ impl Trial {
             .release
             .as_ref()
             .is_some_and(|call| call.caller.is_some());
-        let is_level2 = self.level == Level::Two;
+        let is_level4 = self.level == Level::Four;
         let has_superseded = self
             .steps
             .iter()
             .any(|step| matches!(step, Step::Supersede));
         let has_requests = table.acquires.has_callers() || table.repeatables.len() > 0;
         let mut steps = vec![
-            (Step::Release, !is_level2 && self.release.is_none()),
-            (Step::Renew, is_level2 && self.renewal.is_none()),
+            (Step::Release, !is_level4 && self.release.is_none()),
+            (Step::Renew, is_level4 && self.renewal.is_none()),
             (
                 Step::AnswerRenewal,
                 self.renewal.as_ref().is_some_and(Observed::is_at_server),
@@ -240,7 +240,7 @@ impl Trial {
             (Step::Tick, table.next_tick(self.now).is_some()),
             (
                 Step::Supersede,
-                (release_waits || is_level2 && has_requests) && !has_superseded,
+                (release_waits || is_level4 && has_requests) && !has_superseded,
             ),
             (Step::Close, table.acquires.has_callers()),
             (Step::Refuse, true),
@@ -397,8 +397,9 @@ impl Trial {
     fn write(&mut self) {
         let (now, offset, mut bytes) = (self.now, self.last_write.end, Vec::new());
         self.table().encode(&mut bytes, usize::MAX, offset, now);
-        // Its ticks would use up the steps that lead to deadlines, and it can only end the session.
+        // Their ticks would use up the steps that lead to deadlines, and they change no call.
         self.table().liveness = Liveness::default();
+        self.table().heartbeat = Heartbeat::default();
         self.last_write = offset..offset + bytes.len() as u64;
         let frame = SentFrame {
             at: self.table().clock.now(),
@@ -416,8 +417,8 @@ impl Trial {
                     self.acquire(index).note_frame(frame);
                 }
                 Request::Renew(_) => self.renewal.as_mut().unwrap().note_frame(frame),
+                Request::Ping => {}
                 Request::Hello
-                | Request::Ping
                 | Request::Withdraw(_)
                 | Request::Watch(_)
                 | Request::Named(_)
@@ -427,7 +428,7 @@ impl Trial {
                     unreachable!()
                 }
                 Request::Release(release) => {
-                    assert_eq!(self.level, Level::One, "level 2 needs no probes");
+                    assert_eq!(self.level, Level::One, "level 4 needs no probes");
                     if release.token == RELEASED {
                         self.release.as_mut().unwrap().note_frame(frame);
                     }
@@ -440,7 +441,7 @@ impl Trial {
     /// The caller gets a grant that comes in time. Any other grant is released, once.
     fn grant(&mut self, index: usize) {
         let (now, decided_after, token) = (self.now, self.decided_after, Token::new(1));
-        let (owner, key, is_claimed) = (owner(index), key(), self.level == Level::Two);
+        let (owner, key, is_claimed) = (owner(index), key(), self.level == Level::Four);
         let reply = match is_claimed {
             true => Reply::Claimed {
                 token,
@@ -624,7 +625,7 @@ impl Drop for Trial {
 #[cfg_attr(debug_assertions, ignore = "heavy: searches many states")]
 async fn in_every_order_of_events_each_caller_is_told_the_truth_in_time() {
     let depth = std::env::var("SIMULATION_DEPTH").map_or(DEPTH, |depth| depth.parse().unwrap());
-    for level in [Level::One, Level::Two] {
+    for level in [Level::One, Level::Four] {
         let mut orders = VecDeque::from([Vec::new()]);
         let mut count = 0;
         while let Some(order) = orders.pop_front() {

@@ -5,25 +5,19 @@
 //! of a connection that goes silent. That is always safe, and costs a live caller only its place.
 
 use tokio::time::Instant;
-use wire::{Level, PING_INTERVAL, Request, encode_request};
+use wire::{PING_INTERVAL, Request, encode_request};
 
 /// The pings of one connection.
 #[derive(Default)]
 pub(super) struct Heartbeat {
-    /// True if the server accepts pings.
-    is_offered: bool,
     /// The time of the last write, from the first ping on. Any frame shows life.
     last_write: Option<Instant>,
 }
 
 impl Heartbeat {
-    pub(super) fn offered(&mut self, level: Level) {
-        self.is_offered |= level >= Level::Three;
-    }
-
-    /// Appends the first ping, which goes before the first acquire.
+    /// Appends the first ping, which goes before the first acquire at level 4.
     pub(super) fn start(&mut self, out: &mut Vec<u8>, now: Instant) {
-        if self.is_offered && self.last_write.is_none() {
+        if self.last_write.is_none() {
             encode_request(&Request::Ping, out);
             self.last_write = Some(now);
         }

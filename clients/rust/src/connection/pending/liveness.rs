@@ -2,7 +2,7 @@
 //!
 //! Handles: a connection that died without a reset, as when a firewall has forgotten it. A queued
 //! acquire or a watch expects no reply for minutes, and pings have none. So a quiet connection
-//! repeats its hello as a probe. Every server from level 2 on answers that at once, without a
+//! repeats its hello as a probe. A server of level 4 answers that at once, without a
 //! commit and whatever the identity's rights. At level 1 the adapter's own probes do this job.
 //!
 //! Handles: a false alarm, which would fail the calls that do not retry. Any received byte counts

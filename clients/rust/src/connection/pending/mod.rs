@@ -29,9 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::{
-    Attributes, Cause, Envelope, HELLO_KEY, Key, Level, Limit, Owner, Reason, Reply, Token,
-};
+use wire::{Attributes, Cause, Envelope, HELLO_KEY, Key, Limit, Owner, Reason, Reply, Token, name};
 
 use self::heartbeat::Heartbeat;
 use self::keep_alive::KeepAlive;
@@ -40,7 +38,7 @@ use self::releases::PendingReleases;
 use self::repeatables::PendingRepeatables;
 use crate::call::limits::CallLimits;
 use crate::call::pending::{AcquireCaller, PendingAcquires};
-use crate::call::request::{BackgroundRelease, Call, Grant, ReleaseOutcome, SentFrame, slot};
+use crate::call::request::{BackgroundRelease, Call, Grant, ReleaseOutcome, SentFrame};
 use crate::call::state::{AcquireAction, AcquireEvent, AcquireState, react};
 use crate::clock::{Clock, ClockReading, LeaseValidity};
 use crate::error::DisconnectReason;
@@ -160,19 +158,18 @@ impl PendingRequests {
 
     /// Queues a request for the socket, holds it until the level is known, or fails it.
     fn place(&mut self, unwritten: UnwrittenRequest, now: Instant) {
-        let needed = match unwritten {
-            UnwrittenRequest::Acquire(owner) => match self.acquires.needed_level(owner) {
+        let needs_level_4 = match unwritten {
+            UnwrittenRequest::Acquire(owner) => match self.acquires.needs_level_4(owner) {
                 Some(needed) => needed,
                 None => return,
             },
             UnwrittenRequest::Release(number) if !self.releases.has_claim(number) => {
                 return self.queue.push_back(unwritten);
             }
-            UnwrittenRequest::Release(_) => Level::Two,
-            UnwrittenRequest::Repeatable(owner) => self.repeatables.needed_level(owner),
+            UnwrittenRequest::Release(_) | UnwrittenRequest::Repeatable(_) => true,
         };
         let ask = asker(&mut self.releases, &mut self.queue, now);
-        match self.negotiation.place(needed, ask) {
+        match self.negotiation.place(needs_level_4, ask) {
             Placement::Send => self.queue.push_back(unwritten),
             Placement::Hold => self.held.push_back(unwritten),
             Placement::Unsupported => self.fail_unsupported(&unwritten),
@@ -299,9 +296,9 @@ impl PendingRequests {
             self.remove_leftovers();
             asker(&mut self.releases, &mut self.queue, now)(PROBE_KEY);
         }
-        let at = self.clock.now();
+        let (at, has_level_4) = (self.clock.now(), self.negotiation.has_level_4());
         while out.len() < bytes_max {
-            if let Some(UnwrittenRequest::Acquire(_)) = self.queue.front() {
+            if has_level_4 && matches!(self.queue.front(), Some(UnwrittenRequest::Acquire(_))) {
                 self.heartbeat.start(out, now);
             }
             let sent = SentFrame {
@@ -310,15 +307,13 @@ impl PendingRequests {
             };
             match self.queue.pop_front() {
                 Some(UnwrittenRequest::Acquire(owner)) => {
-                    self.acquires
-                        .encode(owner, out, now, sent, &self.negotiation);
-                    if self.negotiation.has_claims() {
+                    self.acquires.encode(owner, out, now, sent, has_level_4);
+                    if has_level_4 {
                         self.liveness.start(now);
                     }
                 }
                 Some(UnwrittenRequest::Repeatable(owner)) => {
-                    self.repeatables
-                        .encode(owner, out, now, sent, &self.negotiation);
+                    self.repeatables.encode(owner, out, now, sent);
                     if self.repeatables.is_watch(owner) {
                         self.liveness.start(now);
                     }
@@ -347,7 +342,7 @@ impl PendingRequests {
     fn next_probe(&self) -> Option<Instant> {
         let only_waits = self.releases.len() == 0 && self.acquires.has_callers();
         // An acquire may have been sent before the level rose.
-        let has_unclaimed = self.acquires.has_unclaimed() || !self.negotiation.has_claims();
+        let has_unclaimed = self.acquires.has_unclaimed() || !self.negotiation.has_level_4();
         self.probes.next().filter(|_| only_waits && has_unclaimed)
     }
 
@@ -400,17 +395,17 @@ impl PendingRequests {
         reply: impl Into<Envelope<Reply>>,
         now: Instant,
     ) -> Result<NodeNews, DisconnectReason> {
-        let reply = reply.into();
-        let attributes = self
-            .negotiation
-            .has_attributes()
-            .then_some(reply.attributes);
-        let reply = reply.message;
+        let Envelope {
+            message: reply,
+            attributes,
+        } = reply.into();
         if self.refuse_single_server(&reply, now) {
             return Ok(NodeNews::Served);
         }
         match reply {
-            Reply::Granted { token, owner, key } => self.granted(token, owner, key, None, None)?,
+            Reply::Granted { token, owner, key } => {
+                self.granted(token, owner, key, None, &attributes)?
+            }
             Reply::Claimed {
                 token,
                 owner,
@@ -418,10 +413,10 @@ impl PendingRequests {
                 key,
             } => {
                 let waited = Duration::from_millis(waited_ms.into());
-                self.granted(token, owner, key, Some(waited), attributes)?;
+                self.granted(token, owner, key, Some(waited), &attributes)?;
             }
             Reply::Refused { owner, cause, key } if self.acquires.contains(owner) => {
-                let error = attributes.as_ref().and_then(Error::of_refusal);
+                let error = Error::of_refusal(&attributes);
                 // A named cause is definitive, whatever the number beside it.
                 let cause = error.as_ref().map_or(cause, |_| Cause::Forbidden);
                 let event = match cause {
@@ -471,7 +466,6 @@ impl PendingRequests {
                     .releases
                     .answer(Token::new(0), &hello, ReleaseOutcome::NotCurrent);
                 self.negotiation.offered(level);
-                self.heartbeat.offered(level);
                 self.negotiated(now);
                 return Ok(NodeNews::Nothing);
             }
@@ -554,7 +548,7 @@ impl PendingRequests {
         owner: Owner,
         key: Key,
         waited: Option<Duration>,
-        attributes: Option<Attributes>,
+        attributes: &Attributes,
     ) -> Result<(), DisconnectReason> {
         let state = self.acquires.state(owner, &key);
         let state = state.filter(|state| *state != AcquireState::Unsent);
@@ -594,8 +588,9 @@ impl PendingRequests {
         };
         let claim = is_claimed.then(|| entry.claim.secret);
         let mut grant = Grant::new(Arc::clone(&self.releaser), key, token, claim, validity);
-        let is_exclusive = entry.claim.terms.limit == Limit::EXCLUSIVE;
-        grant.slot = attributes.and_then(|attributes| slot(&attributes, is_exclusive));
+        // An exclusive holder has slot 0 without asking.
+        let is_exclusive = is_claimed && entry.claim.terms.limit == Limit::EXCLUSIVE;
+        grant.slot = attributes.parse(name::SLOT).or(is_exclusive.then_some(0));
         drop(call.answer(Ok(grant)));
         Ok(())
     }
@@ -681,7 +676,7 @@ fn asker(
 #[cfg(test)]
 mod tests {
     use tokio::sync::{Semaphore, oneshot};
-    use wire::{Label, Lease};
+    use wire::{Label, Lease, Level};
 
     use super::*;
     use crate::call::backlog::EndingClaim;
@@ -716,7 +711,7 @@ mod tests {
         let terms = ClaimTerms {
             limit: Limit::EXCLUSIVE,
             label: Label::default(),
-            level: Level::One,
+            needs_claim: false,
             holder: None,
             retries: false,
             backlog: None,
@@ -727,7 +722,7 @@ mod tests {
             if owner == Owner(5000) {
                 assert!(pending.held.len() <= 2 * LEFTOVERS_MAX);
                 pending
-                    .reply(Envelope::from(Reply::Level(Level::Two)), now)
+                    .reply(Envelope::from(Reply::Level(Level::Four)), now)
                     .unwrap();
             }
             let claim = CallClaim::draw(Arc::new(NoReleases), "k".parse().unwrap(), terms.clone());

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::{
-    Attributes, Cause, Key, Level, Owner, Renew, Reply, Request, Wait, Watch, Withdraw,
-    encode_request,
+    Attributes, Cause, Key, Owner, Renew, Reply, Request, Wait, Watch, Withdraw, encode_request,
 };
 
 use crate::Error;
@@ -20,7 +19,6 @@ use crate::call::request::{
 };
 use crate::clock::{Clock, LeaseValidity};
 use crate::error::DisconnectReason;
-use crate::negotiation::Negotiation;
 
 struct PendingRepeatable {
     key: Key,
@@ -86,14 +84,6 @@ impl PendingRepeatables {
         self.entries.values().any(PendingRepeatable::is_watch)
     }
 
-    pub(super) fn needed_level(&self, owner: Owner) -> Level {
-        let call = self
-            .entries
-            .get(&owner)
-            .and_then(|entry| entry.call.as_ref());
-        call.map_or(Level::Two, |call| call.request.level())
-    }
-
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
@@ -132,7 +122,6 @@ impl PendingRepeatables {
         out: &mut Vec<u8>,
         now: Instant,
         frame: SentFrame,
-        negotiation: &Negotiation,
     ) {
         let Some(mut entry) = self.remove(owner) else {
             return;
@@ -179,9 +168,7 @@ impl PendingRepeatables {
                 ref attributes,
                 ..
             } => {
-                if negotiation.has_attributes() {
-                    out.extend_from_slice(attributes.frames().as_bytes());
-                }
+                out.extend_from_slice(attributes.frames().as_bytes());
                 patience = Some(RELEASE_TIMEOUT);
                 let mut request = request.clone();
                 match &mut request {
@@ -247,7 +234,7 @@ impl PendingRepeatables {
         owner: Owner,
         key: &Key,
         reply: &Reply,
-        attributes: Option<Attributes>,
+        attributes: Attributes,
         clock: Clock,
         now: Instant,
     ) -> Result<(), DisconnectReason> {

@@ -1,4 +1,4 @@
-//! A scripted server's side of protocol level 2.
+//! A scripted server's side of protocol level 4.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub(super) async fn accept_at(server: &mut Server, level: Level) -> Peer {
 }
 
 pub(super) async fn accept(server: &mut Server) -> Peer {
-    accept_at(server, Level::Two).await
+    accept_at(server, Level::Four).await
 }
 
 /// Makes a server at `level`, a client with its address, and the server's end of their connection.
@@ -29,11 +29,11 @@ pub(super) async fn connected_at(level: Level) -> (Server, Client, Peer) {
     (server, client, peer)
 }
 
-pub(super) async fn connected2() -> (Server, Client, Peer) {
-    connected_at(Level::Two).await
+pub(super) async fn connected4() -> (Server, Client, Peer) {
+    connected_at(Level::Four).await
 }
 
-/// Makes two nodes at level 2, of which the first leads.
+/// Makes two nodes at level 4, of which the first leads.
 pub(super) async fn two_nodes() -> ([Server; 2], Client, [Peer; 2]) {
     let (mut servers, client) = network::client::<2>();
     let mut peers = [accept(&mut servers[0]).await, accept(&mut servers[1]).await];
