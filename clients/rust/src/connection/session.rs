@@ -15,7 +15,8 @@
 //! its call has long ended, and the key would stay locked for a whole lease. So while an acquire
 //! has no answer, the socket is set to reset on close, which discards those bytes. It is set in
 //! advance, because the process may exit or be killed. That is safe: no call relies on the delivery
-//! of an unanswered request. At other times the close is orderly, since a late release is useful.
+//! of an unanswered request. The same applies to a release by name, which could end a lock that the
+//! name has acquired again. At other times the close is orderly, since a late release is useful.
 
 use std::convert::Infallible;
 use std::future::{Future as _, poll_fn};
@@ -219,9 +220,9 @@ impl Session {
         }
     }
 
-    /// Makes a close reset the connection for as long as a sent acquire has no answer.
+    /// Makes a close reset the connection for as long as it has a frame that must not arrive late.
     fn update_close_mode(&mut self) {
-        let resets = self.pending.has_sent_acquires();
+        let resets = self.pending.has_perishable_frames();
         if resets != self.resets_on_close {
             self.resets_on_close = resets;
             self.stream.set_reset_on_close(resets);

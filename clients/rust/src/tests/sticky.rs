@@ -333,6 +333,35 @@ async fn a_release_that_gives_up_leaves_no_frame_that_could_end_a_later_grant() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_that_gives_up_ends_its_connection_at_once() {
+    let (mut server, client, mut peer) = connected4().await;
+    let (call, started) = (release(&client, None), Instant::now());
+    peer.finds(Ok(7)).await;
+    peer.unstick(7, None).await;
+    tokio::time::sleep(ms(3000)).await;
+    drop(peer);
+    let mut peer = accept(&mut server).await;
+    peer.unstick(7, None).await;
+    assert_eq!((peer.next().await, started.elapsed()), (None, ms(5000)));
+    assert_error!(call.await.unwrap().unwrap_err(), Error::Indeterminate);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_is_cut_off_is_cancelled_a_third_of_its_lease_early() {
+    let (_server, client, mut peer) = connected4().await;
+    let (hang, started) = (
+        async |_: &Ticket| std::future::pending().await,
+        Instant::now(),
+    );
+    let (ended, ()) = tokio::join!(client.once::<(), _>("k", by_id(), hang), async {
+        peer.grant_key().await;
+        peer.step(RunStep::Begin, Some(false)).await;
+    });
+    assert_error!(ended, Err(Error::LeaseOver));
+    assert_eq!(started.elapsed(), ms(20_000));
+}
+
+#[tokio::test(start_paused = true)]
 async fn closing_finishes_a_release_and_cancelling_stops_it() {
     let (_server, client, mut peer) = connected4().await;
     let cancelled = release(&client, None);

@@ -1,4 +1,5 @@
-//! A connection ends with a reset if an acquire on it has no answer, and otherwise in order.
+//! A connection ends with a reset if an acquire or a release by name on it has no answer, and
+//! otherwise in order.
 
 use std::io::ErrorKind::{self, ConnectionReset};
 use std::time::Duration;
@@ -6,6 +7,7 @@ use std::time::Duration;
 use ticketing_client::{Client, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::runtime::Runtime;
+use wire::{Level, Reply, Request, Token};
 
 use super::peer::{Peer, soon};
 use super::{acceptor, listener};
@@ -17,6 +19,15 @@ enum Unanswered {
     Hello,
     Acquire,
     Release,
+    ReleaseByName,
+    /// An ordinary release, after a release by name that was answered.
+    LaterRelease,
+}
+
+impl Unanswered {
+    fn is_by_name(self) -> bool {
+        matches!(self, Self::ReleaseByName | Self::LaterRelease)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -32,10 +43,44 @@ async fn serve_until(stream: impl AsyncRead + AsyncWrite + Unpin, unanswered: Un
         Peer::authenticate(stream).await.expect_hello().await;
         return;
     }
+    if unanswered.is_by_name() {
+        return serve_release_by_name(Peer::authenticate(stream).await, unanswered).await;
+    }
     let mut peer = Peer::handshake(stream).await;
     let acquire = peer.acquire().await;
     if unanswered == Unanswered::Release {
         peer.grant(1, &acquire).await;
+        peer.release().await;
+    }
+}
+
+async fn serve_release_by_name(
+    mut peer: Peer<impl AsyncRead + AsyncWrite + Unpin>,
+    unanswered: Unanswered,
+) {
+    peer.offer(Level::Four).await;
+    let Request::Stick(look_up) = peer.request().await else {
+        panic!("expected a look-up");
+    };
+    peer.say(Reply::Sticky {
+        owner: look_up.owner,
+        token: Token::new(1),
+        left_ms: 1000,
+        durable: true,
+        key: look_up.key,
+    })
+    .await;
+    let Request::Unstick(release) = peer.request().await else {
+        panic!("expected a release by name");
+    };
+    if unanswered == Unanswered::LaterRelease {
+        let (owner, key) = (release.owner, release.key);
+        peer.say(Reply::Withdrawn {
+            owner,
+            released: true,
+            key,
+        })
+        .await;
         peer.release().await;
     }
 }
@@ -53,7 +98,13 @@ async fn error_at_end(has_tls: bool, unanswered: Unanswered, ending: Ending) -> 
         runtime().block_on(async {
             let client = builder.build().unwrap();
             let call = client.lock("k", Duration::ZERO);
-            let work = async { call.wait(Duration::from_secs(60)).await?.release().await };
+            let work = async {
+                if unanswered.is_by_name() {
+                    let _ = client.release_sticky("k", "me", None).await?;
+                    return client.release("k", Token::new(2)).await;
+                }
+                call.wait(Duration::from_secs(60)).await?.release().await
+            };
             tokio::select! {
                 biased;
                 _ = stopped => {}
@@ -82,12 +133,18 @@ fn runtime() -> Runtime {
 }
 
 #[tokio::test]
-async fn only_an_unanswered_acquire_makes_a_close_reset_the_connection() {
+async fn only_an_unanswered_acquire_or_release_by_name_makes_a_close_reset_the_connection() {
     use Ending::{CallIsDropped, ProgramExits};
     for has_tls in [false, true] {
         for (unanswered, ending, expected) in [
             (Unanswered::Acquire, ProgramExits, Some(ConnectionReset)),
             (Unanswered::Acquire, CallIsDropped, Some(ConnectionReset)),
+            (
+                Unanswered::ReleaseByName,
+                ProgramExits,
+                Some(ConnectionReset),
+            ),
+            (Unanswered::LaterRelease, ProgramExits, None),
             (Unanswered::Hello, ProgramExits, None),
             (Unanswered::Release, ProgramExits, None),
         ] {

@@ -259,9 +259,10 @@ impl PendingRequests {
         self.acquires.len() > 0 && !self.acquires.has_callers() && !self.has_others()
     }
 
-    /// Returns whether an acquire was sent and has no answer, even one whose caller is gone.
-    pub(crate) fn has_sent_acquires(&self) -> bool {
-        self.acquires.has_sent()
+    /// Returns whether a request that must not arrive late was sent and has no answer: an acquire
+    /// or a release by name, even one whose caller is gone.
+    pub(crate) fn has_perishable_frames(&self) -> bool {
+        self.acquires.has_sent() || self.repeatables.has_sent_release_by_name()
     }
 
     /// Returns whether no request is unanswered.

@@ -3,6 +3,10 @@
 //!
 //! Fault answered: a lock that is lost because its renewal went to a node that has gone silent.
 //! If no renewal is answered for a third of the time until the lost signal, the session is closed.
+//!
+//! Handles: a release by name that has failed, and that the kernel delivers after the name has
+//! acquired again. The session ends as soon as such a call does without an answer, and its socket
+//! is reset, which discards the frame.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -61,6 +65,8 @@ impl PendingRepeatable {
 pub(super) struct PendingRepeatables {
     entries: BTreeMap<Owner, PendingRepeatable>,
     deadlines: BTreeSet<(Instant, Owner)>,
+    /// The releases by name that were sent here and have no answer, with or without their calls.
+    releases_by_name: BTreeSet<Owner>,
     /// The time of the newest `k`.
     last_renewal: Option<Instant>,
 }
@@ -82,6 +88,10 @@ impl PendingRepeatables {
 
     pub(super) fn has_watches(&self) -> bool {
         self.entries.values().any(PendingRepeatable::is_watch)
+    }
+
+    pub(super) fn has_sent_release_by_name(&self) -> bool {
+        !self.releases_by_name.is_empty()
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
@@ -194,9 +204,14 @@ impl PendingRepeatables {
             }
         };
         encode_request(&request, out);
+        let mut overdue = patience.map_or(call.deadline + LATE_ANSWER_TIMEOUT, |third| now + third);
+        if let Request::Unstick(_) = request {
+            self.releases_by_name.insert(owner);
+            (overdue, patience) = (call.deadline, None);
+        }
         entry.sent = Some(SentRequest {
             frame,
-            overdue: patience.map_or(call.deadline + LATE_ANSWER_TIMEOUT, |third| now + third),
+            overdue,
             patience,
         });
         self.put(owner, entry);
@@ -248,6 +263,7 @@ impl PendingRepeatables {
         if matches!(reply, Reply::Renewed { .. }) {
             self.last_renewal = Some(now);
         }
+        self.releases_by_name.remove(&owner);
         let Some(call) = self.remove(owner).and_then(|entry| entry.call) else {
             return Ok(());
         };
