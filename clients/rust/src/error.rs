@@ -28,6 +28,12 @@ pub enum Error {
     /// also mean that the call waited for longer than a record lasts.
     #[error("the wait is over")]
     Timeout,
+    /// The work of a block or job waited for its own key, and had set no limit on that wait. It
+    /// fails after one lease, and its request is withdrawn in the background.
+    #[error(
+        "this call waits for a key that its own block or job holds, and locks are not reentrant"
+    )]
+    Nested,
     /// The server is at one of its limits, in quarantine, or out of disk space;
     /// [`AcquireError::busy_cause`] tells which. The lock was not acquired.
     #[error("the server is busy")]
@@ -86,7 +92,7 @@ pub enum Error {
         what: &'static str,
         /// The shortest one.
         min: Duration,
-        /// The longest one, or [`Duration::MAX`] if there is no limit.
+        /// The longest one.
         max: Duration,
     },
     /// An argument other than a duration is invalid; the text says which and why. Nothing was sent,
@@ -144,10 +150,7 @@ pub enum Error {
 }
 
 fn describe_range(min: Duration, max: Duration) -> String {
-    match max {
-        Duration::MAX => format!("{} or more seconds", min.as_secs()),
-        _ => format!("{} to {} seconds", min.as_secs(), max.as_secs()),
-    }
+    format!("{} to {} seconds", min.as_secs(), max.as_secs())
 }
 
 /// Returns the remedy for an ordinary lease that is out of range. A sticky one has a larger `max`.
@@ -189,7 +192,11 @@ impl Error {
     /// error the lock may stay held until its lease ends, by a grant that no caller got.
     pub fn is_definitive(&self) -> bool {
         match self {
-            Self::Indeterminate | Self::LeaseOver | Self::LockLost | Self::NotRecorded(_) => false,
+            Self::Indeterminate
+            | Self::Nested
+            | Self::LeaseOver
+            | Self::LockLost
+            | Self::NotRecorded(_) => false,
             Self::InsufficientLease { granted } => !granted,
             Self::UnknownReason { sent, .. } => !sent,
             _ => true,
@@ -238,7 +245,7 @@ pub struct AcquireError {
     pub busy_cause: Option<BusyCause>,
     /// The reason why the call could not reach the leader, if the client knows one.
     pub obstacle: Option<Obstacle>,
-    /// True if the call timed out on a key that the same task or thread holds.
+    /// True if the call gave up on a key that the same task or thread holds.
     pub is_nested: bool,
     /// The cause that the server gave, if it refused the request.
     pub(crate) refusal: Option<Cause>,
@@ -301,7 +308,7 @@ impl fmt::Display for AcquireError {
         if self.lacks_retry {
             write!(f, ": {RETRY_ADVICE}")?;
         }
-        if self.is_nested {
+        if self.is_nested && matches!(self.error, Error::Timeout) {
             f.write_str(": this task or thread holds the key itself, and locks are not reentrant")?;
         }
         Ok(())

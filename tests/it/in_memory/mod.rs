@@ -35,6 +35,7 @@ macro_rules! cases {
     )*};
 }
 
+mod endings;
 mod runs;
 mod sticky;
 

@@ -265,6 +265,8 @@ async fn invalid_runs_are_refused(connect: Connect<'_>) -> Result<(), Error> {
         by_id("a@b"),
         Once::per(Duration::ZERO),
         Once::per(SECOND * 3 / 2),
+        Once::per((366 * 86_400 + 1) * SECOND),
+        Once::per(Duration::from_secs(u64::MAX)),
         by("a\nb"),
         by("a").remember(client::FOREVER),
         by("a").at_most_once().retry_failed(),
@@ -284,7 +286,7 @@ async fn invalid_runs_are_refused(connect: Connect<'_>) -> Result<(), Error> {
         assert!(is_invalid, "{once:?}: {refused:?}");
     }
     assert_eq!(succeed(&client, by_id("i".repeat(124))).await?, RAN);
-    let longest = Once::per(Duration::from_secs(u64::MAX));
+    let longest = Once::per(366 * 86_400 * SECOND);
     assert_eq!(succeed(&client, longest).await?, RAN);
     Ok(())
 }

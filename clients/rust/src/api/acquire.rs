@@ -2,18 +2,21 @@
 //! becomes a ticket.
 
 use std::fmt::{self, Display};
+use std::future::pending;
 use std::marker::PhantomData;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::{HOLDERS_MAX, Key, LEASE_SECONDS_MAX, Label, Lease, Limit};
 
+use crate::api::scope;
 use crate::call::attempts::{CheckedAcquire, FRAME_WAIT_MAX, OnRetry};
 use crate::call::claim::ClaimTerms;
 use crate::call::request::{Grant, whole_seconds};
-use crate::clock::LONG_TIME;
+use crate::clock::{LONG_TIME, sleep_until};
 use crate::connection::handles::DispatcherHandle;
 use crate::lease::held::LossPolicy;
 use crate::lease::renewal::interval;
@@ -44,6 +47,7 @@ pub(super) const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 ///   [`Error::InsufficientLease`] (there was a grant, and it is released).
 /// - No server that leads took the request: [`Error::NoLeader`], [`Error::NotConnected`],
 ///   [`Error::ClientCapacity`], [`Error::Auth`], [`Error::Protocol`], [`Error::Closed`].
+/// - A block or job has waited for its own key: [`Error::Nested`].
 /// - The leader lacks what the request needs, and nothing was sent: [`Error::Unsupported`].
 /// - The outcome is unknown: [`Error::Indeterminate`].
 /// - The server refused for a reason that this version does not know:
@@ -62,6 +66,8 @@ pub(super) struct LockRequest {
     keys: Result<Vec<Key>, String>,
     budget: Duration,
     wait: Duration,
+    /// True if the wait is the default of a run, and so no limit that the caller has set.
+    pub(super) has_default_wait: bool,
     /// `None` unless the caller has chosen one.
     pub(super) lease: Option<Duration>,
     await_answer: bool,
@@ -79,8 +85,10 @@ pub(super) struct LockRequest {
     announces_wait: bool,
     pub(super) renewal: Renewal,
     max_hold: Option<Duration>,
-    /// `None` unless the caller has chosen one.
-    loss_policy: Option<LossPolicy>,
+    /// `None` if it follows from the budget.
+    pub(super) loss_policy: Option<LossPolicy>,
+    /// True for a block, or a job with a budget: no failed renewal cuts its first budget short.
+    pub(super) keeps_budget: bool,
 }
 
 /// The choice of automatic renewal for the tickets of a request.
@@ -119,6 +127,7 @@ impl<Held> Acquire<Held> {
             keys,
             budget,
             wait: DEFAULT_WAIT,
+            has_default_wait: false,
             lease: None,
             await_answer: false,
             retries: false,
@@ -133,6 +142,7 @@ impl<Held> Acquire<Held> {
             renewal: Renewal::Off,
             max_hold: None,
             loss_policy: None,
+            keeps_budget: false,
         };
         Self {
             request,
@@ -191,7 +201,8 @@ impl<Held> Acquire<Held> {
     }
 
     /// Waits without a time limit, through failovers and outages. This implies
-    /// [`retry`](Self::retry).
+    /// [`retry`](Self::retry). Only a block or job that waits for its own key fails, after one
+    /// lease, with [`Error::Nested`].
     pub fn wait_forever(mut self) -> Self {
         self.request.wait = LONG_TIME;
         self.retry()
@@ -249,7 +260,8 @@ impl<Held> Acquire<Held> {
     /// Sets how long before the end of its lease the ticket counts as [lost](Ticket::lost): the
     /// holder's time to stop. It must be shorter than the lease. With automatic renewal it is the
     /// budget unless set, but at most half of the lease or of the maximum hold. Otherwise it is 0.
-    /// At a [maximum hold](Self::max_hold), the first work budget takes precedence over it.
+    /// In [`run`](Acquire::run) and at a [maximum hold](Self::max_hold), the first work budget
+    /// takes precedence over it.
     pub fn notice(mut self, notice: Duration) -> Self {
         self.request.loss_policy = Some(LossPolicy::Notice(notice));
         self
@@ -303,9 +315,10 @@ impl<Held> Acquire<Held> {
         self
     }
 
-    /// Applies the default for a lock that lasts as long as a closure: it renews, unless the caller
-    /// has chosen a lease.
-    pub(crate) fn scoped(self) -> Self {
+    /// Applies the defaults for a lock that lasts as long as a closure: it keeps its first budget,
+    /// and renews unless the caller has chosen a lease.
+    pub(crate) fn scoped(mut self) -> Self {
+        self.request.keeps_budget = true;
         match (self.request.lease, self.request.renewal) {
             (None, Renewal::Off) => self.renew_if_supported(),
             _ => self,
@@ -330,7 +343,11 @@ impl Acquire {
     ///
     /// The work is cancelled (its future is dropped) when the lock is [lost](Ticket::lost).
     /// So it never outlasts the lease, unless it blocks its thread. What it has done by
-    /// then is not undone: let its writes carry [`Ticket::token`].
+    /// then is not undone: let its writes carry [`Ticket::token`]. Within its first budget, only a
+    /// refusal by the server cancels it.
+    ///
+    /// A future, stream or iterator that the work returns runs after the release, so consume it
+    /// inside.
     ///
     /// # Errors
     ///
@@ -343,11 +360,13 @@ impl Acquire {
     /// A release that fails after work within the lease is no error: the lease ends the grant.
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Ticket) -> T) -> Result<T, Error> {
         let ticket = self.scoped().request.send().await?;
-        let over = ticket.lease_over();
-        let done = tokio::select! {
-            biased;
-            () = over => return Err(Error::LeaseOver),
-            done = work(&ticket) => done,
+        let done = {
+            let work = pin!(work(&ticket));
+            tokio::select! {
+                biased;
+                () = ticket.lease_over() => return Err(Error::LeaseOver),
+                done = scope::poll(slice::from_ref(&ticket), work) => done,
+            }
         };
         release_after_work(ticket).await.map(|()| done)
     }
@@ -371,10 +390,13 @@ impl Acquire<TicketSet> {
     /// Those of [`Acquire::run`].
     pub async fn run<T>(self, work: impl AsyncFnOnce(&TicketSet) -> T) -> Result<T, Error> {
         let tickets = self.scoped().request.send_all().await?;
-        let done = tokio::select! {
-            biased;
-            _ = tickets.lost() => return Err(Error::LeaseOver),
-            done = work(&tickets) => done,
+        let done = {
+            let work = pin!(work(&tickets));
+            tokio::select! {
+                biased;
+                _ = tickets.lost() => return Err(Error::LeaseOver),
+                done = scope::poll(tickets.as_slice(), work) => done,
+            }
         };
         release_all_after_work(tickets).await.map(|()| done)
     }
@@ -441,7 +463,11 @@ impl LockRequest {
     }
 
     /// Acquires one key, and reports it if the caller waits for itself.
-    async fn grant(&self, key: &Key, checked: &CheckedAcquire) -> Result<Grant, AcquireError> {
+    pub(super) async fn grant(
+        &self,
+        key: &Key,
+        checked: &CheckedAcquire,
+    ) -> Result<Grant, AcquireError> {
         let is_nested = || {
             self.dispatcher
                 .holdings
@@ -450,12 +476,33 @@ impl LockRequest {
         if cfg!(feature = "tracing") && !checked.immediate && is_nested() {
             logging::warn!(%key, "this task or thread waits for a key that it holds itself");
         }
-        let grant = checked.grant(self.dispatcher.shared(), key).await;
+        let is_unlimited = self.wait >= LONG_TIME || self.has_default_wait;
+        let grant = tokio::select! {
+            biased;
+            grant = checked.grant(self.dispatcher.shared(), key) => grant,
+            () = self.until_stuck(key, checked), if is_unlimited => Err(Error::Nested.into()),
+        };
         grant.map_err(|mut failure| {
-            failure.is_nested = matches!(failure.error, Error::Timeout) && is_nested();
+            failure.is_nested = match failure.error {
+                Error::Timeout => is_nested(),
+                ref error => matches!(error, Error::Nested),
+            };
             failure.mute_address = self.dispatcher.settings.dialer.explain(&failure.error);
             failure.with_advice(key, checked.terms.retries)
         })
+    }
+
+    /// Returns after one lease if an enclosing block holds `key` all that time, or else never.
+    async fn until_stuck(&self, key: &Key, checked: &CheckedAcquire) {
+        let is_enclosed = || scope::blocks(&self.dispatcher, key, checked.terms.limit);
+        if is_enclosed() {
+            let end = Instant::now() + Duration::from_nanos(checked.lease.nanos());
+            let slept = Box::pin(sleep_until(&self.dispatcher.settings.runtime, end)).await;
+            if slept.is_ok() && is_enclosed() {
+                return;
+            }
+        }
+        pending().await
     }
 
     /// Makes the ticket of a grant. Its maximum hold starts now, even if other keys are to follow.
@@ -476,7 +523,10 @@ impl LockRequest {
     fn hand_over(&self, ticket: &mut Ticket, checked: &CheckedAcquire) {
         let renews = self.renewal != Renewal::Off && ticket.claim().is_some();
         if renews || self.loss_policy.is_some() {
-            ticket.set_loss_policy(self.loss_policy(checked, renews), self.budget);
+            let policy = self.loss_policy(checked, renews);
+            ticket
+                .held
+                .set_policy(policy, self.budget, self.keeps_budget);
         }
         match renews {
             true => self.keep_renewed(ticket, checked),

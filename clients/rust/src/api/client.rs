@@ -24,6 +24,7 @@ use crate::connection::dispatcher::{ClientSettings, Dispatcher};
 use crate::connection::handles::{DispatcherHandle, TaskGuard};
 use crate::connection::poller;
 use crate::connection::reconnect::{keep_connected, keep_followed, random};
+use crate::lease::held::LossPolicy;
 use crate::lease::renewal::RenewableGrant;
 use crate::{
     Acquire, Error, Leaders, Leadership, Obstacle, ReleaseOutcome, Ticket, TicketSet, Watch,
@@ -355,16 +356,17 @@ impl Client {
     /// itself, and others see `label` through [`leader`](Self::leader). A leader that crashes has a
     /// successor after `lease`. `notice` is the time that the leader needs to stop: if renewals
     /// fail, [`Leadership::lost`] ends that long before the lease. A notice of 0 stands for a
-    /// third of the lease.
+    /// third of the lease, and lets a process that has stalled try to renew first.
     ///
     /// The wait has no time limit and outlasts failures of the servers. Drop the future to end it.
+    /// It wins one term, so call it again after a loss.
     ///
     /// # Errors
     ///
     /// - [`Error::InvalidInput`], [`Error::UnsupportedDuration`]: an argument is invalid.
     /// - [`Error::InsufficientLease`]: the notice is not shorter than the lease.
     /// - [`Error::Forbidden`], [`Error::Auth`], [`Error::Protocol`], [`Error::UnknownReason`],
-    ///   [`Error::Unsupported`], [`Error::Closed`].
+    ///   [`Error::Unsupported`], [`Error::Closed`], [`Error::Nested`].
     ///
     /// # Examples
     ///
@@ -372,15 +374,17 @@ impl Client {
     /// # use std::time::Duration;
     /// # use ticketing_client::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # let lead = async {};
+    /// # let lead = async || {};
     /// let (lease, notice) = (Duration::from_secs(15), Duration::from_secs(3));
-    /// let leadership = client.elect("scheduler", "10.0.0.7:8080", lease, notice).await?;
-    /// tokio::select! {
-    ///     biased;
-    ///     () = leadership.lost() => eprintln!("stepping down"),
-    ///     () = lead => {}
+    /// loop {
+    ///     let leadership = client.elect("scheduler", "10.0.0.7:8080", lease, notice).await?;
+    ///     tokio::select! {
+    ///         biased;
+    ///         () = leadership.lost() => eprintln!("stepping down"),
+    ///         () = lead() => return Ok(()),
+    ///     }
     /// }
-    /// # Ok(()) }
+    /// # }
     /// ```
     pub async fn elect(
         &self,
@@ -392,9 +396,12 @@ impl Client {
         if notice >= lease {
             return Err(Error::InsufficientLease { granted: false });
         }
-        let request = self.lock(key, notice).lease(lease).label(label);
-        let notice = if notice.is_zero() { lease / 3 } else { notice };
-        Leadership::win(self.dispatcher(), request.renew().wait_forever(), notice).await
+        let mut acquire = self.lock(key, notice).lease(lease).label(label);
+        acquire.request.loss_policy = Some(match notice {
+            Duration::ZERO => LossPolicy::DefaultNotice(lease / 3),
+            _ => LossPolicy::Notice(notice),
+        });
+        Leadership::win(self.dispatcher(), acquire.renew().wait_forever()).await
     }
 
     /// Returns the leader of the election for `key`, if there is one.
@@ -548,11 +555,12 @@ impl Client {
     /// Closes this client and its clones. This takes at most 5 s.
     ///
     /// Acquires end with [`Error::Closed`] or, if they may have been sent,
-    /// [`Error::Indeterminate`]. Releases and withdrawals are finished, over new connections if
-    /// necessary. Then the connections are closed. Renewals stop, so locks that are still held end
-    /// with their leases.
+    /// [`Error::Indeterminate`]. Releases, withdrawals and the records of jobs that have ended are
+    /// finished, over new connections if necessary. Then the connections are closed. Renewals stop,
+    /// so locks that are still held end with their leases.
     ///
-    /// A job that is running under [`once`](Self::once) keeps its lock and records its end. This
+    /// A job that is running under [`once`](Self::once) keeps its lock. If it succeeds, its record
+    /// is sent for ten minutes at most, and if it fails, its run is left to the next caller. This
     /// does not wait for it, and the connections stay open until the last such job has ended.
     pub async fn close(&self) {
         self.dispatcher().close();

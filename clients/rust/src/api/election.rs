@@ -30,14 +30,10 @@ impl Leadership {
     /// Repeats `request` until it is granted, or fails in a way that waiting does not mend.
     ///
     /// After an unknown outcome this is as safe as [`Acquire::retry`], for the same reason.
-    pub(crate) async fn win(
-        dispatcher: &Dispatcher,
-        request: Acquire,
-        notice: Duration,
-    ) -> Result<Self, Error> {
+    pub(crate) async fn win(dispatcher: &Dispatcher, request: Acquire) -> Result<Self, Error> {
         loop {
             let next = Instant::now() + CAMPAIGN_INTERVAL;
-            match request.clone().notice(notice).await_answer().await {
+            match request.clone().await_answer().await {
                 Ok(ticket) => {
                     // The work may run in another task than the one that resigns.
                     ticket.held.signal_release();

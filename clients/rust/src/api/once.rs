@@ -21,7 +21,7 @@ const REMEMBER_PERIOD_MIN: Duration = Duration::from_secs(5 * 60);
 
 /// The shortest time for which a finish is resent. A job may end during an outage, and the
 /// cluster that returns still has its grant, because leases do not count the time without a leader.
-const FINISH_TIMEOUT_MIN: Duration = Duration::from_secs(600);
+pub(super) const FINISH_TIMEOUT_MIN: Duration = Duration::from_secs(600);
 
 /// The longest time for which a run can be remembered.
 const REMEMBER_MAX: Duration = Duration::from_secs(STICKY_SECONDS_MAX as u64);
@@ -56,8 +56,10 @@ pub struct Once {
     pub(crate) retry_failed: bool,
     label: Option<String>,
     pub(super) wait: Option<Duration>,
+    /// False once the caller has set the wait.
+    pub(super) has_default_wait: bool,
     pub(super) lease: Duration,
-    work_budget: Option<Duration>,
+    pub(super) work_budget: Option<Duration>,
     pub(super) max_hold: Option<Duration>,
 }
 
@@ -104,11 +106,9 @@ impl Once {
     }
 
     /// Names the run by the number of the current period, counted in whole seconds from 1970 (UTC)
-    /// on the caller's clock. The period is a whole number of seconds, at least one. A call up to
-    /// 5 s before a boundary, and at most a tenth of the period, belongs to the next period, and
-    /// sleeps until that begins.
-    ///
-    /// No record lasts for more than 366 days, so a job with a longer period can run twice in it.
+    /// on the caller's clock. The period is a whole number of seconds, from 1 s to 366 days,
+    /// because no record lasts longer. A call up to 5 s before a boundary, and at most a tenth of
+    /// the period, belongs to the next period, and sleeps until that begins.
     pub fn per(period: Duration) -> Self {
         Self {
             id: RunId::Period(period),
@@ -138,6 +138,7 @@ impl Once {
             retry_failed: false,
             label: None,
             wait: None,
+            has_default_wait: true,
             lease: DEFAULT_LEASE,
             work_budget: None,
             max_hold: None,
@@ -220,9 +221,10 @@ impl Once {
 
     /// Sets how long the call waits while another runner holds the job's key. Unless set, it is one
     /// period, until the next tick, or without a limit for an id. The end of the run is also sent
-    /// for this long, and for at least ten minutes, until a leader answers.
+    /// for this long, and for at least ten minutes, until a leader answers. Once the client is
+    /// closed, ten minutes are the limit.
     pub fn wait(mut self, wait: Duration) -> Self {
-        self.wait = Some(wait);
+        (self.wait, self.has_default_wait) = (Some(wait), false);
         self
     }
 
@@ -234,8 +236,9 @@ impl Once {
     }
 
     /// Sets the time that the work needs to stop: the lock counts as [lost](crate::Ticket::lost)
-    /// this long before it ends, as in [`Acquire::renew`](crate::Acquire::renew). Unless set, it is
-    /// a third of the lease, and at most half of the maximum hold.
+    /// this long before it ends, as in [`Acquire::run`](crate::Acquire::run). Unless set, it is a
+    /// third of the lease, and at most half of the maximum hold. A process that has stalled into
+    /// that default margin tries to renew first.
     pub fn work_budget(mut self, budget: Duration) -> Self {
         self.work_budget = Some(budget);
         self
@@ -271,11 +274,6 @@ impl Once {
         self.work_budget.unwrap_or(half_hold.min(self.lease / 3))
     }
 
-    /// Returns whether the period is longer than any record can last.
-    pub(super) fn outlasts_records(&self) -> bool {
-        matches!(self.id, RunId::Period(period) if period > REMEMBER_MAX)
-    }
-
     /// Checks the options. The id and the defaults of a schedule are placeholders until a server
     /// has named the run.
     pub(super) fn check(&self, job: Key) -> Result<CheckedRun, Error> {
@@ -290,14 +288,9 @@ impl Once {
             RunId::Period(period) if period.subsec_nanos() > 0 => {
                 return Err(invalid("a period is a whole number of seconds"));
             }
-            RunId::Period(Duration::ZERO) => {
-                return Err(Error::UnsupportedDuration {
-                    what: "period",
-                    min: Duration::from_secs(1),
-                    max: Duration::MAX,
-                });
-            }
             RunId::Period(period) => {
+                // A longer period would outlast its record, and run twice.
+                check_finite(*period, "period")?;
                 let called = SystemTime::now();
                 let now = called + EARLY_MAX.min(*period / 10);
                 let number = |time| unix_seconds(time) / period.as_secs();

@@ -9,30 +9,45 @@
 //!
 //! Handles: work that ends during an outage, and would be repeated. Its finish is resent for at
 //! least ten minutes, whatever is left of the lease. That is safe, because the cluster refuses a
-//! finish whose grant has ended. Work that ended after the loss sends none.
+//! finish whose grant has ended. Work that ended after the loss sends none. The finish runs in a
+//! task of its own, so it survives the cancellation of its call for [`FINISH_GRACE`].
+//!
+//! Handles: work that fails because a shutdown has closed its client, and that the standby would
+//! skip. Such a run gets no record, and its key is released.
 //!
 //! Handles: work that would begin before its tick or period, and so read yesterday's date. An early
 //! call sleeps, and continues as if it had been made on time.
 
 use std::fmt::Display;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::slice;
+use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
-use tokio::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
 use wire::{
     Attributes, Envelope, Key, Label, Owner, Reply, Request, Run, RunOutcome, RunStep, TIME_MAX,
     name,
 };
 
 use crate::api::acquire::{check_key, invalid};
-use crate::api::once::{label, unix_seconds};
+use crate::api::once::{FINISH_TIMEOUT_MIN, label, unix_seconds};
 use crate::api::run_log::{self, UnrecordedWarning};
+use crate::api::scope;
 use crate::api::sticky::ask;
 use crate::api::ticket::CheckedRun;
 use crate::call::carrier::Carrier as _;
 use crate::call::request::{RELEASE_TIMEOUT, StickyAnswer};
-use crate::clock::LONG_TIME;
+use crate::clock::{LONG_TIME, sleep_until};
 use crate::connection::dispatcher::Dispatcher;
+use crate::connection::lifecycle::ClientPhase;
+use crate::lease::held::LossPolicy;
 use crate::{Client, Error, Once, OnceOutcome, ReleaseOutcome, Ticket};
+
+/// How long a finish is still sent after its call was cancelled. It outlasts a failover.
+const FINISH_GRACE: Duration = Duration::from_secs(5);
 
 /// The reply to a begin. For the command line, and no part of the public API.
 #[doc(hidden)]
@@ -73,10 +88,13 @@ impl Client {
     /// the record is written repeats the work; see [`Once::at_most_once`] for the other choice.
     ///
     /// If the work ends during an outage, the call waits to record it; see [`Once::wait`]. A run
-    /// that has begun also continues when the client is [closed](Self::close).
+    /// that has begun also continues when the client is [closed](Self::close), but an error of its
+    /// work is then not recorded.
     ///
     /// To cancel a run, drop this future. Work that watches a shutdown signal itself and returns
     /// early cannot be told from work that is done, so select on that signal around this call.
+    /// If the work has ended by then, its record is sent for another 5 s: await
+    /// [`close`](Self::close) before the program exits.
     ///
     /// # Errors
     ///
@@ -111,10 +129,18 @@ impl Client {
             OnceOutcome::Ran(begun) => begun,
             OnceOutcome::Skipped(record) => return Ok(OnceOutcome::Skipped(record)),
         };
-        let done = tokio::select! {
-            biased;
-            () = ticket.lease_over() => return Err(Error::LeaseOver.into()),
-            done = work(&ticket) => done,
+        let done = {
+            let mut work = pin!(work(&ticket));
+            // After a stall, the work takes no step before its renewal, which wakes `lease_over`.
+            let step = poll_fn(|context| match ticket.held.is_in_doubt() {
+                true => Poll::Pending,
+                false => scope::call(slice::from_ref(&ticket), || work.as_mut().poll(context)),
+            });
+            tokio::select! {
+                biased;
+                () = ticket.lease_over() => return Err(Error::LeaseOver.into()),
+                done = step => done,
+            }
         };
         ticket.end_once(done.is_ok(), retry_failed, warning).await?;
         done.map(OnceOutcome::Ran)
@@ -137,9 +163,6 @@ impl Client {
         let remember = Duration::from_secs(run.remember.seconds().expect("it is finite").into());
         let early = run.not_before.unwrap_or(called) - called;
         let is_too_late = || clock.now().since(began) >= early + remember;
-        if once.outlasts_records() {
-            run_log::long_period(&key);
-        }
         sleep_if_early(&self.0, &run).await?;
         let mut ticket = self.acquire_job(&run, &once).await?;
         let begun = ticket.begin_in_time(run, is_too_late).await?;
@@ -172,7 +195,12 @@ impl Client {
         if let Some(max_hold) = once.max_hold {
             acquire = acquire.max_hold(max_hold);
         }
-        acquire.request.is_run = true;
+        let request = &mut acquire.request;
+        (request.is_run, request.has_default_wait) = (true, once.has_default_wait);
+        match once.work_budget {
+            Some(_) => request.keeps_budget = true,
+            None => request.loss_policy = Some(LossPolicy::DefaultNotice(once.budget())),
+        }
         let wait = once.wait.unwrap_or(LONG_TIME);
         let acquire = acquire.label(run.runner.as_str()).wait(wait);
         tokio::select! {
@@ -243,9 +271,9 @@ impl Ticket {
     /// Records the run that has [begun](Self::begin_run) and releases the lock, in one step. The
     /// `outcome` ends the record's label: `ok`, `failed`, `exit N` or `signal N`. It is resent
     /// until a leader answers: for ten minutes, or for the run's [wait](Once::wait) if that is
-    /// longer. Drop the future to give up earlier. To leave a run unrecorded, call
-    /// [`fail_run`](Self::fail_run), or [`release`](Self::release) the ticket, which counts as an
-    /// interruption.
+    /// longer and the client is open. Drop the future to give up earlier. To leave a run
+    /// unrecorded, call [`fail_run`](Self::fail_run), or [`release`](Self::release) the ticket,
+    /// which counts as an interruption.
     ///
     /// # Errors
     ///
@@ -269,11 +297,24 @@ impl Ticket {
     }
 
     async fn record_run(mut self, outcome: &str, attributes: Attributes) -> Result<(), Error> {
-        // The finish ends the grant, which the renewals would report as a loss.
-        self.retire();
-        let finished = self.finish(outcome, attributes).await;
-        let finished = finished.and_then(|answer| record(answer.reply));
-        finished.map_err(|error| Error::NotRecorded(Box::new(error)))?;
+        self.end_work().map_err(not_recorded)?;
+        self.send_record(outcome, attributes)
+            .await
+            .map_err(not_recorded)
+    }
+
+    /// Stops the renewals, which would report the finish as a loss. Fails if the loss came first.
+    fn end_work(&mut self) -> Result<(), Error> {
+        (!self.retire()).then_some(()).ok_or(Error::LockLost)
+    }
+
+    async fn send_record(mut self, outcome: &str, attributes: Attributes) -> Result<(), Error> {
+        let answer = tokio::select! {
+            biased;
+            answer = self.finish(outcome, attributes) => answer?,
+            () = closed_for(&self.dispatcher, FINISH_TIMEOUT_MIN) => return Err(Error::Closed),
+        };
+        record(answer.reply)?;
         self.grant.disarm();
         Ok(())
     }
@@ -303,7 +344,10 @@ impl Ticket {
         outcome: &str,
         attributes: Attributes,
     ) -> Result<ReleaseOutcome, Error> {
-        self.retire();
+        // Work that was stopped at its maximum hold counts as lost, and may still report that.
+        if self.end_work().is_err() && attributes.get(name::REASON).is_none() {
+            return self.release().await;
+        }
         let attributes = attributes.with(name::OUTCOME, RunOutcome::Failed);
         let finished = self.finish(outcome, attributes.with(name::RETRY, ""));
         let answer = match finished.await {
@@ -329,19 +373,50 @@ impl Ticket {
         retry_failed: bool,
         warning: UnrecordedWarning,
     ) -> Result<(), Error> {
-        if is_ok || !retry_failed {
-            let dispatcher = self.dispatcher.clone();
-            tokio::select! {
-                biased;
-                finished = self.finish_run(if is_ok { "ok" } else { "failed" }) => finished?,
-                never = run_log::warn_without_leader(&dispatcher, warning.key()) => match never {},
-            }
-            warning.disarm();
-            return Ok(());
+        // If a release fails, the lease ends the grant.
+        match is_ok {
+            true => return self.finish_with_grace(RunOutcome::Ok, warning).await,
+            false if self.dispatcher.is_closing() => drop(self.release().await),
+            false if retry_failed => drop(self.fail_run("failed").await),
+            false => return self.finish_with_grace(RunOutcome::Failed, warning).await,
         }
-        // If the release fails, the lease ends the grant.
-        let _ = self.fail_run("failed").await;
         Ok(())
+    }
+
+    /// Records the run, and keeps trying for [`FINISH_GRACE`] after this future is dropped.
+    async fn finish_with_grace(
+        mut self,
+        outcome: RunOutcome,
+        warning: UnrecordedWarning,
+    ) -> Result<(), Error> {
+        // Here and not in the task, which may start after the time of the lost signal.
+        self.end_work().map_err(not_recorded)?;
+        let timeout = self.run.as_ref().expect("it has begun").finish_timeout;
+        let (mut reply, answer) = oneshot::channel();
+        let (caller, dispatcher) = (self.dispatcher.clone(), self.dispatcher.clone());
+        // Closing waits for this place, so a program that exits afterwards keeps the grace.
+        let place = dispatcher.limits.admit_background_release();
+        caller.runtime().spawn(async move {
+            let _place = place;
+            let attributes = Attributes::default().with(name::OUTCOME, outcome);
+            let grace = async {
+                reply.closed().await;
+                sleep(FINISH_GRACE).await;
+            };
+            let recorded = tokio::select! {
+                biased;
+                recorded = self.send_record(outcome.as_str(), attributes) => recorded,
+                () = grace => return,
+                never = run_log::warn_without_leader(&dispatcher, warning.key()) => match never {},
+            };
+            match recorded {
+                Ok(()) => warning.disarm(),
+                Err(_) => drop(warning),
+            }
+            let _ = reply.send(recorded);
+        });
+        let recorded = caller.receive(answer, Instant::now() + timeout).await;
+        recorded.map_err(not_recorded)
     }
 
     /// Returns the label of the run's record, and the server's warning.
@@ -349,6 +424,9 @@ impl Ticket {
         &mut self,
         mut run: CheckedRun,
     ) -> Result<(Option<Label>, Option<String>), Error> {
+        if self.is_lost() {
+            return Err(Error::LockLost);
+        }
         // A release that is repeated could overtake the finish.
         self.grant.backlog = None;
         let step = match run.max_attempts {
@@ -397,13 +475,6 @@ impl Ticket {
         attributes: Attributes,
         timeout: Duration,
     ) -> Result<StickyAnswer, Error> {
-        // Work that was stopped at its maximum hold counts as lost, and may still report that.
-        let was_stopped = attributes
-            .get(name::REASON)
-            .and(attributes.get(name::RETRY));
-        if self.is_lost() && was_stopped.is_none() {
-            return Err(Error::LockLost);
-        }
         let request = Request::Run(Box::new(Run {
             step,
             remember: run.remember,
@@ -436,6 +507,17 @@ fn ended(text: &str) -> RunOutcome {
         RunOutcome::Ok => RunOutcome::Ok,
         _ => RunOutcome::Failed,
     }
+}
+
+fn not_recorded(cause: Error) -> Error {
+    Error::NotRecorded(Box::new(cause))
+}
+
+/// Returns `time` after the client is closed, or after this call if that is later.
+async fn closed_for(dispatcher: &Dispatcher, time: Duration) {
+    dispatcher.lifecycle.reached(ClientPhase::Closing).await;
+    // Without a runtime, there is nothing left to wait for.
+    let _ = sleep_until(dispatcher.runtime(), Instant::now() + time).await;
 }
 
 /// Sleeps until the run's tick or period, unless the client is closed first.

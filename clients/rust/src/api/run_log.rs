@@ -96,13 +96,6 @@ pub(super) fn too_late(key: &RunKey, remember: Duration, wrote_record: bool) {
     }
 }
 
-pub(super) fn long_period(key: &RunKey) {
-    logging::warn!(
-        record = %key.record(),
-        "the period is longer than 366 days, so the record ends before the period does"
-    );
-}
-
 /// Warns once if the wait for the job's key, or to record its run, is a wait for a server. Never
 /// returns.
 pub(super) async fn warn_without_leader(dispatcher: &Dispatcher, key: &RunKey) -> Infallible {

@@ -70,7 +70,8 @@ impl Once {
         self.remember = self.remember.or(remember);
         self = self.ticks(ticks, answer.parse(name::LATE).unwrap_or(0));
         self.due = self.due.or(Some(due));
-        Ok(self.wait(wait.saturating_sub(started.elapsed())))
+        self.wait = Some(wait.saturating_sub(started.elapsed()));
+        Ok(self)
     }
 }
 

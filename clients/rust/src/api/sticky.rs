@@ -234,13 +234,12 @@ impl Acquire<StickyGrant> {
             if let Some(grant) = stick(dispatcher, by_name.clone(), deadline).await? {
                 return Ok(grant);
             }
-            let waited = checked.grant(dispatcher, &by_name.key).await;
+            let waited = request.grant(&by_name.key, &checked).await;
             // A wait that ends at its last moment still leaves time for the next step.
             deadline = deadline.max(Instant::now() + RELEASE_TIMEOUT);
             let mut short = match waited {
                 Err(failure) if failure.refusal == Some(Cause::HeldByName) => continue,
-                Err(failure) => return Err(failure.with_advice(&keys[0], checked.terms.retries)),
-                Ok(short) => short,
+                waited => waited?,
             };
             let convert = Stick {
                 short: short.claim.map(|claim| (short.token, claim)),

@@ -12,7 +12,7 @@ use crate::Error;
 use crate::call::request::{Grant, RELEASE_TIMEOUT, ReleaseOutcome};
 use crate::connection::handles::DispatcherHandle;
 use crate::connection::lifecycle::RunningJob;
-use crate::lease::held::{HeldLease, Loss, LossPolicy};
+use crate::lease::held::{HeldLease, Loss};
 use crate::lease::renewal::{RenewableGrant, Renewer};
 
 /// A lock that this client holds until [`Ticket::remaining`] is zero. If it is dropped without
@@ -135,14 +135,11 @@ impl Ticket {
         self.held.limit_hold(max_hold);
     }
 
-    pub(crate) fn set_loss_policy(&self, policy: LossPolicy, budget: Duration) {
-        self.held.set_policy(policy, budget);
-    }
-
     /// Stops using the lease. Returns whether it was lost before.
     pub(super) fn retire(&mut self) -> bool {
-        self.renewer = None;
+        // In this order, because the end of the renewals would apply a default notice.
         let was_lost = self.held.retire();
+        self.renewer = None;
         if was_lost && !self.grant.is_safe_to_release() {
             self.grant.disarm();
         }

@@ -347,6 +347,10 @@ impl Dispatcher {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         let ended = async {
             self.lifecycle.reached(ClientPhase::FinishingJobs).await;
+            // A job may have ended since an earlier close, and left its finish or its release.
+            while !self.is_closed() && !self.limits.is_idle() {
+                timeout_at(&self.settings.runtime, Instant::now() + TICK, self.closed()).await;
+            }
             if self.is_closed() {
                 self.lifecycle.tasks_ended().await;
             }

@@ -6,7 +6,12 @@
 //!
 //! Handles: a holder that learns of the loss when the next one has already begun. The lease counts
 //! as lost a [notice](LossPolicy::Notice) before its deadline, which is the holder's time to stop.
-//! A maximum hold is no failure, so its signal also waits for the holder's first work budget.
+//! A maximum hold is no failure, so its signal also waits for the holder's first work budget. So
+//! does any signal of a block, whose caller has declared that the work may take that long.
+//!
+//! Handles: a healthy holder that stalls, and loses a lock that it could still renew. A default
+//! notice is meant for an outage, so it applies only once a renewal has gone unanswered. That time
+//! is counted in ticks, so a stall counts as one. The deadline itself always applies.
 
 use std::fmt;
 use std::pin::pin;
@@ -16,7 +21,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use wire::{Lease, Limit, Token};
+use wire::{Key, Lease, Limit, Token};
 
 use crate::call::carrier::Carrier as _;
 use crate::call::request::{Grant, whole_seconds};
@@ -28,6 +33,9 @@ use crate::logging;
 /// The interval at which a waiting future reads the clock. Its timer stops while the machine
 /// sleeps, the clock does not.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The ticks for which a renewal must have been due before a default notice applies.
+pub(super) const TRY_TICKS: u32 = 5;
 
 /// The reason why a lock is no longer held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +66,8 @@ impl fmt::Display for Loss {
 pub(crate) enum LossPolicy {
     /// When no more than this is left.
     Notice(Duration),
+    /// The same, but only once a renewal has been tried for [`TRY_TICKS`].
+    DefaultNotice(Duration),
     /// Only at the maximum hold. Otherwise it takes a refusal.
     UntilRefused,
 }
@@ -65,7 +75,7 @@ pub(crate) enum LossPolicy {
 impl LossPolicy {
     pub(crate) fn notice(self) -> Duration {
         match self {
-            Self::Notice(notice) => notice,
+            Self::Notice(notice) | Self::DefaultNotice(notice) => notice,
             Self::UntilRefused => Duration::ZERO,
         }
     }
@@ -89,6 +99,10 @@ struct LeaseState {
     policy: LossPolicy,
     /// One work budget, counted from when the caller got the ticket.
     budget: Option<LeaseValidity>,
+    /// True if no failed renewal may cut that budget short.
+    keeps_budget: bool,
+    /// The ticks for which the next renewal has been due.
+    tried_ticks: u32,
     /// True if the server will not extend the lease any further.
     is_capped: bool,
     /// True if the lease is renewed automatically.
@@ -120,10 +134,11 @@ impl LeaseState {
     /// Returns the time until the lease counts as lost, unless it is renewed.
     fn until_loss(&self) -> Duration {
         match self.policy {
-            LossPolicy::Notice(notice) => {
+            LossPolicy::DefaultNotice(_) if self.may_still_try() => self.remaining(),
+            LossPolicy::Notice(notice) | LossPolicy::DefaultNotice(notice) => {
                 let remaining = self.remaining();
                 // At a maximum hold nothing has failed, so work within its budget may finish.
-                let budget = self.budget.filter(|_| self.is_final());
+                let budget = self.budget.filter(|_| self.keeps_budget || self.is_final());
                 let budget_left = budget.map_or(Duration::ZERO, |budget| self.left(budget));
                 remaining
                     .saturating_sub(notice)
@@ -132,6 +147,10 @@ impl LeaseState {
             LossPolicy::UntilRefused if self.loss.is_some() || self.is_final() => self.remaining(),
             LossPolicy::UntilRefused => self.hold.map_or(LONG_TIME, |hold| self.left(hold)),
         }
+    }
+
+    fn may_still_try(&self) -> bool {
+        self.tried_ticks < TRY_TICKS && !self.is_final()
     }
 
     /// Returns a time span of this `length` that begins now.
@@ -159,6 +178,8 @@ impl HeldLease {
                 hold: None,
                 policy: LossPolicy::Notice(Duration::ZERO),
                 budget: None,
+                keeps_budget: false,
+                tried_ticks: 0,
                 holding: Some(dispatcher.holdings.add(&grant.key, limit)),
                 is_capped: false,
                 is_renewing: false,
@@ -197,10 +218,39 @@ impl HeldLease {
         self.state().policy.notice()
     }
 
-    /// Sets the policy of a holder whose work `budget` begins now.
-    pub(crate) fn set_policy(&self, policy: LossPolicy, budget: Duration) {
+    /// Returns the limit of this lease if it is one of `dispatcher` on `key`, and still held.
+    pub(crate) fn limit_on(&self, dispatcher: &Dispatcher, key: &Key) -> Option<u16> {
+        let state = self.state();
+        let (_, own_key, limit) = state.holding.as_ref()?;
+        (std::ptr::eq(&*self.dispatcher, dispatcher) && own_key == key).then_some(*limit)
+    }
+
+    pub(super) fn has_default_notice(&self) -> bool {
+        matches!(self.lock().policy, LossPolicy::DefaultNotice(_))
+    }
+
+    /// Returns whether the lease is within its default notice, and a renewal will decide its fate.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        let state = self.state();
+        let LossPolicy::DefaultNotice(notice) = state.policy else {
+            return false;
+        };
+        state.remaining() <= notice && state.may_still_try()
+    }
+
+    /// Counts the ticks in which a renewal was due, unless the ticket is gone.
+    pub(super) fn add_tried_ticks(&self, ticks: u32) {
         self.change(|state| {
-            state.policy = policy;
+            if state.holding.is_some() {
+                state.tried_ticks = state.tried_ticks.saturating_add(ticks);
+            }
+        });
+    }
+
+    /// Sets the policy of a holder whose work `budget` begins now.
+    pub(crate) fn set_policy(&self, policy: LossPolicy, budget: Duration, keeps_budget: bool) {
+        self.change(|state| {
+            (state.policy, state.keeps_budget) = (policy, keeps_budget);
             state.budget = Some(state.starting_now(budget));
         });
     }
@@ -261,6 +311,7 @@ impl HeldLease {
                 state.validity = renewed;
             }
             state.renewals += 1;
+            state.tried_ticks = 0;
         });
     }
 
@@ -341,7 +392,7 @@ impl HeldLease {
         state.now = state.validity.clock.now();
         if state.loss.is_none() && state.until_loss().is_zero() {
             let loss = match (state.policy, state.is_final()) {
-                (LossPolicy::Notice(_), false) => Loss::Expired,
+                (LossPolicy::Notice(_) | LossPolicy::DefaultNotice(_), false) => Loss::Expired,
                 _ => Loss::MaxHold,
             };
             self.lose(&mut state, loss);

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use wire::{Claim, Key, Lease, Token};
 
 use crate::call::carrier::Carrier as _;
@@ -22,7 +22,7 @@ use crate::call::request::{RELEASE_TIMEOUT, Repeatable};
 use crate::clock::LeaseValidity;
 use crate::connection::dispatcher::Dispatcher;
 use crate::connection::poller::KeyPoller;
-use crate::lease::held::HeldLease;
+use crate::lease::held::{HeldLease, TRY_TICKS};
 use crate::{Error, logging};
 
 /// The shortest time between two automatic renewals, and the pause after one that failed.
@@ -110,10 +110,18 @@ impl Renewer {
         is_exclusive: bool,
     ) -> Self {
         let runtime = dispatcher.settings.runtime.clone();
+        let tries = held.has_default_notice().then(|| Tries(Arc::clone(&held)));
         let task = runtime.spawn(async move {
+            let counted = async {
+                match &tries {
+                    Some(tries) => Box::pin(tries.count(&dispatcher, grant.lease, interval)).await,
+                    None => pending().await,
+                }
+            };
             // Boxed, because each block spawns this task, and a large one is slow to spawn.
             tokio::select! {
                 biased;
+                () = counted => {}
                 () = Box::pin(keep_renewed(&dispatcher, &grant, &held, interval)) => {}
                 () = Box::pin(watch_for_release(&dispatcher, &grant, &held)), if is_exclusive => {}
             }
@@ -125,6 +133,30 @@ impl Renewer {
 impl Drop for Renewer {
     fn drop(&mut self) {
         self.0.abort();
+    }
+}
+
+/// Counts the time for which the renewal of a lease with a default notice has been tried.
+struct Tries(Arc<HeldLease>);
+
+impl Tries {
+    /// Returns when the lease is lost. A try lasts for half an interval, and the notice begins two
+    /// intervals after a renewal is due. So the count delays no signal unless the process stalls.
+    async fn count(&self, dispatcher: &Dispatcher, lease: Lease, interval: Duration) {
+        let rest = Duration::from_nanos(lease.nanos()).saturating_sub(interval);
+        while self.0.renewal_due(rest, &dispatcher.settings.runtime).await {
+            let renewed = self.0.renewed_after(self.0.renewals());
+            if timeout(interval / (2 * TRY_TICKS), renewed).await.is_err() {
+                self.0.add_tried_ticks(1);
+            }
+        }
+    }
+}
+
+impl Drop for Tries {
+    /// No renewal will follow, because the client is closed or its runtime has ended.
+    fn drop(&mut self) {
+        self.0.add_tried_ticks(TRY_TICKS);
     }
 }
 

@@ -79,7 +79,7 @@ impl Server {
     /// [`Error::InvalidInput`] if this is called outside of a tokio runtime.
     pub fn client(&self) -> Result<Client, Error> {
         let builder = Client::builder().addresses(["in-memory:1"]);
-        builder.build_simulated(Arc::new(ServerNetwork(self.clone())))
+        builder.build_simulated(Arc::new(self.clone()))
     }
 
     /// Builds a client of this server for a program without a runtime.
@@ -196,10 +196,9 @@ impl fmt::Debug for Server {
     }
 }
 
-/// A network in which every address is that of one server.
-struct ServerNetwork(Server);
-
-impl MemoryNetwork for ServerNetwork {
+/// A network in which every address is that of this server.
+#[doc(hidden)]
+impl MemoryNetwork for Server {
     fn resolve<'a>(&'a self, name: &'a str) -> MemoryFuture<'a, Vec<String>> {
         Box::pin(async { vec![name.to_owned()] })
     }
@@ -207,7 +206,7 @@ impl MemoryNetwork for ServerNetwork {
     fn connect<'a>(&'a self, _: &'a str) -> MemoryFuture<'a, io::Result<Box<dyn MemoryStream>>> {
         Box::pin(async {
             let (client, server) = tokio::io::duplex(CONNECTION_BYTES);
-            tokio::spawn(self.0.clone().serve(server));
+            tokio::spawn(self.clone().serve(server));
             Ok(Box::new(client) as Box<dyn MemoryStream>)
         })
     }

@@ -234,8 +234,14 @@ async fn an_early_call_sleeps_until_its_tick_and_then_begins_to_wait() {
 #[tokio::test(start_paused = true)]
 async fn an_early_call_sleeps_until_its_period_unless_it_has_a_time_or_is_closed() {
     let client = crate::testing::Server::new().client().unwrap();
-    // The first period of this length ends in four to five seconds.
-    let period = Duration::from_secs(UNIX_EPOCH.elapsed().unwrap().as_secs() + 5);
+    // A period that ends in four to five seconds. Most seconds are the end of one.
+    let (period, end) = loop {
+        let end = UNIX_EPOCH.elapsed().unwrap().as_secs() + 5;
+        match (50..100_000).find(|period| end % period == 0) {
+            Some(period) => break (Duration::from_secs(period), Duration::from_secs(end)),
+            None => std::thread::sleep(ms(100)),
+        }
+    };
     let (once, started) = (Once::per(period).wait(ms(0)), Instant::now());
     start(&client, once.clone().at(UNIX_EPOCH))
         .await
@@ -243,7 +249,7 @@ async fn an_early_call_sleeps_until_its_period_unless_it_has_a_time_or_is_closed
         .unwrap();
     assert_eq!(started.elapsed(), ms(0));
     start(&client, once.clone()).await.unwrap().unwrap();
-    let left = period.saturating_sub(UNIX_EPOCH.elapsed().unwrap());
+    let left = end.saturating_sub(UNIX_EPOCH.elapsed().unwrap());
     assert!(started.elapsed() >= left, "{:?}", started.elapsed());
 
     let (call, started) = (start(&client, once), Instant::now());

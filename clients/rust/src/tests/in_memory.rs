@@ -157,10 +157,11 @@ async fn a_release_with_another_token_neither_extends_the_lock_nor_uses_up_a_fau
 
 #[tokio::test(start_paused = true)]
 async fn a_caller_waits_for_one_period_and_long_work_keeps_its_lock() {
-    let client = Server::new().client().unwrap();
+    let server = Server::new();
+    let (client, standby) = (server.client().unwrap(), server.client().unwrap());
     let (once, started) = (Once::per(ms(600_000)).at(UNIX_EPOCH), Instant::now());
     let work = async |_: &Ticket| {
-        let other = client.once("job", once.clone(), async |_| Ok::<_, Error>(()));
+        let other = standby.once("job", once.clone(), async |_| Ok::<_, Error>(()));
         assert_error!(other.await.unwrap_err(), Error::Timeout);
         Ok::<_, Error>(started.elapsed().as_secs_f64().round())
     };

@@ -41,28 +41,3 @@ async fn a_campaign_that_cannot_be_won_ends() {
     let (closed, ()) = tokio::join!(refusal(ms(5000), ms(0)), client.close());
     assert_error!(closed, Error::Closed);
 }
-
-#[tokio::test(start_paused = true)]
-async fn resigning_stops_the_work_of_another_task_before_the_key_is_free() {
-    for is_dropped in [false, true] {
-        let (_server, client, mut peer) = connected4().await;
-        let (won, ()) = tokio::join!(client.elect("k", "me", ms(30_000), ms(0)), async {
-            let attempt = peer.attempt().await;
-            peer.grant_attempt(7, &attempt).await;
-        });
-        let leadership = won.unwrap();
-        let work = tokio::spawn(leadership.lost());
-        tokio::task::yield_now().await;
-        let resigned = Some(leadership).filter(|_| !is_dropped);
-        let resigned = resigned.map(|leadership| tokio::spawn(leadership.resign()));
-        let release = peer.claimed_release(7).await;
-        assert!(work.is_finished());
-        peer.withdrawn(release, true).await;
-        if let Some(resigned) = resigned {
-            assert_eq!(
-                resigned.await.unwrap().unwrap(),
-                crate::ReleaseOutcome::Released
-            );
-        }
-    }
-}

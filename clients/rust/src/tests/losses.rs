@@ -104,16 +104,74 @@ async fn the_budget_of_several_keys_counts_from_the_last_grant() {
     assert_eq!(started.elapsed(), ms(6900));
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_election_without_a_notice_signals_a_third_of_the_lease_early() {
-    let (_server, client, mut peer) = connected4().await;
-    let started = Instant::now();
+/// Wins an election with a lease of 30 s and the default margin.
+async fn lead(client: &Client, peer: &mut Peer) -> crate::Leadership {
     let (leadership, ()) = tokio::join!(client.elect("k", "", ms(30_000), ms(0)), async {
         let attempt = peer.attempt().await;
         peer.grant_attempt(7, &attempt).await;
     });
-    leadership.unwrap().lost().await;
+    leadership.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_election_without_a_notice_signals_a_third_of_the_lease_early() {
+    let (_server, client, mut peer) = connected4().await;
+    let started = Instant::now();
+    let leadership = lead(&client, &mut peer).await;
+    leadership.lost().await;
     assert_eq!(started.elapsed(), ms(20_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_default_margin_gives_a_stalled_holder_one_try() {
+    // The end of a stall, whether the next renewal is answered, and the time of the signal.
+    for (stall_ms, is_answered, lost_ms) in [
+        (15_000, false, 20_000),
+        (19_990, false, 23_325),
+        (22_000, false, 25_335),
+        (29_000, false, 30_000),
+        (30_000, false, 30_000),
+        (22_000, true, 42_000),
+    ] {
+        let (_server, client, mut peer) = connected4().await;
+        let (started, leadership) = (Instant::now(), lead(&client, &mut peer).await);
+        tokio::time::advance(ms(stall_ms)).await;
+        if is_answered {
+            let renew = peer.renewal().await;
+            peer.renewed(&renew).await;
+        }
+        leadership.lost().await;
+        let found = (started.elapsed(), leadership.loss());
+        assert_eq!(found, (ms(lost_ms), Some(Loss::Expired)), "{stall_ms}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_client_keeps_the_default_margin() {
+    let (_server, client, mut peer) = connected4().await;
+    let (started, leadership) = (Instant::now(), lead(&client, &mut peer).await);
+    client.close().await;
+    leadership.lost().await;
+    assert_eq!(started.elapsed(), ms(20_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_block_that_is_cut_off_keeps_its_first_budget_and_then_its_margin() {
+    for (renewals, lost_ms) in [(0, 25_000), (9, 30_000)] {
+        let (_server, client, mut peer) = connected4().await;
+        let started = Instant::now();
+        let block = client.with_lock("k", ms(25_000), async |_| sleep(ms(60_000)).await);
+        let (ended, ()) = tokio::join!(block, async {
+            let attempt = peer.attempt().await;
+            peer.grant_attempt(7, &attempt).await;
+            for _ in 0..renewals {
+                let renew = peer.renewal().await;
+                peer.renewed(&renew).await;
+            }
+        });
+        assert_error!(ended, Err(Error::LeaseOver));
+        assert_eq!(started.elapsed().as_secs(), lost_ms / 1000);
+    }
 }
 
 #[tokio::test(start_paused = true)]

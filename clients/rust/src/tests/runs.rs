@@ -71,16 +71,6 @@ fn blocking_work_that_hangs_gives_up_its_key_at_the_maximum_hold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cancelled_work_is_not_recorded() {
-    let client = testing::Server::new().client().unwrap();
-    timeout(ms(1000), hang(&client, "job", by_id()))
-        .await
-        .unwrap_err();
-    let next = succeed(&client, "job", by_id().wait(ms(1000))).await;
-    assert_eq!(next.unwrap(), OnceOutcome::Ran(()));
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_id_needs_remember_except_to_name_its_record() {
     let (client, once) = (testing::Server::new().client().unwrap(), Once::id("1"));
     let mut ticket = client.lock("job", ms(0)).await.unwrap();
@@ -135,16 +125,6 @@ async fn a_job_that_is_cancelled_after_the_close_frees_its_key() {
     assert!(server.holders("job").is_empty() && !client.is_connected());
 }
 
-#[cfg(feature = "blocking")]
-#[test]
-fn a_blocking_job_that_closes_its_client_is_recorded() {
-    let server = testing::Server::new();
-    let client = server.blocking_client().unwrap();
-    let ran = client.once("job", by_id().label("me"), |_| client.close());
-    assert_eq!(ran.unwrap(), OnceOutcome::Ran(()));
-    assert_eq!(server.holders("job@1")[0].label.as_str(), "me ok");
-}
-
 /// Asserts that the runs of this job logged one line for each entry, with its level and text.
 #[cfg(feature = "tracing")]
 fn assert_logged(job: &str, expected: &[[&str; 2]]) {
@@ -191,13 +171,6 @@ async fn every_end_but_a_recorded_run_is_logged() {
     let _holder = client.lock("late", ms(0)).lease(ms(100_000)).await.unwrap();
     let _ = succeed(&client, "late", once().remember(ms(5000))).await;
     assert_logged("late", &[["WARN", "`remember` (5s)"]]);
-
-    for days in [366, 1000] {
-        succeed(&client, "rare", Once::per(ms(86_400_000) * days))
-            .await
-            .unwrap();
-    }
-    assert_logged("rare", &[["WARN", "366 days"]]);
 
     // A caller that supervises the work reports for itself: no record, a record, and a skip.
     for finishes in [false, true, false] {
