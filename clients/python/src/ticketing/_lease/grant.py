@@ -141,8 +141,9 @@ class Grant:
         is_extendable, will_renew = self.is_extendable(), self.will_renew
         if is_extendable and not self.is_unanswered and will_renew is not None and will_renew():
             return left
-        # Work that fits into its budget must be able to finish. A maximum hold is no fault, so it also waits for that.
-        return min(left, _left(self._first_budget)) if self.has_block or not is_extendable else 0.0
+        # A block that fits into the budget that it chose must be able to finish. So must any work under a maximum hold.
+        has_budget = not is_extendable or (self.has_block and will_renew is None)
+        return min(left, _left(self._first_budget)) if has_budget else 0.0
 
     def _lose(self, loss: Loss, explanation: str = "") -> None:
         if self._loss is None:
