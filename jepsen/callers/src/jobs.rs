@@ -13,7 +13,7 @@ use checker::history::{
 use client::{Client, Once, RunDecision, Ticket};
 use tokio::time::{sleep, timeout};
 
-use crate::worker::{Clients, JOB_PATIENCE_MAX, Worker};
+use crate::worker::{Clients, Worker};
 
 /// A key, whether its failures are retried, and its limit on attempts.
 type Job = (&'static str, bool, Option<u16>);
@@ -63,7 +63,7 @@ async fn run(mut worker: Worker, client: Client, job: Job, phase: u64) {
             [(); 2].map(|()| Duration::from_millis(worker.random.u64(..WORK_MS_MAX)));
         let patience = match worker.chance(25) {
             true => patience,
-            false => JOB_PATIENCE_MAX,
+            false => Duration::MAX,
         };
         let is_ok = worker.chance(60);
         let recorder = &worker.setup.connector.recorder;
@@ -86,10 +86,10 @@ fn draw(worker: &mut Worker, phase: u64) -> JobCall {
     // All runners miss the same two ticks of six, so the job is overdue while duplicates arrive.
     let newest = now - ((now + phase) % 6).saturating_sub(3);
     let rounded = |minute: u64| minute - minute % SAME_RUN_MINUTES;
-    let is_released = worker.chance(30);
+    let lacks_tick = worker.chance(30);
     let scheduled = |minute: u64, clock: u64| {
-        let (caller, due) = match is_released {
-            true => (JobCaller::Released, minute.max(clock) + 1),
+        let (caller, due) = match lacks_tick {
+            true => (JobCaller::WithoutTick, minute.max(clock) + 1),
             false => (JobCaller::Current, minute + 1),
         };
         JobCall {

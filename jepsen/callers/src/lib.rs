@@ -77,6 +77,8 @@ pub enum Workload {
     Pools,
     /// Runners whose runs fail, are cancelled or missed, and come late, twice or from wrong clocks
     Jobs,
+    /// Jobs that are nearly always at work, beside holds that outlive their lease
+    Finishes,
 }
 
 impl Workload {
@@ -108,6 +110,10 @@ impl Workload {
             Self::Once => once::start(clients),
             Self::Pools => level2::pools(clients),
             Self::Jobs => jobs::start(clients),
+            Self::Finishes => {
+                once::start_finishes(clients)?;
+                drive::start(clients, workload::expiry)
+            }
         }
     }
 }

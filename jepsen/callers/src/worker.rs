@@ -16,10 +16,6 @@ use checker::history::Outcome;
 /// How many of a hundred new raw sessions go to a random node, whichever leads.
 const RANDOM_NODE_PERCENT: u8 = 8;
 
-/// When the caller of a job cancels it at the latest. The client would resend a finish for ten
-/// minutes, but a run may end while the nodes are down.
-pub(crate) const JOB_PATIENCE_MAX: Duration = Duration::from_secs(40);
-
 /// Everything that a client is made of.
 #[derive(Clone)]
 pub struct ClientSetup {

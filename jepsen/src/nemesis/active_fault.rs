@@ -81,6 +81,7 @@ impl ActiveFault {
             Fault::PartitionHalves | Fault::PartitionAlone => {
                 impair(Impairment::Drop, isolated).await?
             }
+            Fault::OutagePartition => impair(Impairment::Drop, around(count, to, false)).await?,
             Fault::PartitionBridge => impair(Impairment::Drop, bridge(count, to, leader)).await?,
             Fault::PartitionRing => impair(Impairment::Drop, ring(count)).await?,
             Fault::PartitionOneWay => {
@@ -124,10 +125,12 @@ impl ActiveFault {
             Fault::Duplicate => impair(Impairment::Duplicate, isolated).await?,
             Fault::Reorder => impair(Impairment::Reorder, isolated).await?,
             Fault::SlowLink => impair(Impairment::Slow, isolated).await?,
-            Fault::Kill => (process::kill(cluster, to).await, Nothing),
+            Fault::Kill | Fault::OutageKill => (process::kill(cluster, to).await, Nothing),
             Fault::KillAtCall => (kill_at_call(cluster, to, random).await?, Nothing),
             Fault::PauseShort => (process::pause_shortly(cluster, to, random).await, Nothing),
-            Fault::PauseLong => (process::pause(cluster, to).await, Ongoing::PausedProcesses),
+            Fault::PauseLong | Fault::OutagePause => {
+                (process::pause(cluster, to).await, Ongoing::PausedProcesses)
+            }
             Fault::Terminate => (process::terminate(cluster, to).await, Nothing),
             Fault::RollingRestart => (process::restart_each(cluster, to, random).await?, Nothing),
             Fault::Update => {
@@ -138,6 +141,7 @@ impl ActiveFault {
             Fault::DeposedLeader => (depose(cluster, number, to).await?, Nothing),
             Fault::SlowDisk => (0, StallingDisks(Stalls::Short)),
             Fault::StuckDisk => (0, StallingDisks(Stalls::Long)),
+            Fault::OutageDisk => (0, StallingDisks(Stalls::Outage)),
             Fault::FullDisk => (disk::fill(cluster, to)?, Ongoing::FullDisks),
             Fault::FailedDisk => {
                 disk::fail(cluster, to).await?;

@@ -42,7 +42,9 @@ impl Aim {
             | Fault::HostVanishes
             | Fault::Crowd
             | Fault::TokenRotation
+            | Fault::OutagePartition
             | Fault::Strangers => Self::All,
+            _ if fault.is_outage() && self != Self::All => Self::Majority,
             // A majority that is full or alone only stands still; fewer nodes are of more interest.
             Fault::FullDisk
             | Fault::FailedDisk

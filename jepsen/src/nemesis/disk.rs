@@ -25,14 +25,20 @@ pub(super) enum Stalls {
     Short,
     /// For more than an election.
     Long,
+    /// Once, for the whole time of the fault.
+    Outage,
 }
 
 impl Stalls {
     /// Returns how long a disk stands still, and how long it works in between, in milliseconds.
-    fn times_ms(self) -> (Range<u64>, Range<u64>) {
+    fn times_ms(self, whole: Duration) -> (Range<u64>, Range<u64>) {
         match self {
             Self::Short => (30..250, 5..60),
             Self::Long => (1_500..5_000, 100..1_000),
+            Self::Outage => {
+                let ms = u64::try_from(whole.as_millis()).expect("a fault lasts for seconds");
+                (ms..ms + 1, 0..1)
+            }
         }
     }
 }
@@ -113,7 +119,7 @@ pub(super) async fn stall(
     random: &mut fastrand::Rng,
 ) -> Result<u64, Error> {
     let until = Instant::now() + time;
-    let (still_ms, working_ms) = stalls.times_ms();
+    let (still_ms, working_ms) = stalls.times_ms(time);
     let mut count = 0;
     while Instant::now() < until {
         for node in targets {

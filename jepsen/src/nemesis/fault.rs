@@ -108,9 +108,21 @@ pub(crate) enum Fault {
     Panic,
     /// The leader is replaced while it answers clients, and then dies for long
     DeposedLeader,
+    /// SIGKILL of a majority, which stays down for longer than a runner's lease
+    OutageKill,
+    /// SIGSTOP of a majority for as long
+    OutagePause,
+    /// No node reaches another for as long, and clients reach all
+    OutagePartition,
+    /// The disks of a majority stand still for as long
+    OutageDisk,
 }
 
 impl Fault {
+    /// The faults that a cluster of one node can have. Most others need a follower.
+    pub(crate) const OF_ONE_NODE: [Self; 3] =
+        [Self::OutageKill, Self::OutagePause, Self::OutageDisk];
+
     /// Returns its name on the command line and in histories.
     pub(crate) fn name(self) -> String {
         let value = self.to_possible_value().expect("no fault is hidden");
@@ -131,6 +143,11 @@ impl Fault {
     /// the start, or all the time.
     pub(super) fn comes_with_start(self) -> bool {
         matches!(self, Self::Snapshots | Self::Bootstrap)
+    }
+
+    /// Returns true if it stops service for longer than a runner's lease.
+    pub(super) fn is_outage(self) -> bool {
+        self == Self::OutagePartition || Self::OF_ONE_NODE.contains(&self)
     }
 
     /// Returns true if the data of a node is deleted. A majority of the others must have it then.
@@ -160,7 +177,7 @@ impl Fault {
                 | Self::ClientsRefused
                 | Self::Panic
                 | Self::DeposedLeader
-        )
+        ) && !self.is_outage()
     }
 
     /// Returns true if whole nodes may be lost and started while it is on: only links are bad.
@@ -196,6 +213,7 @@ impl Fault {
             | Self::ClientsOneWay
             | Self::HalfOpen
             | Self::HostVanishes
+            | Self::OutagePartition
             | Self::Loss => "packets dropped",
             Self::ConnectionsReset
             | Self::ConnectionsRefused
@@ -208,10 +226,12 @@ impl Fault {
             Self::Delay | Self::Reorder => "packets held back",
             Self::Duplicate => "packets doubled",
             Self::SlowLink => "times a packet had to wait",
-            Self::Kill | Self::TokenRotation => "processes gone",
-            Self::PauseShort | Self::PauseLong | Self::ClientPaused => "processes stopped",
+            Self::Kill | Self::OutageKill | Self::TokenRotation => "processes gone",
+            Self::PauseShort | Self::PauseLong | Self::OutagePause | Self::ClientPaused => {
+                "processes stopped"
+            }
             Self::Terminate | Self::RollingRestart => "processes ended",
-            Self::SlowDisk | Self::StuckDisk => "times a disk stood still",
+            Self::SlowDisk | Self::StuckDisk | Self::OutageDisk => "times a disk stood still",
             Self::FullDisk => "disks full",
             Self::Power | Self::PowerSome | Self::PowerNeeded => "disks cut off",
             Self::ClockJump | Self::ClockStrobe => "clocks shifted",

@@ -36,6 +36,7 @@ use crate::cluster::Cluster;
 use crate::monitor::do_all_vote;
 use active_fault::ActiveFault;
 use aim::{AIMS, Aim};
+use callers::once::OUTAGE_MS;
 use checker::Error;
 use checker::history::{EventKind, FaultBegan, FaultEnded, Recorder};
 
@@ -215,7 +216,11 @@ impl Nemesis {
 
     /// Lets a fault be on for a while.
     async fn last(&mut self, fault: &mut RecordedFault) -> Result<(), Error> {
-        let time = Duration::from_millis(self.random.u64(FAULT_MS));
+        let ms = match fault.kind.is_outage() {
+            true => OUTAGE_MS,
+            false => FAULT_MS,
+        };
+        let time = Duration::from_millis(self.random.u64(ms));
         let active = &mut fault.active;
         active.last(time, &self.cluster, &mut self.random).await
     }

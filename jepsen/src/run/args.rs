@@ -35,7 +35,7 @@ pub(crate) struct RunArgs {
     /// How long and how much
     #[arg(long, value_enum, default_value = "ci")]
     pub(super) suite: Suite,
-    /// How many nodes: 3 or 5; as the seed decides unless given
+    /// How many nodes: 1, 3 or 5; the seed chooses 3 or 5 unless given
     #[arg(long, value_parser = node_count())]
     pub(super) nodes: Option<u16>,
     /// For how many minutes, 1 to 10000
@@ -69,7 +69,7 @@ pub(crate) struct RunArgs {
 }
 
 fn node_count() -> impl TypedValueParser<Value = u16> {
-    PossibleValuesParser::new(["3", "5"]).map(|count| if count == "5" { 5 } else { 3 })
+    PossibleValuesParser::new(["1", "3", "5"]).try_map(|count| count.parse::<u16>())
 }
 
 impl RunArgs {

@@ -49,6 +49,9 @@ pub(super) fn complete(
         let value = values[random.usize(..values.len())];
         settings.0.insert((*name).to_owned(), value.to_owned());
     }
+    let is_possible = |fault| {
+        is_possible(fault) && (args.nodes != Some(1) || Fault::OF_ONE_NODE.contains(&fault))
+    };
     let faults = match &args.faults {
         Some(faults) => faults.clone(),
         None => faults(seed, &is_possible),
@@ -127,6 +130,7 @@ mod tests {
         let error = "--faults: not possible here: clock-jump".to_owned();
         assert_eq!(faults("kill,clock-jump"), Err(error));
         assert_eq!(faults("kill"), Ok(Some(FaultList(vec![Fault::Kill]))));
+        assert!(faults("kill --nodes 1").is_err() && faults("outage-kill --nodes 1").is_ok());
         assert_eq!(faults("none"), Ok(Some(FaultList(vec![]))));
     }
 

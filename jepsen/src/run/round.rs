@@ -1,7 +1,7 @@
 //! One run: starts a cluster, lets clients and faults at it, heals it, and records what became of
 //! it.
 //!
-//! The order of the end matters. Clients stop first, with faults still on; then everything is
+//! The order of the end matters. Clients stop first; then everything is
 //! healed; and only then does the last client ask for every key that was used, so that the bound on
 //! how long that may take is a lease from before.
 
@@ -35,6 +35,9 @@ const SPARES: usize = 2;
 /// How long clients may take to come to the end of what they are doing: the longest wait and the
 /// longest hold.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often nodes that have ended are restarted meanwhile.
+const RESTART_PERIOD: Duration = Duration::from_secs(5);
 
 /// How long nodes may take to come to one index in the end.
 const EQUAL_INDEX_TIMEOUT: Duration = Duration::from_secs(20);
@@ -107,7 +110,11 @@ pub(super) async fn run(
         }
     }
     stop_clients.send_replace(true);
-    if !clients.finish(FINISH_TIMEOUT).await {
+    let have_finished = tokio::select! {
+        have_finished = clients.finish(FINISH_TIMEOUT) => have_finished,
+        error = keep_running(&mut nemesis.cluster) => return Err(error),
+    };
+    if !have_finished {
         return Err(Error("a client is stuck, or failed".into()));
     }
 
@@ -133,6 +140,16 @@ pub(super) async fn run(
         node.disk.unmount().await?;
     }
     Ok(dir.join(launch::HISTORY))
+}
+
+/// Restarts each node that ends, because a runner resends its finish until a leader answers.
+async fn keep_running(cluster: &mut Cluster) -> Error {
+    loop {
+        if let Err(error) = cluster.start_all() {
+            return error;
+        }
+        sleep(RESTART_PERIOD).await;
+    }
 }
 
 async fn wait_for_leader(monitor: &Monitor) -> Result<(), Error> {

@@ -1,6 +1,7 @@
 //! Virtual time, and the host whose process is running now.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use checker::history::wall_ms;
@@ -13,6 +14,7 @@ thread_local! {
     static NOW_MS: Cell<u64> = const { Cell::new(0) };
     static HOST: Cell<HostId> = const { Cell::new(HostId(0)) };
     static LAST_MOMENT: Cell<u64> = const { Cell::new(0) };
+    static SKEW_SECONDS: RefCell<BTreeMap<HostId, i64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// The number of a host. Nodes come first, clients after them.
@@ -24,9 +26,15 @@ pub(crate) fn now_ms() -> u64 {
     NOW_MS.get()
 }
 
-/// Returns the wall clock of all hosts, in milliseconds from 1970. It runs fast.
+/// Returns the wall clock of the running host, in milliseconds from 1970. It runs fast.
 pub(crate) fn unix_ms() -> u64 {
-    wall_ms(now_ms() * MS)
+    let skew = SKEW_SECONDS.with_borrow(|skews| skews.get(&host()).copied());
+    wall_ms(now_ms() * MS).saturating_add_signed(skew.unwrap_or(0) * 1_000)
+}
+
+/// Sets the wall clock of a host ahead of the true time, or behind it.
+pub(crate) fn set_clock_skew(host: HostId, seconds: i64) {
+    SKEW_SECONDS.with_borrow_mut(|skews| skews.insert(host, seconds));
 }
 
 /// Sets the time.

@@ -69,6 +69,9 @@ const STUCK_AFTER: Duration = Duration::from_secs(900);
 /// would spare them in most short runs.
 const RUNNER_FAULT_PAUSE_MS: Range<u64> = 500..3_000;
 
+/// The same for `--workload finishes` under named faults. Its runners should mostly outlive them.
+const SPARED_PAUSE_MS: Range<u64> = 30_000..90_000;
+
 /// Most violations of one run that are printed.
 const PRINTED_MAX: usize = 5;
 
@@ -90,11 +93,14 @@ struct Args {
     /// Has all clients do this work, in the place of what the seed draws.
     #[arg(long, value_parser = parse_workload)]
     workload: Option<Workload>,
+    /// The number of nodes, in the place of what the seed draws.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7))]
+    nodes: Option<u8>,
     /// Has five hosts run the jobs of the workload `once` until so many periods have a record.
     #[arg(long, conflicts_with = "workload")]
     periods: Option<u64>,
     /// Runs one kind of fault, and checks the time to recover from it.
-    #[arg(long, conflicts_with_all = ["faults", "workload", "periods", "report"])]
+    #[arg(long, conflicts_with_all = ["faults", "workload", "nodes", "periods", "report"])]
     scenario: Option<Scenario>,
     /// The format version that nodes read before an update. Only `simulation-next` uses it.
     #[arg(long)]
@@ -117,12 +123,16 @@ impl Args {
     fn settings(&self, seed: u64) -> Settings {
         let mut settings = Settings::draw(seed);
         settings.faults.clone_from(&self.faults);
+        settings.nodes = self.nodes.map_or(settings.nodes, usize::from);
         settings.older_version = self.older_version.unwrap_or(settings.older_version);
         if let Some(workload) = self.workload {
             settings.workloads = vec![workload];
         }
         if self.workload == Some(Workload::Jobs) {
             settings.client_pause_ms = RUNNER_FAULT_PAUSE_MS;
+        }
+        if self.workload == Some(Workload::Finishes) && !self.faults.is_empty() {
+            (settings.fault_pause_ms, settings.client_pause_ms) = (1..1_000, SPARED_PAUSE_MS);
         }
         if let Some(periods) = self.periods {
             settings.with_periods(periods)
@@ -137,6 +147,7 @@ impl Args {
     fn of_seed(&self, seed: u64) -> Vec<String> {
         let mut arguments = vec![format!("--seed={seed}")];
         arguments.extend(self.brief.then(|| "--brief".to_owned()));
+        arguments.extend(self.nodes.map(|nodes| format!("--nodes={nodes}")));
         arguments.extend(self.periods.map(|periods| format!("--periods={periods}")));
         arguments.extend(self.older_version.map(|it| format!("--older-version={it}")));
         let scenario = self.scenario.and_then(|one| one.to_possible_value());

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use crate::canaries::Canaries;
 use crate::client_hosts::ClientHosts;
 use crate::cluster::Cluster;
-use crate::context::{HostId, moment, now_ms, set_now_ms};
+use crate::context::{HostId, moment, now_ms, set_clock_skew, set_now_ms};
 use crate::faults::Faults;
 use crate::inspect::{FormatSwitch, Inspector, LOOK_MS, jobs};
 use crate::network::Network;
@@ -31,6 +31,9 @@ const PHASE_MS_MAX: u64 = 300_000;
 
 /// How long a cluster without faults may take to have a leader and all voters, in milliseconds.
 const WHOLE_MS_MAX: u64 = 15_000;
+
+/// How far the wall clock of a host may be ahead, in seconds, if clocks are wrong.
+const SKEWS_SECONDS: [i64; 6] = [0, 0, 200, 3 * 3600, -200, -20 * 60];
 
 /// The result of a run.
 pub(crate) struct Report {
@@ -57,6 +60,11 @@ struct Life {
 impl Life {
     fn new(settings: &Settings, recorder: &Arc<Recorder>) -> Self {
         let mut random = Rng::with_seed(!settings.seed);
+        if settings.has_finishes() {
+            for host in (0..settings.hosts()).map(HostId) {
+                set_clock_skew(host, SKEWS_SECONDS[random.usize(..SKEWS_SECONDS.len())]);
+            }
+        }
         let network = Network::new(random.u64(..), settings.hosts(), settings.latency.clone());
         support::machine::simulate(Arc::new(network.clone()));
         let cluster = Cluster::new(settings, network.clone(), Arc::clone(recorder), &mut random);
@@ -76,8 +84,7 @@ impl Life {
             faults: Faults::new(settings.clone(), Rc::clone(&cluster), setup, random.fork()),
             inspector: Inspector::default(),
             switch: FormatSwitch::default(),
-            // Runs of level 3 have no due time, which the checker does not model.
-            reads_jobs: settings.workloads.contains(&Workload::Jobs) && settings.older_version != 3,
+            reads_jobs: settings.workloads.contains(&Workload::Jobs),
             network,
             cluster,
             leader,

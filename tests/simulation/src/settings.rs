@@ -19,7 +19,7 @@ const BRIEF_MS: u64 = 8_000;
 
 /// The workloads that seeds draw from. A register would not outlive its process, and a crowd would
 /// only take time.
-pub(crate) const WORKLOADS: [Workload; 17] = [
+pub(crate) const WORKLOADS: [Workload; 18] = [
     Workload::Mutex,
     Workload::Uncontended,
     Workload::Expiry,
@@ -37,10 +37,17 @@ pub(crate) const WORKLOADS: [Workload; 17] = [
     Workload::Once,
     Workload::Pools,
     Workload::Jobs,
+    Workload::Finishes,
 ];
 
 /// Odd seeds draw from only this many, so that a pinned one keeps its workloads.
 const WORKLOADS_OF_ODD_SEEDS: usize = 15;
+
+/// Even seeds likewise.
+const WORKLOADS_OF_EVEN_SEEDS: usize = 17;
+
+/// Every so many seeds, one has [outages and wrong clocks](Settings::has_finishes).
+const FINISHES_ONE_IN: u64 = 10;
 
 /// The settings of one run.
 #[derive(Clone, Debug)]
@@ -97,6 +104,12 @@ impl Settings {
     pub(crate) fn client_hosts(&self) -> usize {
         self.periods
             .map_or(CLIENT_HOSTS, |_| once::CLOCKS_BEHIND_MS.len())
+    }
+
+    /// Returns true if the run has the workload `finishes`. Its faults then include long outages,
+    /// and its hosts have wrong wall clocks, which the checker `jobs` could not judge.
+    pub(crate) fn has_finishes(&self) -> bool {
+        self.workloads.contains(&Workload::Finishes)
     }
 
     /// Makes it a run of jobs, with faults during all periods and time to work between them.
@@ -160,7 +173,10 @@ impl Settings {
             nodes,
             faults: Vec::new(),
             workloads: match seed % 2 {
-                0 => WORKLOADS.to_vec(),
+                _ if seed.is_multiple_of(FINISHES_ONE_IN) => {
+                    vec![Workload::Finishes, Workload::Finishes, Workload::Once]
+                }
+                0 => WORKLOADS[..WORKLOADS_OF_EVEN_SEEDS].to_vec(),
                 _ => WORKLOADS[..WORKLOADS_OF_ODD_SEEDS].to_vec(),
             },
             periods: None,

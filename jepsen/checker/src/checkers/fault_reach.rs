@@ -16,6 +16,9 @@ pub(super) const SETTLE_NS: u64 = 5 * S;
 /// The fault that brings more HTTP waiters and watchers than a node has connections.
 pub(super) const CROWD: &str = "crowd";
 
+/// Begins the names of the faults that stop service for longer than a runner's lease.
+pub(super) const OUTAGE: &str = "outage-";
+
 /// How far the harm of a fault goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
@@ -105,6 +108,36 @@ pub(super) fn may_have_lost_packets(history: &History, node: &str, at: u64) -> b
         (fault.began..resent.saturating_add(SETTLE_NS)).contains(&at)
             && !loses_no_packets(kind)
             && (reach(kind) == Reach::Cluster || targets.iter().any(|target| target == node))
+    })
+}
+
+/// Returns true if a fault may have kept a client from a leader that served, at some time from
+/// `from` to `to`. A kind that is not named here may.
+pub(super) fn may_have_hindered_clients(history: &History, from: u64, to: u64) -> bool {
+    history.faults.iter().any(|fault| {
+        let kind = fault.begin.kind.as_str();
+        let spares_clients = kind.starts_with(OUTAGE)
+            || matches!(
+                kind,
+                "kill"
+                    | "kill-at-call"
+                    | "terminate"
+                    | "planned-stop"
+                    | "rolling-restart"
+                    | "pause-short"
+                    | "pause-long"
+                    | "suspend"
+                    | "transfer"
+                    | "slow-disk"
+                    | "stuck-disk"
+                    | "power"
+                    | "power-some"
+                    | "clock-jump"
+                    | "clock-strobe"
+                    | "snapshots"
+            );
+        let resent = fault.ended.saturating_add(fault.ended - fault.began);
+        !spares_clients && fault.began <= to && from <= resent.saturating_add(SETTLE_NS)
     })
 }
 

@@ -3,10 +3,11 @@
 //! A violation is a call in quiet times that failed for lack of level 2, more than
 //! [`ANNOUNCED_NS_MAX`] after the first grant under a claim. Sound, because the format version
 //! never falls, and a node announces the new level to its sessions when it applies the switch.
+//! The official client has no use for levels 2 and 3, so it is not judged while a node offers one.
 
 use super::quiet::QuietPeriods;
 use super::violation::Violation;
-use crate::history::{History, Outcome, Refusal, S};
+use crate::history::{ClientKind, History, Outcome, Refusal, S};
 
 /// How long all healthy nodes may take to announce level 2, in nanoseconds.
 const ANNOUNCED_NS_MAX: u64 = 2 * S;
@@ -16,10 +17,14 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         return Vec::new();
     };
     let quiet = QuietPeriods::of(history);
+    let mut statuses = history.statuses.iter();
+    let below_level_4 = statuses.rfind(|(_, status)| matches!(status.format_version, 2 | 3));
     let refused = history.operations.iter().filter(|op| {
+        let unusable = below_level_4.filter(|_| op.call.by() == ClientKind::Official);
+        let offered = first.op.ended.max(unusable.map_or(0, |(at, _)| *at));
         op.outcome == Outcome::Fail(Refusal::Unsupported)
             && !op.call.is_urgent()
-            && op.called > first.op.ended + ANNOUNCED_NS_MAX
+            && op.called > offered + ANNOUNCED_NS_MAX
             && quiet.contain_call(op)
     });
     let text = "level 2 was not offered, although the cluster had served it";

@@ -19,6 +19,7 @@ mod fifo;
 mod hold_times;
 mod holding;
 mod jobs;
+mod late_finish;
 mod levels;
 mod linearizable;
 mod lost_wakeup;
@@ -72,6 +73,9 @@ const CHECKERS: &[Checker] = &[
     ("watches", watches::check),
     ("sticky", sticky::check),
     ("once", once::check),
+    ("late_finish", |history| {
+        late_finish::check(history, &mut Judged::default())
+    }),
     ("slots", |history| {
         slots::check(history, &mut Judged::default())
     }),
@@ -110,7 +114,7 @@ pub fn check(history: &History) -> Vec<Violation> {
 /// Counts the rare situations that a history gives its checkers to judge.
 pub(crate) fn judged(history: &History) -> Judged {
     let mut judged = Judged::default();
-    for check in [slots::check, urgent::check, jobs::check] {
+    for check in [slots::check, urgent::check, jobs::check, late_finish::check] {
         check(history, &mut judged);
     }
     judged

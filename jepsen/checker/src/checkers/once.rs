@@ -49,6 +49,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
                     );
                 }
             }
+            OnceStep::Finishing { .. } | OnceStep::Unrecorded => {}
             OnceStep::Recorded { is_finished } => {
                 let needs_work = is_finished || !event.at_most_once;
                 if recorded.insert((run, is_finished)) && needs_work && !worked.contains(&run) {

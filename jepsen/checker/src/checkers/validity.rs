@@ -2,18 +2,21 @@
 //! violation. It is valid if:
 //!
 //! - every fault that was to happen did, as counted from outside (packets dropped, processes gone),
-//!   and, if there were faults at all, one hit the leader and one a node that did not lead;
+//!   and, if there were faults at all, one hit the leader and one a node that did not lead,
+//!   unless there is only one;
 //! - clients got grants, and a register without a check behind the same lock lost updates, if there
 //!   was one: else nothing ever outlived its lease, and the register with the check shows nothing;
 //! - the workloads `sticky` and `once`, if they ran, got a sticky lock and a record;
-//! - `pools` and `jobs` gave their checkers something to judge;
+//! - `pools` and `jobs` gave their checkers something to judge, and so did `finishes` if there were
+//!   outages;
 //! - the run came to its end: healed, every node's state seen.
 
 use std::collections::BTreeMap;
 
+use super::fault_reach::OUTAGE;
 use super::fencing::lost_updates;
 use super::violation::Judged;
-use super::{jobs, slots, urgent};
+use super::{jobs, late_finish, slots, urgent};
 use crate::history::{History, OnceStep, StickyEvent, StickyStep};
 
 /// Fewer grants than this show nothing.
@@ -66,6 +69,11 @@ fn workloads(history: &History, judged: &Judged, problems: &mut Vec<String>) {
             problems.push(format!("there were no {kind}"));
         }
     }
+    let (mut faults, kind) = (history.info.faults.iter(), late_finish::LATE_FINISHES);
+    let has_outage = faults.any(|fault| fault.starts_with(OUTAGE));
+    if has("finishes") && has_outage && !judged.0.contains_key(kind) {
+        problems.push(format!("there were no {kind}"));
+    }
 }
 
 fn is_sticky_grant(event: &StickyEvent) -> bool {
@@ -98,7 +106,7 @@ fn faults(history: &History, problems: &mut Vec<String>) {
     if !has_hit(true) {
         problems.push("no fault hit a leader".into());
     }
-    if !has_hit(false) {
+    if !has_hit(false) && history.info.nodes != 1 {
         problems.push("no fault hit a node that did not lead".into());
     }
 }

@@ -61,6 +61,10 @@ pub enum OnceStep {
     Started { token: u64 },
     /// The work came to its end. Its ticket was valid until `held_until`; 0 if it had expired.
     Worked { token: u64, held_until: u64 },
+    /// The work returned before the lost signal, with so many nanoseconds of its lease left.
+    Finishing { lease_left: u64 },
+    /// The runner's call failed after that, because the cluster did not record the run.
+    Unrecorded,
     /// The runner's call returned with success, or another call was skipped for its record.
     /// `is_finished` is false for the record that is written before the work.
     Recorded { is_finished: bool },

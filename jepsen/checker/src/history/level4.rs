@@ -61,8 +61,9 @@ pub enum JobCaller {
     /// The run's tick, and the due time that follows from it.
     #[default]
     Current,
-    /// No tick, and a due time that follows from its own clock.
-    Released,
+    /// No tick, and a due time that follows from its own clock. The protocol allows that to other
+    /// people's clients, and the server has a rule for it.
+    WithoutTick,
     /// Nothing: a person has chosen the id.
     ByHand,
     /// That it will not work, and only asks for the record.

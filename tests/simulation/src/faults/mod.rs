@@ -11,6 +11,7 @@ mod hangs;
 mod members;
 mod network;
 mod operator;
+mod outages;
 mod process;
 mod recovery;
 mod sessions;
@@ -40,6 +41,9 @@ enum Overlap {
     Change,
     /// The same, and no other fault happens meanwhile.
     Alone,
+    /// It begins once runners are at work, in a cluster of any size that serves. Only `Free` ones
+    /// may be on meanwhile.
+    Outage,
 }
 
 /// The name of a fault, its overlap and its function.
@@ -98,6 +102,15 @@ const KINDS: &[FaultKind] = &[
     ("members", Overlap::Change, |f| Box::pin(members::grow_and_shrink(f))),
 ];
 
+/// The outages that outlast a runner's lease. Only runs with such runners draw them.
+#[rustfmt::skip]
+const OUTAGES: &[FaultKind] = &[
+    ("outage-kill", Overlap::Outage, |f| Box::pin(outages::kill(f))),
+    ("outage-pause", Overlap::Outage, |f| Box::pin(outages::pause(f))),
+    ("outage-partition", Overlap::Outage, |f| Box::pin(outages::partition(f))),
+    ("outage-disk", Overlap::Outage, |f| Box::pin(outages::stall_disks(f))),
+];
+
 /// The mistakes of operators. Each takes most of a run, so a run draws one kind at most.
 #[rustfmt::skip]
 const MISTAKES: &[FaultKind] = &[
@@ -108,6 +121,9 @@ const MISTAKES: &[FaultKind] = &[
     ("clones", Overlap::Alone, |f| Box::pin(data::run_clones(f))),
     ("members-down", Overlap::Alone, |f| Box::pin(members::command_while_down(f))),
 ];
+
+/// The time that runners get to begin their work before an outage, in milliseconds.
+const WORKING_MS: u64 = 3_000;
 
 /// Of so many runs one has mistakes of operators.
 const MISTAKES_ONE_IN: u8 = 3;
@@ -128,6 +144,7 @@ const BOOTSTRAP_ONE_IN: u8 = 5;
 pub(crate) fn names() -> Vec<&'static str> {
     KINDS
         .iter()
+        .chain(OUTAGES)
         .chain(MISTAKES)
         .chain([&BOOTSTRAP])
         .map(|kind| kind.0)
@@ -144,6 +161,8 @@ pub(crate) struct Faults {
     kinds: Vec<FaultKind>,
     active: Vec<(Overlap, LocalBoxFuture<'static, ()>)>,
     next_at: u64,
+    /// No outage begins before this time.
+    outage_at: u64,
     count: u64,
 }
 
@@ -165,8 +184,12 @@ impl Faults {
             false => vec![*kind; usize::from(is_named(kind.0))],
         };
         let mut kinds: Vec<FaultKind> = KINDS.iter().flat_map(weighted).collect();
-        kinds.extend(MISTAKES.iter().filter(|kind| is_named(kind.0)));
-        if settings.faults.is_empty() && random.u8(..MISTAKES_ONE_IN) == 0 {
+        let others = OUTAGES.iter().chain(MISTAKES);
+        kinds.extend(others.filter(|kind| is_named(kind.0)));
+        if settings.faults.is_empty() && settings.has_finishes() {
+            // About as often as all others together. After a mistake, jobs would not be judged.
+            kinds.extend(OUTAGES.repeat(kinds.len() / OUTAGES.len() + 1));
+        } else if settings.faults.is_empty() && random.u8(..MISTAKES_ONE_IN) == 0 {
             // As often as all others together, since it has to wait for a moment without them.
             let mistake = MISTAKES[random.usize(..MISTAKES.len())];
             kinds.extend(vec![mistake; kinds.len().max(1)]);
@@ -179,6 +202,7 @@ impl Faults {
             kinds,
             active: Vec::new(),
             next_at: 0,
+            outage_at: WORKING_MS,
             count: 0,
         };
         if has_two_initiators {
@@ -205,7 +229,13 @@ impl Faults {
         self.count_of(Overlap::Alone) == 0
             && match overlap {
                 Overlap::Free => self.count_of(Overlap::Free) < self.settings.faults_at_once,
-                Overlap::Change => is_whole && !cluster.is_changing,
+                Overlap::Change => {
+                    is_whole && !cluster.is_changing && self.count_of(Overlap::Outage) == 0
+                }
+                Overlap::Outage => {
+                    let has_served = cluster.leader.is_some() && now_ms() >= self.outage_at;
+                    has_served && !cluster.is_changing && self.count_of(Overlap::Outage) == 0
+                }
                 Overlap::Alone => is_whole && self.active.is_empty(),
             }
     }
@@ -230,7 +260,11 @@ impl Faults {
     pub(crate) fn step(&mut self) {
         self.active
             .retain_mut(|(_, fault)| fault.now_or_never().is_none());
-        self.cluster.borrow_mut().is_changing = self.count_of(Overlap::Free) < self.active.len();
+        let changes = self.count_of(Overlap::Change) + self.count_of(Overlap::Alone);
+        self.cluster.borrow_mut().is_changing = changes > 0;
+        if self.count_of(Overlap::Outage) > 0 {
+            self.outage_at = now_ms() + WORKING_MS;
+        }
     }
 
     /// Returns true if no fault is on.

@@ -6,6 +6,7 @@
 mod first_start;
 mod late_acquires;
 mod outages;
+mod skewed_clocks;
 mod world;
 
 use std::sync::Arc;
@@ -77,6 +78,8 @@ pub(crate) enum Scenario {
     LateAcquires,
     /// The seed also chooses the number of nodes, and which of them crashes when.
     FirstStart,
+    /// The seed also chooses the order of the leaders, and the times of the calls.
+    SkewedClocks,
 }
 
 impl Scenario {
@@ -98,6 +101,7 @@ impl Scenario {
             Self::Outages => outages::sweep(seed),
             Self::LateAcquires => late_acquires::sweep(seed),
             Self::FirstStart => first_start::run(seed),
+            Self::SkewedClocks => skewed_clocks::run(seed),
         }
     }
 

@@ -93,11 +93,31 @@ clean_runs! {
     clock_days_ahead: "--seed=4 --faults=kill --workload=jobs" => ["ticks in the future"],
 }
 
+// Jobs that end during an outage. Each finds `outage-ends-run`.
+clean_runs! {
+    killed_majorities: "--seeds=1..4 --nodes=3 --faults=outage-kill --workload=finishes" => LATE,
+    paused_majorities: "--seeds=1..4 --nodes=3 --faults=outage-pause --workload=finishes" => LATE,
+    partitions: "--seeds=1..4 --nodes=3 --faults=outage-partition --workload=finishes" => LATE,
+    stalled_disks: "--seeds=1..4 --nodes=3 --faults=outage-disk --workload=finishes" => LATE,
+    outages_of_one_node:
+        "--seeds=1..7 --nodes=1 --faults=outage-kill,outage-pause,outage-disk --workload=finishes"
+        => LATE,
+    outages_of_five_nodes: "--seeds=1..7 --nodes=5 --workload=finishes \
+        --faults=outage-kill,outage-pause,outage-partition,outage-disk" => LATE,
+}
+
+const LATE: [&str; 1] = ["finishes after the lease"];
+
 /// A brief run ends while its snapshots are still small.
 #[test]
 #[ignore = "needs an optimised build"]
 fn snapshots_with_many_records_fit_on_a_full_disk() {
     assert_clean_with("--seed=2 --faults=full-disk --workload=jobs");
+}
+
+clean_runs! {
+    // `leaders-clock-trusted`
+    only_a_slow_host_is_refused: "--seeds=0..3 --scenario=skewed-clocks",
 }
 
 // Time limits.

@@ -59,7 +59,10 @@ impl Call<'_> {
     }
 
     fn is_scheduled(&self) -> bool {
-        matches!(self.plan.caller, JobCaller::Current | JobCaller::Released)
+        matches!(
+            self.plan.caller,
+            JobCaller::Current | JobCaller::WithoutTick
+        )
     }
 }
 
@@ -109,19 +112,14 @@ pub(super) fn by_job(history: &History) -> BTreeMap<&str, Vec<Call<'_>>> {
 }
 
 /// Returns the first call from which the rules surely apply: a scheduled run that was called after
-/// the format switch, and after all runs of level 3, and that no earlier call is newer than.
+/// the format switch, and that no earlier call is newer than.
 /// Whatever the earlier ones did, the job then has a due time, and this is its newest run.
 fn first_ordered(calls: &[Call], switched: u64) -> Option<usize> {
-    let is_level_3 = |call: &Call| call.worked.is_some() && call.started.is_none();
-    let last_of_level_3 = calls.iter().rposition(is_level_3);
     let mut newest = None;
-    calls.iter().enumerate().position(|(index, call)| {
+    calls.iter().position(|call| {
         newest = newest.max(call.tick());
         let is_newest = call.is_scheduled() && newest.is_some() && call.tick() == newest;
-        is_newest
-            && call.started.is_some()
-            && call.called > switched
-            && Some(index) > last_of_level_3
+        is_newest && call.started.is_some() && call.called > switched
     })
 }
 

@@ -66,7 +66,7 @@ fn count_kinds(calls: &[Call], judged: &mut Judged) {
             (JobCaller::ByHand, true) if call.rank.low > 0 => "repairs by hand",
             (JobCaller::ByHand, true) => "backfills",
             (_, true) if call.rank.high < newest => "older runs",
-            (JobCaller::Released, _) if call.skipped.is_some() => "duplicates without a tick",
+            (JobCaller::WithoutTick, _) if call.skipped.is_some() => "duplicates without a tick",
             _ => "other ordered calls",
         };
         judged.add(kind, 1);

@@ -82,7 +82,7 @@ impl<'a> Moment<'a> {
                 }
                 _ if call.is_ahead() => (Fact::No, reached),
                 JobCaller::Current => (reached, broke),
-                JobCaller::Released => (begun, broke),
+                JobCaller::WithoutTick => (begun, broke),
                 JobCaller::ByHand | JobCaller::Peek => (Fact::No, broke),
             };
             Effects {

@@ -10,7 +10,7 @@ fn minute_s(minute: u64) -> u64 {
     wall_ms(0) / 1_000 - 20 * 60 + minute * 60
 }
 
-/// Returns a history with one call for each part of `script`, such as `17 released due=19 ok`, and
+/// Returns a history with one call for each part of `script`, such as `17 no-tick due=19 ok`, and
 /// then a grant of token 99. A number is a minute, and any other id is a backfill's.
 fn history(script: &str, format_version: u8) -> History {
     let mut history = HistoryBuilder::default().grant("k", 1, 1, 2, 99).history();
@@ -35,13 +35,13 @@ fn steps(call: &str, token: u64) -> Vec<JobStep> {
     let number = |name| value(name).and_then(|text: &str| text.parse::<u64>().ok());
     let minute = words[0].parse::<u64>().ok();
     let caller = match words[1] {
-        "released" => JobCaller::Released,
+        "no-tick" => JobCaller::WithoutTick,
         "peek" => JobCaller::Peek,
         word if word == "by-hand" || minute.is_none() => JobCaller::ByHand,
         _ => JobCaller::Current,
     };
     let due = number("due=").or(minute.map(|minute| minute + 1));
-    let has_due = matches!(caller, JobCaller::Current | JobCaller::Released);
+    let has_due = matches!(caller, JobCaller::Current | JobCaller::WithoutTick);
     let called = JobStep::Called(JobCall {
         id: words[0].into(),
         caller,
@@ -136,11 +136,11 @@ fn the_state_follows_the_ticks() {
     // The calls, and what may be shown as the due time, the last success and the failure.
     for (script, expected) in [
         // Duplicates and peeks.
-        ("17 ok, 17 released due=20 skipped", "18 | 17 | -"),
-        ("17 released due=20 ok, 17 skipped", "18 | 17 | -"),
+        ("17 ok, 17 no-tick due=20 skipped", "18 | 17 | -"),
+        ("17 no-tick due=20 ok, 17 skipped", "18 | 17 | -"),
         ("17 ok, 16 skipped, 18 peek unanswered", "18 | 17 | -"),
         // Older runs.
-        ("17 ok, 16 released due=20 ok", "18 | 17 | -"),
+        ("17 ok, 16 no-tick due=20 ok", "18 | 17 | -"),
         ("15 ok, 17 failed, 16 ok", "18 | 16 | 17"),
         ("17 ok, 15 failed, 14 ok", "18 | 17 | 15"),
         ("17 ok, 15 started, 16 ok", "18 | 17 | -"),
