@@ -75,17 +75,23 @@ func TestEveryEndingOfTheProtocolHasACaseOrAReason(t *testing.T) {
 
 func TestEndings(t *testing.T) {
 	t.Parallel()
+	// They mostly wait, so they all run at once. With t.Parallel only one for each processor would.
+	var all sync.WaitGroup
 	for name, e := range endings {
-		for _, form := range []string{"block", "job"} {
-			for _, place := range []string{"memory", "server"} {
-				if e.check == nil || e.onlyFor != "" && e.onlyFor != form || place == "memory" && e.notInMemory != "" {
-					continue
-				}
-				check, isJob, isInMemory := e.check, form == "job", place == "memory"
-				t.Run(name+"/"+form+"/"+place, func(t *testing.T) {
-					t.Parallel()
-					check(newScene(t, isJob, isInMemory))
-				})
+		all.Add(1)
+		go func(name string, e ending) {
+			defer all.Done()
+			e.run(t, name)
+		}(name, e)
+	}
+	all.Wait()
+}
+
+func (e ending) run(t *testing.T, name string) {
+	for _, form := range []string{"block", "job"} {
+		for _, place := range []string{"memory", "server"} {
+			if e.check != nil && (e.onlyFor == "" || e.onlyFor == form) && (place == "server" || e.notInMemory == "") {
+				t.Run(name+"/"+form+"/"+place, func(t *testing.T) { e.check(newScene(t, form == "job", place == "memory")) })
 			}
 		}
 	}
