@@ -5,7 +5,7 @@ import unittest
 
 from test_local import Loopback
 
-RECOVER = "ticketing recover --tokens-from 7 --yes"
+RECOVER = "ticketing recover --tokens-from 7 --tokens-ahead 100 --yes"
 ADDRESSES = "--cluster-self 127.0.0.1:1 --cluster-peers 127.0.0.1:1"
 
 needs_root = unittest.skipUnless(os.geteuid() == 0, "it needs root")
@@ -26,7 +26,7 @@ class StoppedNode(unittest.TestCase):
         self.assertEqual(self.owners(), {"63406:63407"})
         # The volume of a pod.
         self.shell(f"chown 0 ticketing && chmod 770 ticketing && rm ticketing/lock && {RECOVER}")
-        self.assertRegex(self.shell("ticketing data inspect"), "last token +1000000007")
+        self.assertRegex(self.shell("ticketing data inspect"), "last token +107\n")
         self.assertEqual(self.owners(), {"63406:63407"})
 
     @needs_root
