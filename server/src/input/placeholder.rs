@@ -96,7 +96,7 @@ fn is_percent_encoded(text: &str) -> bool {
     (text.split('%').skip(1)).all(|rest| rest.as_bytes().get(..2).is_some_and(is_byte))
 }
 
-/// Returns true for a variable's name in upper case. A single letter is more often a format: `%Y%m`.
+/// Returns true for a variable's name in upper case. One letter is more often a format: `%Y%m`.
 fn is_in_capitals(name: &str) -> bool {
     name.len() > 1 && name == name.to_uppercase() && is_variable_name(name)
 }

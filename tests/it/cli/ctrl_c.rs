@@ -61,7 +61,7 @@ fn it_stops_the_script_during_a_wait() {
     for call in [
         "lock job -c true",
         "once --id 1 --remember 1d job -c true",
-        "acquire job",
+        "acquire --lease 30 job",
         "acquire --holder me --lease 1h job",
     ] {
         let script = script(&server, &format!("\"$0\" {call} --wait forever"));

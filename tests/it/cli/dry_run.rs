@@ -1,11 +1,13 @@
 //! `--dry-run` of `lock` and `once` gets the refusal of the real call, and changes nothing.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{client, code, ran, result_of};
+use super::signals::Silent;
+use super::{Running, client, code, ran, result_of};
 use crate::harness::Server;
 use crate::harness::process::detached;
 
@@ -111,4 +113,21 @@ fn it_has_the_exit_code_of_the_real_call() {
     server.start();
     let run = "once --id=4 --remember=250 app/a -- true";
     check(&server, token, run, code::NO_SERVER);
+}
+
+#[test]
+fn at_level_1_it_passes_only_a_plain_lock() {
+    for (flag, exit) in [("--quiet", 0), ("--shared", code::NO_SERVER)] {
+        let server = Silent::new();
+        let words = ["--dry-run", flag, "job", "--", "true"];
+        let mut running = Running::start(client("lock", &server.address(), &words));
+        // The client asks whether this node leads, with a release of token 0.
+        let (mut stream, mut probe) = (server.accept(), Vec::new());
+        BufReader::new(&stream)
+            .read_until(b'\n', &mut probe)
+            .unwrap();
+        probe[0] = b'N';
+        stream.write_all(&probe).unwrap();
+        assert_eq!(running.code(), exit, "{flag}");
+    }
 }

@@ -115,7 +115,7 @@ fn a_recipe_of_make_gets_term_only_from_make() {
     // A second TERM would end the recipe while it reads its line.
     let make = r#"exec 3<&0; trap 'trap - TERM; kill $!; wait; exit 3' TERM
         sh -c "trap 'trap - TERM; echo; echo stopping; head -n 1; echo finished; exit' TERM
-            sh -c 'echo child \$\$; exec sleep 600'" <&3 & wait"#;
+            sh -c 'echo child \$\$; exec sleep 600' & wait" <&3 & wait"#;
     let mut running = start(&server, PATIENT, r#"exec ./make -c "$THEN""#, make);
     running.process.signal(Signal::TERM);
     running.said("stopping");

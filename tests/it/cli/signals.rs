@@ -166,7 +166,7 @@ impl Silent {
     }
 
     /// Waits for a client and its proof of the token, and answers its hello.
-    fn accept(&self) -> TcpStream {
+    pub(super) fn accept(&self) -> TcpStream {
         self.0.set_nonblocking(true).expect("it is open");
         let (mut stream, _) = eventually("a client comes", 2 * PATIENCE, || self.0.accept().ok());
         stream

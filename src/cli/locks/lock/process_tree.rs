@@ -184,11 +184,14 @@ impl ProcessTree {
 
     /// Notes the members that will [lead their shutdown](shield::leaders), before they get TERM.
     pub(super) fn note_leaders(&mut self) {
+        // A TERM that is repeated at once finds the shell gone, and must not forget its program.
+        if !self.leaders.is_empty() {
+            return;
+        }
         let mut members = self.sessions.members();
         members.retain(|it| self.is_in(Scope::OwnSession, it));
         let first = self.sessions.find(self.root);
-        self.leaders
-            .extend(shield::leaders(&members, first, shield_of));
+        self.leaders = shield::leaders(&members, first, shield_of);
     }
 
     /// True while one of those members runs.

@@ -27,7 +27,10 @@ const BASH_DIRECTORY: &str = "/bin";
 const WITHOUT_PIPEFAIL: &[u8] = b"set +o pipefail;";
 
 /// Gives bash the `echo` of dash. With `-O xpg_echo` instead, `--posix` would make it print `-n`.
-const ECHO_OF_DASH: &str = r#"echo() { local IFS=' '; case ${1-} in -n) shift; printf %b "$*";; *) printf '%b\n' "$*";; esac; }; "#;
+const ECHO_OF_DASH: &str = concat!(
+    r#"echo() { local IFS=' '; case ${1-} in -n) shift; printf %b "$*";; "#,
+    r#"*) printf '%b\n' "$*";; esac; }; "#
+);
 
 /// The shell that a line is written for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

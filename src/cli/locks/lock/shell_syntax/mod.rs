@@ -471,7 +471,7 @@ fn file_name(word: &str) -> &str {
     word.rsplit_once('/').map_or(word, |(_, name)| name)
 }
 
-/// Returns the new state if `word` is the option in `set -o pipefail`, `set +o pipefail` or the like.
+/// Returns the new state if `word` ends `set -o pipefail`, `set +o pipefail` or the like.
 fn pipefail_option(before: &[&str], word: &str) -> Option<bool> {
     let ["set", .., flag] = before else {
         return None;
