@@ -121,8 +121,8 @@ mod tests {
 
     #[test]
     fn references_are_found_and_random_secrets_pass() {
+        assert!(fault("replace-with-a-random-token-1").is_some());
         for placeholder in [
-            "replace-with-a-random-token-1",
             "${CLUSTER_SECRET}",
             "${clusterSecret:-changeme}",
             "$CLUSTER_SECRET_V2",
