@@ -85,7 +85,7 @@ class Stage(unittest.IsolatedAsyncioTestCase):
         self.addCleanup(self.stack.close)
         self.now = self.stack.enter_context(clock_at(0.0))
         self.patch(asyncio.BaseEventLoop, "time", lambda _: time.monotonic() + self.skipped)
-        self.pool = self.stack.enter_context(concurrent.futures.ThreadPoolExecutor(8))
+        self.pool = self.stack.enter_context(concurrent.futures.ThreadPoolExecutor())
 
     def patch(self, owner: object, name: str, value: object) -> None:
         self.stack.enter_context(mock.patch.object(owner, name, value, create=True))
@@ -105,13 +105,19 @@ class Stage(unittest.IsolatedAsyncioTestCase):
         return await call(*args, **options)
 
     def in_thread(self, function: Callable[[], Any]) -> asyncio.Future[Any]:
-        def run() -> Any:
-            try:
-                return function()
-            except KeyboardInterrupt:
-                raise concurrent.futures.CancelledError from None
+        """Uses a daemon thread, so that a call that hangs fails its test and not the whole run."""
+        result: concurrent.futures.Future[Any] = concurrent.futures.Future()
 
-        return asyncio.wrap_future(self.pool.submit(run))
+        def run() -> None:
+            try:
+                result.set_result(function())
+            except KeyboardInterrupt:
+                result.cancel()
+            except BaseException as error:  # noqa: BLE001
+                result.set_exception(error)
+
+        threading.Thread(target=run, daemon=True).start()
+        return asyncio.wrap_future(result)
 
     async def pass_time(self, seconds: float, *, for_leases: bool = True) -> None:
         self.now.return_value += seconds * for_leases
