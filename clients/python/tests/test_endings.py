@@ -133,7 +133,7 @@ class Stage(unittest.IsolatedAsyncioTestCase):
         client, key, module = self.client, self.key, ticketing.blocking if self.is_blocking else ticketing
 
         def enter() -> Any:
-            return client.elect(key, "me") if self.form == "elect" else client.lock(key, **options)
+            return client.elect(key, "me", lease=30) if self.form == "elect" else client.lock(key, **options)
 
         def in_block() -> Any:
             with enter() as ticket:
@@ -337,11 +337,11 @@ class Cases:
         # A slow machine must not make the renewal count as unanswered.
         self.patch(renewal, "TICK_SHARE", 10)
         for _ in self.each((*FORMS, "elect")):
-            call, lease = await self.start(returns), 10 if self.form == "elect" else 30
-            self.now.return_value += lease * 0.75
+            call = await self.start(returns)
+            self.now.return_value += 22
             self.assertIsNone(self.ticket.loss)
-            await self.pass_time(lease * 0.75, for_leases=False)
-            await until(lambda lease=lease: self.ticket.remaining() == lease)
+            await self.pass_time(22, for_leases=False)
+            await until(lambda: self.ticket.remaining() == 30)
             await self.expect(call, "done", "ok")
 
     async def test_stall__is_a_loss_at_the_deadline_or_at_a_chosen_margin(self) -> None:
