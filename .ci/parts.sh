@@ -209,11 +209,12 @@ part_python_client() {
     client python
     # Some of these need a newer Python than Debian's.
     if conda_python 3.13; then
-        run env -C clients/python "$python" -B -m unittest tests.test_runtime tests.test_once tests.test_loop
+        run env -C clients/python "$python" -B -m unittest tests.test_runtime tests.test_once tests.test_loop \
+            tests.test_endings
     fi
     # The oldest supported version, whose tasks do not count their cancellations.
     if conda_python 3.9; then
-        run env -C clients/python "$python" -B -m unittest tests.test_once tests.test_loop
+        run env -C clients/python "$python" -B -m unittest tests.test_once tests.test_loop tests.test_endings
     fi
 }
 
