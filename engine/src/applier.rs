@@ -11,7 +11,7 @@
 //!
 //! - *Under one leader* stamps are a base plus monotonic time since the base was taken, read after
 //!   the last command is in the batch and handed over in order. The claim is what monotonic means.
-//!   For the sake of a run in progress, a leader may leave time out, which only lowers later stamps.
+//!   During a run, a leader may leave time out, which only lowers later stamps.
 //! - *Across leaders* the new base is [`Activation::now`], say S1, plus the time since
 //!   [`Activation::moved_at`], when this process applied the last entry with the stamp S1. It
 //!   applied it after it was stamped, so moved_at is not before real(S1), and the base is at most

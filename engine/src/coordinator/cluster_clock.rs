@@ -62,8 +62,8 @@ pub(super) struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// Goes on from `base`, which the table had at the monotonic time `base_at`. `runner_end` is the
-    /// first deadline of a run in progress.
+    /// Goes on from `base`, which the table had at the monotonic time `base_at`. `runner_end` is
+    /// the first deadline of a run in progress.
     pub(super) fn new(base: Stamp, base_at: u64, runner_end: Option<Stamp>) -> Self {
         Self {
             base,

@@ -5,7 +5,7 @@
 //!
 //! | condition | so that |
 //! |---|---|
-//! | the caller's clock is behind the leader's | a caller that is ahead, or a wrong `at`, stops nobody |
+//! | the caller's clock is behind the leader's | a caller that is ahead, or a wrong `at`, stops no other |
 //! | it also precedes the job's newest tick | a healthy host's backfill runs, even if the leader is fast |
 //! | the run has no record | a skip stays a skip |
 //!
