@@ -16,5 +16,5 @@ mod error;
 pub mod history;
 pub mod report;
 
-pub use checkers::{Judged, Violation, check};
+pub use checkers::{Judged, Violation, check, spares_clients};
 pub use error::Error;

@@ -47,6 +47,9 @@ pub(crate) use visitors::{CROWDED_CONNECTIONS, ClientSide};
 const FAULT_MS: std::ops::Range<u64> = 2_000..5_000;
 const QUIET_MS: std::ops::Range<u64> = 1_500..4_000;
 
+/// The time before an outage, in which a leader is elected and runners get to work.
+const WORKING: Duration = Duration::from_secs(15);
+
 /// Every so many faults it is quiet long enough for promises about healthy clusters to be judged.
 const FAULTS_PER_LONG_QUIET: u64 = 5;
 const LONG_QUIET: Duration = Duration::from_secs(13);
@@ -153,6 +156,9 @@ impl Nemesis {
         let deletes_data = fault.deletes_data() || second.is_some_and(Fault::deletes_data);
         if deletes_data && !self.do_all_vote().await {
             return Ok(());
+        }
+        if fault.is_outage() {
+            sleep(WORKING).await;
         }
         let mut first = self.begin(fault, aim).await?;
         self.last(&mut first).await?;

@@ -25,7 +25,7 @@ pub const PERIOD_MS: u64 = 1000;
 pub const CLOCKS_BEHIND_MS: [u64; 5] = [20_000, 0, 0, 200, 3_000];
 
 /// The length of an outage that outlasts the leases of `finishes`, in milliseconds.
-pub const OUTAGE_MS: Range<u64> = 13_000..20_000;
+pub const OUTAGE_MS: Range<u64> = 16_000..22_000;
 
 /// The two jobs of a workload.
 #[derive(Clone, Copy)]
@@ -45,7 +45,7 @@ const BRIEF: Jobs = Jobs {
 
 const BUSY: Jobs = Jobs {
     keys: ["busy-job", "busy-job-at-most-once"],
-    lease: Duration::from_secs(12),
+    lease: Duration::from_secs(15),
     work_ms_max: 1_800,
 };
 

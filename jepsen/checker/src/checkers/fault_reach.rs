@@ -111,33 +111,36 @@ pub(super) fn may_have_lost_packets(history: &History, node: &str, at: u64) -> b
     })
 }
 
-/// Returns true if a fault may have kept a client from a leader that served, at some time from
-/// `from` to `to`. A kind that is not named here may.
+/// Returns true for the kinds of fault under which clients surely reach any leader that serves.
+pub fn spares_clients(kind: &str) -> bool {
+    kind.starts_with(OUTAGE)
+        || matches!(
+            kind,
+            "kill"
+                | "kill-at-call"
+                | "terminate"
+                | "planned-stop"
+                | "rolling-restart"
+                | "pause-short"
+                | "pause-long"
+                | "suspend"
+                | "transfer"
+                | "slow-disk"
+                | "stuck-disk"
+                | "power"
+                | "power-some"
+                | "clock-jump"
+                | "clock-strobe"
+                | "snapshots"
+        )
+}
+
+/// Returns true if a fault may have kept a client from its leader between `from` and `to`.
 pub(super) fn may_have_hindered_clients(history: &History, from: u64, to: u64) -> bool {
     history.faults.iter().any(|fault| {
-        let kind = fault.begin.kind.as_str();
-        let spares_clients = kind.starts_with(OUTAGE)
-            || matches!(
-                kind,
-                "kill"
-                    | "kill-at-call"
-                    | "terminate"
-                    | "planned-stop"
-                    | "rolling-restart"
-                    | "pause-short"
-                    | "pause-long"
-                    | "suspend"
-                    | "transfer"
-                    | "slow-disk"
-                    | "stuck-disk"
-                    | "power"
-                    | "power-some"
-                    | "clock-jump"
-                    | "clock-strobe"
-                    | "snapshots"
-            );
         let resent = fault.ended.saturating_add(fault.ended - fault.began);
-        !spares_clients && fault.began <= to && from <= resent.saturating_add(SETTLE_NS)
+        let is_near = fault.began <= to && from <= resent.saturating_add(SETTLE_NS);
+        is_near && !spares_clients(&fault.begin.kind)
     })
 }
 

@@ -50,6 +50,7 @@ mod witnesses;
 
 use crate::history::History;
 
+pub use fault_reach::spares_clients;
 pub(crate) use fencing::lost_updates;
 pub(crate) use quiet::quiet_time;
 pub(crate) use sample::sampled_keys;

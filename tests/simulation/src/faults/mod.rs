@@ -187,7 +187,9 @@ impl Faults {
         let others = OUTAGES.iter().chain(MISTAKES);
         kinds.extend(others.filter(|kind| is_named(kind.0)));
         if settings.faults.is_empty() && settings.has_finishes() {
-            // About as often as all others together. After a mistake, jobs would not be judged.
+            // Beside other faults, or after a mistake, a late finish would not be judged.
+            kinds.retain(|kind| checker::spares_clients(kind.0));
+            // About as often as all others together.
             kinds.extend(OUTAGES.repeat(kinds.len() / OUTAGES.len() + 1));
         } else if settings.faults.is_empty() && random.u8(..MISTAKES_ONE_IN) == 0 {
             // As often as all others together, since it has to wait for a moment without them.

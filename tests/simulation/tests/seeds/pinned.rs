@@ -93,7 +93,7 @@ clean_runs! {
     clock_days_ahead: "--seed=4 --faults=kill --workload=jobs" => ["ticks in the future"],
 }
 
-// Jobs that end during an outage. Each finds `outage-ends-run`.
+// Jobs that end during an outage. They found `outage-ends-run`.
 clean_runs! {
     killed_majorities: "--seeds=1..4 --nodes=3 --faults=outage-kill --workload=finishes" => LATE,
     paused_majorities: "--seeds=1..4 --nodes=3 --faults=outage-pause --workload=finishes" => LATE,
