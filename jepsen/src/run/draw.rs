@@ -54,7 +54,7 @@ pub(super) fn complete(
     };
     let faults = match &args.faults {
         Some(faults) => faults.clone(),
-        None => faults(seed, &is_possible),
+        None => faults(seed, is_possible),
     };
     let impossible = faults
         .0
