@@ -123,7 +123,7 @@ fn a_line_that_would_hide_a_failure_is_refused_and_its_neighbours_run_in_silence
         ("yes | head -1 >dump", early),
         (
             "set -o pipefail; yes | grep -q y || :>dump",
-            ["`set +o pipefail;`", "`>/dev/null`"],
+            ["`set +o pipefail;`, and keep other options", "`>/dev/null`"],
         ),
         (&deep, ["64 levels", "`-- sh -c`"]),
     ] {

@@ -93,8 +93,8 @@ pub struct LockArgs {
     /// time to stop the command]
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     work_budget: Option<Duration>,
-    /// Check the arguments, the connection and this identity's rights, and print the shell. Nothing
-    /// is locked or started
+    /// Check the arguments, the connection and this identity's rights except `urgent`, and print
+    /// the shell. Nothing is locked or started
     #[arg(long)]
     dry_run: bool,
     /// The lock's name. If it begins with a dash, write `-- KEY -- COMMAND`

@@ -56,8 +56,8 @@ pub(super) fn check(line: &OsStr) -> Result<(), String> {
             .to_owned()
     } else if found.may_miss_match {
         "the line has a pipe into `grep -q` under pipefail, so a match can count as a failure: \
-         grep stops reading, which kills the command before it. Write `set +o pipefail;` instead, \
-         or replace `-q` with `>/dev/null`"
+         grep stops reading, which kills the command before it. Replace `-q` with `>/dev/null`. \
+         Or use `set +o pipefail;`, and keep other options such as `set -eu;`"
             .to_owned()
     } else if found.hides_failure {
         let advice = match found.has_early_reader {
