@@ -265,6 +265,8 @@ ending("returns, any finished value", async ({ client }, form) => {
     ...[request, new ServerResponse(request).end("a"), Readable.from([1]).destroy(), new Writable()],
     // A socket and a logger are such streams, and a schema has a method `pipe`.
     ...[new PassThrough(), { pipe() {} }, { subscribe() {} }, { later: new Promise(() => {}) }],
+    // A mock of an interface has every method but `then`.
+    new Proxy({}, { get: (_, name) => (name === "then" ? undefined : () => {}) }),
   ];
   for (const [id, value] of values.entries()) {
     assert.equal(await perform(client, form, () => value, { id: String(id) }), value);

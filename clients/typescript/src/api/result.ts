@@ -35,7 +35,9 @@ export function remainderOf<T>(value: T): Promise<T> | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   if (Array.isArray(value)) return value.some(isThenable) ? (settleAll(value) as Promise<T>) : undefined;
   const traits: Traits = value;
-  const kind = LAZY_TAGS.get(traits[Symbol.toStringTag]) ?? (typeof traits.pipe === "function" && lazyPipeOf(traits));
+  // `in` comes first, because a mock may invent any member that is read, and a strict proxy throws.
+  const hasPipe = "pipe" in traits && typeof traits.pipe === "function";
+  const kind = LAZY_TAGS.get(traits[Symbol.toStringTag]) ?? (hasPipe && lazyPipeOf(traits));
   if (!kind) return undefined;
   const remedy = "consume it inside the work, and await its end";
   throw new LazyResultError(`the work returned ${kind}, which would run after the lock is released: ${remedy}`);
