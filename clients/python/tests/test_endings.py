@@ -224,12 +224,25 @@ class Cases:
                 await self.expect(await self.start(lambda value=value: value), value, "ok")
         self.assertEqual((list(cursor), file.read(), list(pairs)), ([(1,)], "line", [("a", "b")]))
 
+    async def test_returns__results_of_a_joined_pool(self) -> None:
+        with multiprocessing.pool.ThreadPool(1) as threads:
+            good, bad = [threads.apply_async(returns), threads.map_async(str, [1])], [threads.apply_async(raises)]
+            threads.close()
+            threads.join()
+        for _ in self.each(DECORATORS):
+            await self.expect(await self.start(lambda: good), good, "ok")
+        for _ in self.each(DECORATORS):
+            await self.expect(await self.start(lambda: bad), TypeError, "failed", "return its get")
+
     async def test_raises(self) -> None:
         for _ in self.each(FORMS):
             await self.expect(await self.start(raises), KeyError, "failed")
 
     async def test_lazy(self) -> None:
         threads = self.stack.enter_context(multiprocessing.pool.ThreadPool(1))
+        # While its only thread is busy, no result is ready.
+        self.stack.callback((is_over := threading.Event()).set)
+        threads.apply_async(is_over.wait)
         for end, words in (
             (lazy, "map object"),
             (lambda: filter(print, [1]), "filter object"),

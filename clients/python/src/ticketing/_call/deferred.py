@@ -96,5 +96,8 @@ def _refusal(value: Any, is_job: bool) -> str | None:
     if inspect.isasyncgen(value):
         text = f"the generator {value.ag_code.co_name} would run after the lock is released: return a list"
         return None if value.ag_frame is None else text
+    if hasattr(value, "successful") and value.ready() and value.successful():
+        # The result of a pool's `apply_async` or `map_async`, for which the function has waited.
+        return None
     advice = "return its get()" if hasattr(value, "get") else "return a list"
     return f"the work of a {type(value).__name__} object would run after the lock is released: {advice}"
