@@ -14,7 +14,7 @@ import { until } from "./loopback.js";
 import { type Subject, atAServer, both } from "./subjects.js";
 
 type Form = "block" | "job";
-type Options = Pick<OnceOptions, "id" | "workBudgetMs" | "signal">;
+type Options = Pick<OnceOptions, "id" | "retryFailed" | "workBudgetMs" | "signal">;
 type Work = (ticket: Ticket) => unknown;
 
 /** A slow machine cannot use up this lease. */
@@ -257,6 +257,15 @@ ending("lazy, of every kind", async ({ client }, form) => {
     assert.equal(await resultOf(perform(client, form, work, { id: String(id) })), "refused", String(work));
   }
 });
+
+ending(
+  "lazy, with retryFailed",
+  async (subject, form) => {
+    const call = perform(subject.client, form, () => Readable.from([1]), { retryFailed: true });
+    await expect(subject, form, resultOf(call), "refused", "failed");
+  },
+  { forms: ["job"] },
+);
 
 ending("returns, any finished value", async ({ client }, form) => {
   const request = new IncomingMessage({ readable: true });

@@ -93,7 +93,8 @@ export async function once<T>(
     grant.workEnded();
     if (ticket.loss) return;
     const command = step(Step.Finish, outcome, { outcome });
-    if (outcome === "failed" && retryFailed) {
+    // After a lazy result, the next caller would repeat whatever the work has done, and be refused too.
+    if (outcome === "failed" && retryFailed && !(workError instanceof LazyResultError)) {
       // No error may replace that of the work.
       await ticket[releaseBy](() => reportForRetry(command, grant, backend)).catch(() => {});
       return;
