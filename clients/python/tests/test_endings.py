@@ -282,6 +282,29 @@ class Cases:
             await self.complete_last(call, futures, futures[0].set_exception)
             await self.expect(call, KeyError, "failed")
 
+    async def test_future__that_the_work_has_cancelled_is_no_failure(self) -> None:
+        for _ in self.each(DECORATORS):
+            futures = [concurrent.futures.Future() for _ in range(2)]
+            futures[0].cancel()
+            call = await self.start(lambda futures=futures: futures)
+            await self.complete_last(call, futures, lambda _: None)
+            await self.expect(call, futures, "ok")
+
+    async def test_future__that_is_cancelled_later_is_a_failure(self) -> None:
+        for _ in self.each(DECORATORS):
+            futures = [concurrent.futures.Future() for _ in range(2)]
+            call = await self.start(lambda futures=futures: futures)
+            self.gate.set()
+            await until(lambda first=futures[0]: first._done_callbacks or first._condition._waiters)
+            futures[0].cancel()
+            futures[1].set_result(None)
+            await self.expect(call, RuntimeError, "failed", "was cancelled")
+
+    async def test_future__that_is_cancelled_and_the_whole_result_is_a_failure(self) -> None:
+        (future := concurrent.futures.Future()).cancel()
+        for _ in self.each(DECORATORS):
+            await self.expect(await self.start(lambda: future), RuntimeError, "failed", "was cancelled")
+
     async def complete_last(self, call: asyncio.Future[Any], futures: list[Any], first: Callable[..., Any]) -> None:
         first(KeyError())
         self.gate.set()
@@ -450,6 +473,43 @@ class Asyncio(Cases):
 
             await self.expect(await self.start(end), tasks, "ok")
             self.assertEqual([len(task.result()) for task in tasks], [1, 1])
+
+    async def test_future__that_the_work_is_cancelling_is_awaited(self) -> None:
+        async def loser(wait: Callable[[Any], Any]) -> None:
+            try:
+                await wait(asyncio.Event().wait())
+            finally:
+                holders.append(len(await self.labels(self.key)))
+
+        async def work(_: Any) -> object:
+            tasks.extend(asyncio.ensure_future(loser(wait)) for wait in waits)
+            await asyncio.sleep(0)
+            tasks.append(asyncio.ensure_future(asyncio.Event().wait()))
+            for task in tasks:
+                task.cancel()
+            return tasks
+
+        waits = (lambda coroutine: coroutine, asyncio.ensure_future, asyncio.gather)
+        for _ in self.each(DECORATORS):
+            tasks, holders = [], []
+            await self.expect(self.launch(work), tasks, "ok")
+            self.assertEqual(holders, [1] * len(waits))
+
+    async def test_future__that_fails_while_it_is_cancelled_is_a_failure(self) -> None:
+        async def loser() -> None:
+            try:
+                await asyncio.Event().wait()
+            finally:
+                raises()
+
+        async def work(_: Any) -> object:
+            task = asyncio.ensure_future(loser())
+            await asyncio.sleep(0)
+            task.cancel()
+            return [task]
+
+        for _ in self.each(DECORATORS):
+            await self.expect(self.launch(work), KeyError, "failed")
 
     async def test_release_returns__the_block_is_stopped(self) -> None:
         await self.release(FORMS, None, ticketing.LockLost)

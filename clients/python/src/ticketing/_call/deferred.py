@@ -39,30 +39,59 @@ class LazyResult(TypeError):
 def completed(value: Value, *, is_job: bool = False) -> Value:
     """Returns ``value`` once all its futures are done, or raises the error of one, or :class:`LazyResult`."""
     futures, refusal = _unfinished(value, is_job)
+    abandoned = _abandoned(value, futures)
     for future in futures:
         if isinstance(future, concurrent.futures.Future):
             with contextlib.suppress(concurrent.futures.CancelledError):
                 future.exception()
         elif not future.done():
             refusal = "the function returned a future of asyncio, for which only the asyncio client can wait"
-    _conclude(futures, refusal)
+    _conclude(futures, abandoned, refusal)
     return value
 
 
 async def awaited(value: Value, *, is_job: bool = False) -> Value:
     """Like :func:`completed`, in an event loop."""
     futures, refusal = _unfinished(value, is_job)
+    abandoned = _abandoned(value, futures)
     if futures := [future for future in futures if future is not asyncio.current_task()]:
         await asyncio.gather(*map(asyncio.wrap_future, futures), return_exceptions=True)
-    _conclude(futures, refusal)
+    _conclude(futures, abandoned, refusal)
     return value
 
 
-def _conclude(futures: list[Any], refusal: str | None) -> None:
+def _conclude(futures: list[Any], abandoned: set[Any], refusal: str | None) -> None:
     if refusal is not None:
         raise LazyResult(refusal)
+    cancellation: BaseException | None = None
     for future in futures:
-        future.result()
+        try:
+            future.result()
+        except (asyncio.CancelledError, concurrent.futures.CancelledError) as error:
+            if future not in abandoned:
+                cancellation = error
+    if cancellation is not None:
+        # Either `CancelledError` would make the call look cancelled, because asyncio converts one into the other.
+        raise RuntimeError("a future that the function returned was cancelled") from cancellation
+
+
+def _abandoned(value: object, futures: list[Any]) -> set[Any]:
+    """Returns the members of a collection that the function has cancelled, such as the losers of a race."""
+    return set(filter(_is_cancelling, futures)) if type(value) in _COLLECTIONS else set()
+
+
+def _is_cancelling(future: Any) -> bool:
+    """Returns whether a future is cancelled, or its cancellation has been requested."""
+    # The future of `gather` has only this flag.
+    if future.cancelled() or getattr(future, "_cancel_requested", False):
+        return True
+    if hasattr(future, "cancelling"):
+        return bool(future.cancelling())
+    # Before Python 3.11, a request shows only until the task receives it: as a flag, or in the future that it awaits.
+    waiter = getattr(future, "_fut_waiter", None)
+    # A task that is under a lock itself awaits a `_StandIn`.
+    waiter = getattr(waiter, "_future", waiter)
+    return getattr(future, "_must_cancel", False) or (waiter is not None and _is_cancelling(waiter))
 
 
 def _unfinished(value: Any, is_job: bool) -> tuple[list[Any], str | None]:

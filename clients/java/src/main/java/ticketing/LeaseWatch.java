@@ -43,8 +43,8 @@ final class LeaseWatch {
             try {
                 future.get();
             } catch (ExecutionException | CancellationException ended) {
-                // A part that fails may cancel the others, so a failure outranks a stop.
-                if (!(failure instanceof CompletionException)) failure = failureOf(ended);
+                RuntimeException next = failureOf(ended);
+                if (failure == null || rank(next) > rank(failure)) failure = next;
             } catch (InterruptedException interrupted) {
                 // Cancelling does not stop a CompletableFuture, so the release that follows gives the lost signal too.
                 lease.isOutsideWork = () -> true;
@@ -55,11 +55,16 @@ final class LeaseWatch {
         if (failure != null) throw failure;
     }
 
+    /** A part that fails, or an executor that shuts down, may cancel the other parts, so both outrank a cancellation. */
+    private static int rank(RuntimeException failure) {
+        if (failure.getCause() instanceof CancellationException) return 0;
+        return failure instanceof CompletionException ? 2 : 1;
+    }
+
     private static RuntimeException failureOf(Exception ended) {
-        if (ended instanceof CancellationException cancelled) return cancelled;
-        Throwable cause = ended.getCause();
-        boolean isStopped = cause instanceof InterruptedException || cause instanceof CancellationException;
-        if (!isStopped) return new CompletionException(cause);
+        // A cancellation is wrapped too, or the call itself would look cancelled.
+        Throwable cause = ended instanceof CancellationException ? ended : ended.getCause();
+        if (!(cause instanceof InterruptedException)) return new CompletionException(cause);
         // Its own executor was shut down, so it has not failed.
         CancellationException stopped = new CancellationException("the rest of the work was stopped");
         stopped.initCause(cause);

@@ -164,12 +164,14 @@ final class RunCall {
         try {
             value = LeaseWatch.run(ticket, interrupts.around(work));
         } catch (Throwable failure) {
+            // The next caller would be refused too, after repeating whatever the work has done.
+            boolean isRefused = failure instanceof Unfinished.Refusal;
             // Closing fails the work's own calls, so its error may only mean that it was cut short.
-            boolean isClosing = closed.getCount() == 0 && !(failure instanceof Unfinished.Refusal);
+            boolean isClosing = closed.getCount() == 0 && !isRefused;
             boolean isStopped = isClosing || failure instanceof InterruptedException || failure instanceof CancellationException
                     || isCancelled(interrupts) || ticket.isLost();
             if (isStopped) throw failure;
-            if (options.policy == OnceOptions.Policy.RETRY_FAILED) leaveToNextCaller(ticket);
+            if (options.policy == OnceOptions.Policy.RETRY_FAILED && !isRefused) leaveToNextCaller(ticket);
             else finish(ticket, failure);
             throw failure;
         }

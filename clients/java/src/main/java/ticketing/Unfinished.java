@@ -64,6 +64,8 @@ record Unfinished(List<Future<?>> futures, List<Object> lazyValues) {
         } catch (RuntimeException unreadable) {
             // A view of a collection that another thread changes, or whose session is closed. The work itself has not failed.
         }
+        // The work has given up on these, as invokeAll does at its timeout.
+        found.futures.removeIf(Future::isCancelled);
         return found;
     }
 

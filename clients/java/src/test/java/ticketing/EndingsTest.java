@@ -305,6 +305,42 @@ public class EndingsTest {
         scene.checkLeft("");
     }
 
+    public void testAFutureThatTheWorkHasCancelledIsNoFailure() throws Exception {
+        inMemory(scene -> {
+            FutureTask<String> cancelled = new FutureTask<>(() -> "done");
+            cancelled.cancel(true);
+            FutureTask<String> last = new FutureTask<>(() -> "done");
+            List<Object> futures = new ArrayList<>(Collections.nCopies(20, cancelled));
+            futures.add(last);
+            checkAwaited(scene, futures, last, null, "ok");
+        });
+    }
+
+    public void testAnyOtherCancelledFutureIsAFailure() throws Exception {
+        inMemory(scene -> {
+            CompletableFuture<String> later = new CompletableFuture<>();
+            checkAwaited(scene, List.of(later), () -> later.cancel(true), CompletionException.class, "failed");
+            Check.thrown(CompletionException.class, () -> scene.call(ticket -> later));
+            scene.checkLeft("failed");
+        });
+    }
+
+    public void testALazyResultIsNotRetried() throws Exception {
+        try (Client client = new MemoryClient()) {
+            OnceOptions job = OnceOptions.id("1").withRemember(Duration.ofHours(1)).withRetryFailed();
+            Check.thrown(IllegalArgumentException.class, () -> client.once("k", job, ticket -> Stream.of(1)));
+            Check.equal(client.once("k", job, Ticket::key).outcome(), RunOutcome.FAILED);
+        }
+    }
+
+    private static void inMemory(Case check) throws Exception {
+        for (boolean isJob : List.of(false, true)) {
+            try (Client client = new MemoryClient()) {
+                check.run(new Scene(client, client, isJob));
+            }
+        }
+    }
+
     private static Running awaiting(Scene scene, Object futures) throws Exception {
         Running running = scene.start(() -> futures);
         running.ticket();
