@@ -18,7 +18,7 @@
 //! Handles: *a job that ends during an outage, and runs again.* If all of the outage counted, the
 //! first stamp after it would end the runner's grant before its finish could arrive. So the last
 //! [`FINISH_NANOS`] of a runner's lease pass only while batches commit: within them, no stamp is
-//! more than [`COMMIT_STEP_NANOS`] after the newest one that this epoch has applied. That covers a
+//! more than [`COMMIT_STEP_NANOS`] after the epoch's start or its newest commit. That covers a
 //! lost quorum, a paused process and a stalled disk alike, without telling them apart.
 //!
 //! The time beyond that limit is left out for good, since the grants made meanwhile count from
@@ -62,15 +62,21 @@ pub(super) struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// Goes on from `base`, which the table had at the monotonic time `base_at`. `runner_end` is
-    /// the first deadline of a run in progress.
-    pub(super) fn new(base: Stamp, base_at: u64, runner_end: Option<Stamp>) -> Self {
+    /// Goes on from `base`, which the table had at the monotonic time `base_at`.
+    pub(super) fn new(base: Stamp, base_at: u64) -> Self {
         Self {
             base,
             base_at,
             last: base,
-            limit: limit(base, runner_end),
+            limit: limit(base, None),
         }
+    }
+
+    /// Counts the gap before an epoch that begins at `now`. `runner_end` is the first deadline of a
+    /// run in progress. The leader's own first entry has just committed, so time runs from here.
+    pub(super) fn activated(&mut self, now: u64, runner_end: Option<Stamp>) {
+        self.limit = limit(self.base, runner_end);
+        self.committed(now, self.at(now), runner_end);
     }
 
     /// Moves the limit after the batch with the stamp `applied`.
@@ -130,7 +136,7 @@ mod tests {
 
     #[test]
     fn stamps_count_from_when_the_table_last_moved_and_never_go_back() {
-        let mut clock = ClusterClock::new(Stamp(1_000), 50, None);
+        let mut clock = ClusterClock::new(Stamp(1_000), 50);
         assert_eq!(clock.stamp(40), Stamp(1_000));
         assert_eq!(clock.stamp(60), Stamp(1_010));
         assert_eq!(clock.stamp(55), Stamp(1_010));
@@ -138,7 +144,7 @@ mod tests {
 
     #[test]
     fn the_next_stamp_comes_with_the_next_end_but_not_too_soon_or_too_late() {
-        let mut clock = ClusterClock::new(Stamp(0), 0, None);
+        let mut clock = ClusterClock::new(Stamp(0), 0);
         clock.stamp(1_000_000_000);
         let due_at = |end| clock.due_at(Some(Stamp(end)), STAMP_NANOS_MAX);
         assert_eq!(due_at(1_200_000_000), 1_200_000_000);
@@ -149,7 +155,7 @@ mod tests {
 
     #[test]
     fn the_end_of_time_does_not_wrap() {
-        let mut clock = ClusterClock::new(Stamp(u64::MAX - 1), 7, None);
+        let mut clock = ClusterClock::new(Stamp(u64::MAX - 1), 7);
         assert_eq!(clock.stamp(u64::MAX), Stamp(u64::MAX));
         assert!(clock.due_at(Some(Stamp(u64::MAX)), STAMP_NANOS_MAX) >= 7);
     }

@@ -241,7 +241,7 @@ impl Coordinator {
                     serving.retire(key);
                 }
             }
-            Event::Activated(activation) => self.activated(activation, effects),
+            Event::Activated(activation) => self.activated(now, activation, effects),
             Event::Applied { epoch, applied } => {
                 if let Some(serving) = &mut self.serving
                     && serving.epoch == epoch
@@ -369,7 +369,7 @@ impl Coordinator {
 
     /// Begins to serve, unless that is over already: a revocation comes on a way of its own and may
     /// be the faster one.
-    fn activated(&mut self, activation: Activation, effects: &mut Vec<Effect>) {
+    fn activated(&mut self, now: u64, activation: Activation, effects: &mut Vec<Effect>) {
         let serving = self.serving.as_ref();
         let newest = serving.map_or(self.revoked, |serving| serving.epoch);
         if self.stopping || activation.epoch <= newest.max(self.revoked) {
@@ -380,6 +380,7 @@ impl Coordinator {
         let metrics = std::mem::take(&mut self.metrics);
         let durable = self.leader.is_cluster();
         self.serving = Some(Serving::new(
+            now,
             activation,
             self.level,
             self.limits,

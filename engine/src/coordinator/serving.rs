@@ -232,6 +232,7 @@ pub(super) struct Serving {
 
 impl Serving {
     pub(super) fn new(
+        now: u64,
         activation: Activation,
         level: Level,
         limits: Limits,
@@ -253,7 +254,7 @@ impl Serving {
             sticky: StickyCounts::default(),
             acquired_for: BTreeMap::new(),
             durable,
-            clock: ClusterClock::new(activation.now, activation.moved_at, None),
+            clock: ClusterClock::new(activation.now, activation.moved_at),
             quarantine_end: activation.quarantine_end,
             pending: VecDeque::new(),
             in_flight: VecDeque::new(),
@@ -266,7 +267,7 @@ impl Serving {
             serving.hold(&lock.key.clone(), MirroredGrant::of(lock));
         }
         let runner_end = serving.keys.first_runner_end();
-        serving.clock = ClusterClock::new(activation.now, activation.moved_at, runner_end);
+        serving.clock.activated(now, runner_end);
         serving
     }
 
