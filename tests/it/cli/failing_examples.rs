@@ -24,7 +24,7 @@ const WORK: &str = "dump pg_dump build send deploy.sh import.sh migrate.sh repor
 /// The files in which examples keep their results.
 const RESULTS: [&str; 2] = ["db", "shop.dump"];
 
-/// Returns the examples that acquire a lock, without their lines that only show or forget a run.
+/// Returns the examples that acquire a lock, without their lines that start no work.
 fn examples() -> Vec<String> {
     let all = HELP.lines().map(str::to_owned).chain(blocks(CLI));
     let acquires = |line: &str| {
@@ -39,7 +39,8 @@ fn examples() -> Vec<String> {
 }
 
 fn is_for_operators(line: &str) -> bool {
-    line.contains("--show") || line.contains("--forget")
+    let flags = ["--show", "--forget", "--dry-run"];
+    flags.iter().any(|flag| line.contains(flag))
 }
 
 /// Runs `script` where all work fails. Returns its exit code and its messages.

@@ -377,8 +377,19 @@ public class EndingsTest {
         Check.fails(TicketingException.Reason.CLOSED, plain::renew);
         Check.fails(TicketingException.Reason.CLOSED, () -> scene.client.acquire("new", leased));
         running.end(way.thrown);
+        // A job without a record releases its key in the background, and the client takes releases until then.
+        Check.eventually("the client has closed", () -> refusesReleases(scene.client));
         Check.fails(TicketingException.Reason.CLOSED, plain::release);
         scene.checkLeft(record);
+    }
+
+    private static boolean refusesReleases(Client client) throws InterruptedException {
+        try {
+            client.release("nobodys", 1);
+            return false;
+        } catch (TicketingException failure) {
+            return failure.reason() == TicketingException.Reason.CLOSED;
+        }
     }
 
     private static void released(Scene scene, Way way) throws Exception {
