@@ -207,14 +207,16 @@ client() {
 
 part_python_client() {
     client python
+    for_each_version=(tests.test_once tests.test_loop tests.test_endings)
+    SERVER_BINARY=$(realpath "$server")
+    export SERVER_BINARY
     # Some of these need a newer Python than Debian's.
     if conda_python 3.13; then
-        run env -C clients/python "$python" -B -m unittest tests.test_runtime tests.test_once tests.test_loop \
-            tests.test_endings
+        run env -C clients/python "$python" -B -m unittest tests.test_runtime "${for_each_version[@]}"
     fi
     # The oldest supported version, whose tasks do not count their cancellations.
     if conda_python 3.9; then
-        run env -C clients/python "$python" -B -m unittest tests.test_once tests.test_loop tests.test_endings
+        run env -C clients/python "$python" -B -m unittest "${for_each_version[@]}"
     fi
 }
 
