@@ -16,9 +16,9 @@ from ticketing_api.api.default import (
 client = AuthenticatedClient(sys.argv[1], token=sys.argv[2], raise_on_unexpected_status=True)
 assert ready.sync(client=client).ready
 
-grant = acquire.sync(client=client, body=models.AcquireRequest(key="generated"))
+grant = acquire.sync(client=client, body=models.AcquireRequest(key="generated", lease=30))
 assert isinstance(grant, models.Grant), grant
-refusal = acquire.sync(client=client, body=models.AcquireRequest(key="generated"))
+refusal = acquire.sync(client=client, body=models.AcquireRequest(key="generated", lease=30))
 assert refusal.code == "held", refusal
 assert [holder.token for holder in holders.sync(client=client, key="generated").holders] == [grant.token]
 assert renew.sync(client=client, body=models.RenewByHandle(handle=grant.handle, lease=200)).lease_ms == 200_000

@@ -78,9 +78,13 @@ fn the_command_lines_of_both_releases_skip_each_other_on_the_servers_of_both() {
 #[ignore = "needs the released version"]
 fn once_names_the_member_that_blocks_format_5_and_works_when_that_is_upgraded() {
     let (mut cluster, daily) = (start_released(&older_format(4)), daily());
-    // The released command line can do without the attributes of format version 5.
-    assert_eq!(daily(released(), &cluster, "bad", "false").code, 1);
-    assert_eq!(daily(released(), &cluster, "good", "true").code, 0);
+    // Only a run with an id can do without the attributes of format version 5.
+    let by_id = |program, cluster: &Cluster, rest: &str| {
+        let line = format!("once --quiet --id 1 --remember 1d {rest}");
+        call(program, cluster, &line)
+    };
+    assert_eq!(by_id(released(), &cluster, "bad -- false").code, 1);
+    assert_eq!(by_id(released(), &cluster, "good -- true").code, 0);
     let mut states = vec![["bad", "failed"], ["good", "ok"]];
     let before = await_jobs(&cluster, &states);
     (0..2).for_each(|index| restart_with(&mut cluster.nodes[index], None));
@@ -104,7 +108,8 @@ fn once_names_the_member_that_blocks_format_5_and_works_when_that_is_upgraded() 
     kill_all(&mut cluster);
     cluster.start_all();
     cluster.nodes.iter().for_each(await_ready);
-    assert_eq!(daily(binary(), &cluster, "good", "echo ran").output, "");
+    let skipped = by_id(binary(), &cluster, "good -- echo ran");
+    assert_eq!((skipped.code, skipped.output.as_str()), (0, ""));
     assert_eq!(daily(binary(), &cluster, "new", "echo ran").output, "ran\n");
     states.push(["new", "ok"]);
     await_equal_states(&cluster);
