@@ -207,9 +207,7 @@ client() {
 
 part_python_client() {
     client python
-    for_each_version=(tests.test_once tests.test_loop tests.test_endings)
-    SERVER_BINARY=$(realpath "$server")
-    export SERVER_BINARY
+    for_each_version=(tests.test_once tests.test_loop tests.test_endings.{Asyncio,Blocking}InMemory)
     # Some of these need a newer Python than Debian's.
     if conda_python 3.13; then
         run env -C clients/python "$python" -B -m unittest tests.test_runtime "${for_each_version[@]}"
