@@ -182,6 +182,20 @@ fn a_line_with_the_advised_prefix_does_what_it_did_without() {
 }
 
 #[test]
+fn a_line_with_either_prefix_passes_data_unchanged_and_reads_settings_for_bash() {
+    let (server, dir) = (Server::single(&[]), TempDir::new().unwrap());
+    let json = r#"{"text": "a\nb\\c"}"#;
+    let settings = format!("[[ -e settings ]] && JSON='{json}'\n");
+    std::fs::write(dir.path().join("settings"), settings).unwrap();
+    for sign in ['-', '+'] {
+        let line = format!(r#"set {sign}o pipefail; . ./settings; echo "$JSON" | cat"#);
+        let mut command = lock(&server.address, &["job", "-c", &line]);
+        command.env("SHELL", "/bin/sh").current_dir(&dir);
+        assert_eq!(result_of(command), (0, format!("{json}\n"), String::new()));
+    }
+}
+
+#[test]
 fn the_flag_is_read_only_before_a_command() {
     let server = Server::single(&[]);
     for (words, exit, said) in [

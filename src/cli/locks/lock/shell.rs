@@ -7,8 +7,11 @@
 //! because `| head` and `| grep -q` then fail by chance. So the line must choose.
 //!
 //! Handles: *a line that changes its meaning when it gets that choice,* because dash lacks the
-//! option. `set +o pipefail;` is dash's only behaviour, so it is cut off. For `set -o pipefail`,
-//! bash imitates dash. Every other `/bin/sh` has the option.
+//! option. So bash imitates dash. Every other `/bin/sh` has the option. Without bash,
+//! `set +o pipefail;` is cut off, because that is dash's only behaviour.
+//!
+//! Handles: *`echo "$JSON" | jq`, whose data dash would corrupt.* Only a line that has a backslash
+//! itself gets dash's `echo`, because only such a line can be expected to rely on it.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -72,7 +75,7 @@ pub(super) fn check(line: &OsStr) -> Result<(), String> {
             }
         };
         format!("the line has a pipe, which hides a failure of the command before it. {advice}")
-    } else if dialect(line).0 != Dialect::Sh && bash().is_none() && sh_is_dash() {
+    } else if dialect(for_sh(line)) != Dialect::Sh && bash().is_none() && sh_is_dash() {
         // Other shells, such as BusyBox's, understand most of bash's syntax.
         format!(
             "the line has syntax that only bash has, which {SH} may misread. Install bash, or use \
@@ -85,32 +88,34 @@ pub(super) fn check(line: &OsStr) -> Result<(), String> {
 
 /// Returns the program and the arguments that run `line`.
 pub(super) fn words(line: &OsStr) -> Vec<OsString> {
-    let (dialect, for_sh) = dialect(line);
+    let dialect = dialect(line);
     let wants_bash = users_bash().is_some() || dialect == Dialect::Bash;
     match bash() {
         // bash would read ~/.bashrc if it seems to be started by sshd.
         Some(bash) if wants_bash => vec![bash.into(), "--norc".into(), "-c".into(), line.into()],
         Some(bash) if dialect == Dialect::DashWithPipefail => {
-            let line = OsString::from_iter([ECHO_OF_DASH.as_ref(), line]);
+            let echo = line.as_bytes().contains(&b'\\').then_some(ECHO_OF_DASH);
+            let line = OsString::from_iter([echo.unwrap_or_default().as_ref(), line]);
             // `--posix` lets a failed `.` end the line, and `+B` leaves `{1,3}` as it is.
             let options = ["--norc", "--posix", "+B", "-c"].map(OsString::from);
             [&[bash.into()], &options[..], &[line]].concat()
         }
-        _ => vec![SH.into(), "-c".into(), for_sh.into()],
+        _ => vec![SH.into(), "-c".into(), for_sh(line).into()],
     }
 }
 
-/// Returns the dialect of `line`, and the part of it that `/bin/sh` needs.
-fn dialect(line: &OsStr) -> (Dialect, &OsStr) {
+/// Returns the part of `line` that `/bin/sh` needs.
+fn for_sh(line: &OsStr) -> &OsStr {
     let rest = (line.as_bytes().trim_ascii_start()).strip_prefix(WITHOUT_PIPEFAIL);
-    let rest = rest.map_or(line, OsStr::from_bytes);
-    let text = rest.to_string_lossy();
-    let dialect = match scan(&text) {
+    rest.map_or(line, OsStr::from_bytes)
+}
+
+fn dialect(line: &OsStr) -> Dialect {
+    match scan(&line.to_string_lossy()) {
         found if found.needs_bash(&ThisHost) => Dialect::Bash,
         found if found.names_pipefail && sh_is_dash() => Dialect::DashWithPipefail,
         _ => Dialect::Sh,
-    };
-    (dialect, rest)
+    }
 }
 
 /// Returns `SHELL` if it names bash. A container may have inherited a path that it lacks.
