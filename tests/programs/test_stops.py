@@ -69,7 +69,7 @@ OF_PROGRAMS = {
     for form in forms
 }
 # These continue after one TERM, as they do unwrapped.
-OF_PROGRAMS |= {Row(form.format(command), "TERM twice", kill_after=8): CLEANS_UP for command in ("task worker", "node patient.js") for form in WRAPPED}
+OF_PROGRAMS |= {Row(form.format(command), "TERM twice"): CLEANS_UP for command in ("task worker", "node patient.js") for form in WRAPPED}
 
 SU = "su -s /bin/bash nobody -c"
 WRAPPERS = (

@@ -20,7 +20,7 @@ from typing import NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
 from servers import BINARY, PATIENCE, await_that, free_port, listens
 
-LEASE = 16
+LEASE = 20
 
 # The scripts that run their job in another session, and create `finished` if it was left to them.
 SHIELDS = ("installer", "database", "agent")
@@ -40,7 +40,8 @@ class Row(NamedTuple):
     words: str
     stop: str
     place: str = "cron"
-    kill_after: int = 4
+    # `su` takes 2 s to exit, and much longer under load. If KILL finds the first process alive, daemons get it too.
+    kill_after: int = 8
     job: Job = Job()
 
 
