@@ -327,7 +327,7 @@ class Client:
         ticket = None
         try:
             ticket = wrap(self._runner, call.run())
-            ticket._ticket._block = _ticket.Block(_threads.caller())
+            ticket._ticket._worker = _threads.caller()
             ticket._enter_block()
             yield ticket
             was_held = os.getpid() != process or ticket._finish()

@@ -11,7 +11,7 @@ import os
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from .. import _eager
 from .._backend import ReleaseOutcome
@@ -37,19 +37,13 @@ RENEW_TIMEOUT = 5.0
 _log = logging.getLogger("ticketing")
 
 
-class Block(NamedTuple):
-    """The work that runs under a ticket."""
-
-    #: Its task, thread or greenlet.
-    worker: object
-    #: Interrupts it, if anything can.
-    cancel: Callable[[], None] | None = None
-
-
 class Hold:
     """One or more locks that are held until :meth:`remaining` is 0."""
 
-    _block: Block | None = None
+    #: The task, thread or greenlet of the block that runs under it.
+    _worker: object = None
+    #: Interrupts that block, if anything can.
+    _cancel_block: Callable[[], None] | None = None
     #: True if the release gave the lost signal, because work may still have been running.
     _is_given_up = False
     #: True if that is a normal end for its block.
@@ -127,8 +121,8 @@ class Hold:
 
     async def _release_for(self, caller: object) -> ReleaseOutcome:
         self._check_process("release")
-        if self._block is not None and not is_helper(caller, self._block.worker):
-            self._give_up(self._block.cancel)
+        if self._worker is not None and not is_helper(caller, self._worker):
+            self._give_up(self._cancel_block)
         try:
             outcome = await (self._release_now() if self._release is None else asyncio.shield(self._release_all()))
         except Error:
@@ -158,10 +152,12 @@ class Hold:
         return None if self._lost is None else self._lost.loss()
 
     def _lease_left(self) -> float:
-        return min(map(Grant.remaining, self._grants))
+        grants = self._grants
+        return grants[0].remaining() if len(grants) == 1 else min(map(Grant.remaining, grants))
 
     def _until_lost(self) -> float:
-        return min(map(Grant.until_lost, self._grants))
+        grants = self._grants
+        return grants[0].until_lost() if len(grants) == 1 else min(map(Grant.until_lost, grants))
 
     def _until_lost_or_released(self) -> float:
         return self._until_lost() if self._release is None else 0.0
@@ -417,14 +413,14 @@ class Holding:
 
     async def __aenter__(self) -> None:
         ticket = self._ticket
-        ticket._block = Block(self._task, self._cancel)
+        ticket._worker, ticket._cancel_block = self._task, self._cancel
         ticket._binding.nesting.enter_block(ticket._grants)
         self._stop_watching = ticket._call_after(ticket._until_lost_or_released, self._cancel)
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
         """Returns True if the block has ended well, or by the cancellation that came with a resignation."""
         ticket = self._ticket
-        ticket._block = None
+        ticket._worker = ticket._cancel_block = None
         self._stop_watching()
         is_interrupted = self._is_cancelled and not _uncancel(self._task) and isinstance(error, asyncio.CancelledError)
         if os.getpid() != self._process:

@@ -17,6 +17,7 @@ import inspect
 import itertools
 import sys
 import types
+from collections.abc import Iterable
 from typing import Any, TypeVar
 
 Value = TypeVar("Value")
@@ -96,14 +97,16 @@ def _is_cancelling(future: Any) -> bool:
 
 def _unfinished(value: Any, is_job: bool) -> tuple[list[Any], str | None]:
     """Returns the futures in a result, and the reason to refuse it if it is or contains a lazy value."""
-    items: tuple[Any, ...] = (value,)
+    items: Iterable[Any] = (value,)
     if type(value) in _COLLECTIONS:
-        items = (*value, *value.values()) if type(value) is dict else tuple(value)
+        items = (*value, *value.values()) if type(value) is dict else value
     pool = sys.modules.get("multiprocessing.pool")
     lazy = _LAZY if pool is None else (*_LAZY, pool.IMapIterator, pool.ApplyResult)
     # By type, because a result may have millions of items, and `isinstance` would evaluate a lazy proxy.
     if not any(issubclass(kind, lazy + _FUTURES) for kind in set(map(type, items))):
         return [], None
+    # A future that ends in another thread may remove itself from the collection.
+    items = tuple(items)
     refusals = [_refusal(item, is_job) for item in items if issubclass(type(item), lazy)]
     return [item for item in items if issubclass(type(item), _FUTURES)], next(filter(None, refusals), None)
 

@@ -28,4 +28,6 @@ def now() -> Reading:
 
 def passed(since: Reading) -> float:
     """Returns the seconds since ``since``."""
-    return max(_since_boot() - since[0], _raw() - since[1])
+    since_boot, raw = _since_boot() - since[0], _raw() - since[1]
+    # Every check of a lease comes here, and `max` costs as much as reading a clock.
+    return since_boot if since_boot > raw else raw  # noqa: FURB136

@@ -84,7 +84,8 @@ class Grant:
 
     def until_lost(self) -> float:
         """Returns the seconds for which the lock is not lost even without a renewal; 0 once it is lost."""
-        return max(0.0, self._until_signal(self.remaining()))
+        left = self.remaining()
+        return left - self.margin if left > self.margin else max(0.0, self._until_signal(left))
 
     def lift_hold(self) -> None:
         """Removes the caller's maximum hold. The lease still ends with its term, and a loss stays final."""
@@ -135,9 +136,7 @@ class Grant:
             _log.warning("lost %r with token %d: %s", self.key.decode(), self.token, text)
 
     def _until_signal(self, left: float) -> float:
-        """Returns the seconds until the lost signal, when ``left`` seconds remain until the deadline."""
-        if left > self.margin:
-            return left - self.margin
+        """Returns the seconds until the lost signal, when ``left`` remain until the deadline, within the margin."""
         is_extendable, will_renew = self.is_extendable(), self.will_renew
         if is_extendable and not self.is_unanswered and will_renew is not None and will_renew():
             return left
