@@ -314,15 +314,27 @@ ending("release-raises, with an abort", async (subject, form) => {
   await expect(subject, form, end(() => Promise.reject(new DOMException("", "AbortError"))), "lock_lost", "none");
 });
 
-ending("release-returns, from a signal handler that the work has installed", async (subject, form) => {
-  const work = async (ticket: Ticket) => {
-    process.once("SIGHUP", () => ticket.release());
-    process.kill(process.pid, "SIGHUP");
-    await until(() => ticket.remainingMs() === 0);
-    assert(ticket.signal.aborted);
-  };
-  await expect(subject, form, resultOf(perform(subject.client, form, work)), "lock_lost", "none");
-});
+const HANDLERS: Record<string, Work> = {
+  "at once": (ticket) => ticket.release(),
+  "after an await": async (ticket) => {
+    await new Promise<void>((resolve) => systemTime.after(1, resolve));
+    await ticket.release();
+  },
+};
+
+for (const [when, handler] of Object.entries(HANDLERS)) {
+  ending(`release-returns, from a signal handler that the work has installed, ${when}`, async (subject, form) => {
+    let wasAborted = false;
+    const work = async (ticket: Ticket) => {
+      process.once("SIGHUP", () => handler(ticket));
+      process.kill(process.pid, "SIGHUP");
+      await until(() => ticket.remainingMs() === 0);
+      wasAborted = ticket.signal.aborted;
+    };
+    await expect(subject, form, resultOf(perform(subject.client, form, work)), "lock_lost", "none");
+    assert(wasAborted);
+  });
+}
 
 ending(
   "resign",
@@ -338,6 +350,13 @@ ending(
 const RELEASES: Record<string, Work> = {
   "own-release": (ticket: Ticket) => ticket.release(),
   "helper-release": (ticket: Ticket) => new Promise((resolve) => systemTime.after(1, () => resolve(ticket.release()))),
+  "own-release, after waiting for a signal": async (ticket: Ticket) => {
+    const signalled = new Promise<void>((resolve) => process.once("SIGHUP", resolve));
+    process.kill(process.pid, "SIGHUP");
+    // The timer keeps the process running, which a signal handler does not.
+    await Promise.all([signalled, new Promise<void>((resolve) => systemTime.after(1, resolve))]);
+    return ticket.release();
+  },
 };
 
 for (const [name, release] of Object.entries(RELEASES)) {

@@ -35,6 +35,8 @@ declare const process: {
   readonly stdout: { write(text: string): boolean };
   emitWarning(message: string): void;
   once(signal: string, listener: () => void): void;
+  listeners(event: "newListener"): ((event: string | symbol) => void)[];
+  prependListener(event: "newListener", listener: (event: string | symbol) => void): void;
   kill(pid: number, signal: string): void;
   exit(code?: number): never;
 };
@@ -53,7 +55,6 @@ declare module "node:async_hooks" {
     getStore(): T | undefined;
     run<A, R>(store: T, callback: (argument: A) => R, argument: A): R;
   }
-  export function executionAsyncResource(): object;
 }
 
 declare module "node:v8" {

@@ -7,7 +7,7 @@ import { IMMEDIATE_TIMEOUT_MS, type Plan } from "../api/options.js";
 import { remainderOf } from "../api/result.js";
 import { Hold, deliver as markDelivered, grantsOf, isInWork, startRenewing, stopRenewing } from "../api/ticket.js";
 import type { Time, Timer } from "../lease/time.js";
-import { acquireUnder, enclosingGrants, isInWorkOf, runUnder } from "./nesting.js";
+import { acquireUnder, enclosingGrants, runUnder } from "./nesting.js";
 
 const EARLIER_LOST = "an earlier key was lost while waiting for the next one";
 
@@ -115,7 +115,7 @@ export function acquire<H extends Hold>(
 export async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
   const grants = hold[grantsOf];
   let done: T;
-  hold[isInWork] = () => isInWorkOf(grants[0] as Grant);
+  hold[isInWork] = () => enclosingGrants().includes(grants[0] as Grant);
   try {
     done = await runUnder(grants, work, hold);
     const remainder = remainderOf(done);

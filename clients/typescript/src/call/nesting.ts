@@ -6,7 +6,7 @@
  * short, and only if the work still holds the key one lease later.
  */
 
-import { AsyncLocalStorage, executionAsyncResource } from "node:async_hooks";
+import { AsyncLocalStorage } from "node:async_hooks";
 
 import type { AcquireRequest, Answer, Backend, Cancel } from "../backend.js";
 import { TicketingError } from "../errors.js";
@@ -27,10 +27,12 @@ export function runUnder<A, R>(grants: readonly Grant[], work: (argument: A) => 
   return context.run([...enclosingGrants(), ...grants].slice(-NESTING_MAX), work, argument);
 }
 
-/** A handler of `SIGTERM` inherits the context in which it was installed, but is no step of that work. */
-export function isInWorkOf(grant: Grant): boolean {
-  return enclosingGrants().includes(grant) && executionAsyncResource().constructor?.name !== "Signal";
-}
+// A handler of `SIGTERM` is no step of any work, but inherits the context in which Node began to listen for the signal.
+// Node does that in this listener, which ignores a second call, so the first is made from outside the work.
+const listenIfSignal = process.listeners("newListener").find(({ name }) => name === "startListeningIfSignal");
+process.prependListener("newListener", (event) => {
+  if (listenIfSignal && enclosingGrants().length > 0) context.run([], listenIfSignal, event);
+});
 
 /** Acquires one key for a caller that runs under the grants `outer`. */
 export function acquireUnder(
