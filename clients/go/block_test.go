@@ -98,6 +98,38 @@ func TestResigningGivesTheSignalBeforeTheRelease(t *testing.T) {
 	expect(t, log.count("lost"), 0)
 }
 
+func TestTheWorkMayReleaseWithAnyContextInItsOwnGoroutine(t *testing.T) {
+	client := NewMemoryClient()
+	for _, work := range []func(context.Context, *Ticket) error{
+		func(ctx context.Context, ticket *Ticket) error {
+			expectError(t, errorOf(ticket.Release(background)), nil)
+			return ctx.Err()
+		},
+		func(_ context.Context, ticket *Ticket) error {
+			defer ticket.Release(background)
+			return nil
+		},
+		func(_ context.Context, outer *Ticket) error {
+			return client.WithLock(background, "inner", options, func(context.Context, *Ticket) error {
+				return errorOf(outer.Release(background))
+			})
+		},
+	} {
+		expectError(t, client.WithLock(background, "k", options, work), nil)
+	}
+}
+
+func TestAReleaseInAnotherBlockOfTheSameKeyComesFromOutside(t *testing.T) {
+	client, shared := NewMemoryClient().Client, Options{Lease: longLease, Shared: true}
+	b := enter(t, client, shared, func() {})
+	expectError(t, client.WithLock(background, "k", shared, func(ctx context.Context, _ *Ticket) error {
+		return errorOf(b.ticket.Release(ctx))
+	}), nil)
+	expectError(t, b.ctx.Err(), context.Canceled)
+	close(b.leave)
+	expectError(t, await(t, b.done).err, ErrLockLost)
+}
+
 func TestOnlyAReleaseFromOutsideStopsTheWork(t *testing.T) {
 	node, client, log := logged(t)
 	for _, isOutside := range []bool{false, true} {

@@ -199,7 +199,7 @@ var (
 	errNested               = errors.New("this task holds the key itself, and locks are not reentrant")
 	errNestedTimeout  error = &subError{ErrTimeout, errNested.Error() + ": the wait was ended after one lease"}
 	errOutsideRelease error = &causedError{ErrLockLost, &subError{ErrReleased,
-		"its ticket was released from outside the work (to release it early, the work must pass its own context)"}}
+		"its ticket was released from outside the work (a helper goroutine must pass the work's context)"}}
 )
 
 // TryAcquire acquires the lock key if it is free. If others hold it, it returns false and no error. options.Wait is
@@ -216,7 +216,7 @@ func (c *Client) TryAcquire(ctx context.Context, key string, options Options) (*
 // WithLock acquires a lock, does work under it, and releases it. Without options.Lease it renews a lease of 30 s for as
 // long as the work runs, unless the leader is at protocol level 1. A Lease without Renew limits the work.
 //
-// The work may release the ticket early, if it passes its own context to Release. A release with any other context comes
+// The work may release the ticket early: in its own goroutine, or by passing its context to Release. Any other release comes
 // from outside: it first cancels the work's context, and WithLock fails with ErrReleased and ErrLockLost. If ctx ends during
 // the work, that may have stopped early too, so WithLock returns the error of ctx in place of nil.
 //

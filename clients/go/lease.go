@@ -197,14 +197,14 @@ func (t *holding) logLoss(loss error) {
 // releaseOnce returns the first release, and reports whether this call started it.
 //
 // Handles: work that continues beside the next holder, because another goroutine has released its lock. Such a release
-// gives the lost signal before it is sent. Goroutines have no identity, so the work is recognised by its context.
+// gives the lost signal before it is sent. The work is recognised by its context, or by its goroutine.
 func (t *holding) releaseOnce(ctx context.Context) (release *pendingRelease, isFirst bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if isFirst = t.firstRelease == nil; isFirst {
 		// Remaining must be 0 before another client can get the lock. An expiry before this moment is a loss.
 		isLost := t.remaining() == 0
-		if t.isLeadership || t.cancelWork != nil && !t.hasMarked(ctx) {
+		if t.isLeadership || t.cancelWork != nil && !t.hasMarked(ctx) && !t.runsInThisGoroutine() {
 			t.end(ErrReleased)
 		}
 		t.end(nil)

@@ -1,9 +1,11 @@
 package ticketing
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"runtime"
+	"runtime/debug"
 	"time"
 )
 
@@ -107,7 +109,25 @@ func (t *Ticket) run(ctx context.Context, work func(context.Context, *Ticket) er
 	defer cancel(nil)
 	t.setCancelWork(cancel)
 	defer t.setCancelWork(nil)
-	return work(ctx, t)
+	return t.workFrame(ctx, t, work)
+}
+
+// workFrame puts the address of t into the stack trace of the work's goroutine.
+//
+//go:noinline
+func (t *holding) workFrame(ctx context.Context, ticket *Ticket, work func(context.Context, *Ticket) error) error {
+	err := work(ctx, ticket)
+	// A stack trace shows only live arguments exactly.
+	runtime.KeepAlive(t)
+	return err
+}
+
+// runsInThisGoroutine reports whether the caller is inside this ticket's work.
+//
+// Noting a goroutine's id would cost each block a stack trace, so this looks for the frame only when it is needed. If the
+// trace omits that frame, or has another format, the caller counts as an outsider, which is safe.
+func (t *holding) runsInThisGoroutine() bool {
+	return bytes.Contains(debug.Stack(), fmt.Appendf(nil, ".workFrame(%p,", t))
 }
 
 func (t *holding) setCancelWork(cancel func(cause error)) {
