@@ -50,7 +50,8 @@ public interface Locker {
      * <p>If the work returns a {@code Future} or a {@code CompletionStage}, or a list, set or array of them, the call waits
      * for all under the lock. A failure is thrown as a {@link java.util.concurrent.CompletionException}, and a loss or an
      * interrupt cancels them. A {@code Stream}, a publisher or an Rx value would run without the lock, and is refused with
-     * an {@link IllegalArgumentException}.
+     * an {@link IllegalArgumentException}. So is a list with a periodic task. Do not return the list of {@code shutdownNow}:
+     * a submitted task in it looks like one that is still queued, so the call would wait for ever.
      *
      * <p>The work may release the ticket early, in its own thread. A release in any other thread counts as a loss. If the work
      * returns with its thread's interrupt flag set, the call throws {@link InterruptedException}.

@@ -3,10 +3,13 @@ package ticketing;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture.AsynchronousCompletionTask;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
+import java.util.concurrent.RunnableScheduledFuture;
 import java.util.stream.BaseStream;
 
 /**
@@ -16,7 +19,7 @@ import java.util.stream.BaseStream;
  * result is consumed.
  */
 record Unfinished(List<Future<?>> futures, List<Object> lazyValues) {
-    private static final Unfinished NOTHING = new Unfinished(List.of(), List.of());
+    private static final Unfinished NOTHING = new Unfinished(Collections.emptyList(), Collections.emptyList());
 
     /** The number of finished elements after which a list counts as an ordinary result, so that a long one costs nothing. */
     private static final int FINISHED_ELEMENTS_MAX = 16;
@@ -47,25 +50,28 @@ record Unfinished(List<Future<?>> futures, List<Object> lazyValues) {
 
         private Refusal(Object value) {
             super("the work returned a " + value.getClass().getName() + ", which would run after the lock is released, or"
-                    + " never: consume it in the work, as with toList() or block(), or return a future of it");
+                    + " never: " + (value instanceof Future
+                            ? "a periodic task has no end to wait for, so do not return it"
+                            : "consume it in the work, as with toList() or block(), or return a future of it"));
         }
     }
 
     /** Examines a result, or the elements of a list, set or array. */
     static Unfinished of(Object result) {
         if (result == null) return NOTHING;
-        Unfinished found = new Unfinished(new ArrayList<>(), new ArrayList<>());
-        if (found.add(result)) return found;
+        Unfinished found = NOTHING.with(result);
+        if (found != NOTHING) return found;
         try {
-            int finished = 0;
+            int examined = 0;
             for (Object element : elementsOf(result)) {
-                if (!found.add(element) && ++finished == FINISHED_ELEMENTS_MAX && found.equals(NOTHING)) break;
+                found = isPeriodic(element) ? found.withRefused(element) : found.with(element);
+                if (++examined == FINISHED_ELEMENTS_MAX && found == NOTHING) break;
             }
         } catch (RuntimeException unreadable) {
             // A view of a collection that another thread changes, or whose session is closed. The work itself has not failed.
         }
         // The work has given up on these, as invokeAll does at its timeout.
-        found.futures.removeIf(Future::isCancelled);
+        if (found != NOTHING) found.futures.removeIf(Future::isCancelled);
         return found;
     }
 
@@ -74,20 +80,45 @@ record Unfinished(List<Future<?>> futures, List<Object> lazyValues) {
         if (result instanceof Object[] array) return Arrays.asList(array);
         String type = result.getClass().getName();
         boolean isPlain = type.startsWith("java.util.") || type.startsWith("com.google.common.collect.");
-        return isPlain && (result instanceof List || result instanceof Set) ? (Collection<?>) result : List.of();
+        return isPlain && (result instanceof List || result instanceof Set) ? (Collection<?>) result : Collections.emptyList();
     }
 
-    private boolean add(Object value) {
-        if (value instanceof CompletionStage<?> stage) return futures.add(stage.toCompletableFuture());
-        if (value instanceof Future<?> future) return futures.add(future);
-        return value != null && IS_LAZY.get(value.getClass()) && lazyValues.add(value);
+    /** A periodic task never succeeds, so a wait for a list of them, as from {@code shutdownNow}, would keep the lock for ever. */
+    private static boolean isPeriodic(Object value) {
+        return value instanceof RunnableScheduledFuture<?> task && task.isPeriodic() && !task.isDone();
+    }
+
+    private Unfinished with(Object value) {
+        // The Runnable that runAsync or supplyAsync gives to a pool is a Future that never completes, even if it is run.
+        if (value == null || value instanceof AsynchronousCompletionTask) return this;
+        if (value instanceof CompletionStage<?> stage) return withAwaited(stage.toCompletableFuture());
+        if (value instanceof Future<?> future) return withAwaited(future);
+        return IS_LAZY.get(value.getClass()) ? withRefused(value) : this;
+    }
+
+    private Unfinished withAwaited(Future<?> future) {
+        Unfinished found = modifiable();
+        found.futures.add(future);
+        return found;
+    }
+
+    private Unfinished withRefused(Object value) {
+        Unfinished found = modifiable();
+        found.lazyValues.add(value);
+        return found;
+    }
+
+    /** Keeps an ordinary result free of allocations. */
+    private Unfinished modifiable() {
+        return this == NOTHING ? new Unfinished(new ArrayList<>(), new ArrayList<>()) : this;
     }
 
     void refuseLazyValues() {
         if (lazyValues.isEmpty()) return;
-        // The caller never gets a stream, so it cannot close the file or cursor behind it.
+        // The caller never gets these, so it cannot close the file or cursor behind a stream, or stop a task.
         for (Object value : lazyValues) {
             if (value instanceof BaseStream<?, ?> stream) stream.close();
+            if (value instanceof Future<?> periodic) periodic.cancel(true);
         }
         throw new Refusal(lazyValues.get(0));
     }

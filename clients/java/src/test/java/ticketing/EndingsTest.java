@@ -21,10 +21,15 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
 import java.util.concurrent.Flow;
+import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
@@ -206,6 +211,12 @@ public class EndingsTest {
             if (thrown == null) Check.equal(call.get(), "value");
             else Check.thrown(thrown, call::get);
         }
+
+        void endWith(Consumer<Object> checkValue) throws Exception {
+            leave.release();
+            Check.eventually("the call ends", call.task()::isDone);
+            checkValue.accept(call.get());
+        }
     }
 
     private static Field field(Class<?> type, String name) throws ReflectiveOperationException {
@@ -322,6 +333,37 @@ public class EndingsTest {
             checkAwaited(scene, List.of(later), () -> later.cancel(true), CompletionException.class, "failed");
             Check.thrown(CompletionException.class, () -> scene.call(ticket -> later));
             scene.checkLeft("failed");
+        });
+    }
+
+    public void testTheAsyncTasksThatAPoolHasDroppedAreNotAwaited() throws Exception {
+        inMemory(scene -> {
+            ExecutorService pool = Executors.newSingleThreadExecutor();
+            pool.submit(() -> new CompletableFuture<>().get());
+            CompletableFuture.runAsync(() -> {}, pool);
+            scene.start(pool::shutdownNow).endWith(dropped -> Check.equal(((List<?>) dropped).size(), 1));
+            scene.checkLeft("ok");
+        });
+    }
+
+    public void testPeriodicTasksInAListAreRefused() throws Exception {
+        inMemory(scene -> {
+            ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor();
+            try {
+                Future<?> live = timer.scheduleAtFixedRate(() -> {}, 1, 1, TimeUnit.DAYS);
+                scene.start(() -> List.of(live)).end(IllegalArgumentException.class);
+                Check.that(live.isCancelled(), "it cannot run after the release");
+                scene.checkLeft("failed");
+                scene.start(() -> List.of(live)).endWith(cancelled -> Check.equal(cancelled, List.of(live)));
+
+                Future<?> delayed = timer.schedule(() -> {}, 1, TimeUnit.DAYS);
+                checkAwaited(scene, List.of(delayed), (Runnable) delayed, null, "ok");
+
+                timer.scheduleAtFixedRate(() -> {}, 1, 1, TimeUnit.DAYS);
+                scene.start(timer::shutdownNow).end(IllegalArgumentException.class);
+            } finally {
+                timer.shutdownNow();
+            }
         });
     }
 
