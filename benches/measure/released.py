@@ -133,7 +133,10 @@ def run_libraries() -> None:
             arguments = [*case, *EXTRA_ARGUMENTS.get(name, [])]
             new = [*ours[name], *arguments], callers.environment(our_server)
             old = [*theirs[name], *arguments], callers.environment(their_server, tree)
-            return ratio(partial(library_rates, new, old))
+            result = ratio(partial(library_rates, new, old))
+            # The whole table takes over half an hour.
+            print(f"{name}, {' '.join(case)}: {result}", flush=True)
+            return result
 
         rows = [[name, *(measure(name, case) for case in LIBRARY_CASES)] for name in ours]
     report.show([f"relative to {RELEASE}", *map(" ".join, LIBRARY_CASES)], rows)
