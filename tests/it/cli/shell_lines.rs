@@ -196,6 +196,19 @@ fn a_line_with_either_prefix_passes_data_unchanged_and_reads_settings_for_bash()
 }
 
 #[test]
+fn a_line_that_sets_pipefail_in_another_way_runs_with_plain_bash() {
+    let server = Server::single(&[]);
+    // In dash and `bash --posix`, `-e` would also end the substitution.
+    let rest = r#"n=$(grep -c x /dev/null; true); echo "$n\n" | cat"#;
+    for options in ["set -euo pipefail", "set -e; set -o pipefail"] {
+        let line = format!("{options}; {rest}");
+        let mut command = lock(&server.address, &["job", "-c", &line]);
+        command.env("SHELL", "/bin/sh");
+        assert_eq!(result_of(command), (0, "0\\n\n".into(), String::new()));
+    }
+}
+
+#[test]
 fn the_flag_is_read_only_before_a_command() {
     let server = Server::single(&[]);
     for (words, exit, said) in [

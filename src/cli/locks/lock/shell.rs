@@ -8,7 +8,8 @@
 //!
 //! Handles: *a line that changes its meaning when it gets that choice,* because dash lacks the
 //! option. So bash imitates dash. Every other `/bin/sh` has the option. Without bash,
-//! `set +o pipefail;` is cut off, because that is dash's only behaviour.
+//! `set +o pipefail;` is cut off, because that is dash's only behaviour. A line that sets the
+//! option in another way, as with `set -euo pipefail`, was written for bash.
 //!
 //! Handles: *`echo "$JSON" | jq`, whose data dash would corrupt.* Only a line that has a backslash
 //! itself gets dash's `echo`, because only such a line can be expected to rely on it.
@@ -27,6 +28,7 @@ const SH: &str = "/bin/sh";
 /// The directory in which crontabs name bash. It is searched before `PATH`.
 const BASH_DIRECTORY: &str = "/bin";
 
+const WITH_PIPEFAIL: &[u8] = b"set -o pipefail;";
 const WITHOUT_PIPEFAIL: &[u8] = b"set +o pipefail;";
 
 /// Gives bash the `echo` of dash. With `-O xpg_echo` instead, `--posix` would make it print `-n`.
@@ -111,9 +113,12 @@ fn for_sh(line: &OsStr) -> &OsStr {
 }
 
 fn dialect(line: &OsStr) -> Dialect {
+    let start = line.as_bytes().trim_ascii_start();
+    let has_prefix = start.starts_with(WITH_PIPEFAIL) || start.starts_with(WITHOUT_PIPEFAIL);
     match scan(&line.to_string_lossy()) {
         found if found.needs_bash(&ThisHost) => Dialect::Bash,
-        found if found.names_pipefail && sh_is_dash() => Dialect::DashWithPipefail,
+        _ if has_prefix && sh_is_dash() => Dialect::DashWithPipefail,
+        found if found.names_pipefail && !has_prefix => Dialect::Bash,
         _ => Dialect::Sh,
     }
 }
