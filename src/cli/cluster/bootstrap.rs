@@ -5,7 +5,7 @@
 //!
 //! Handles: *a second cluster beside one that serves.* A node knows only its own `CLUSTER_PEERS`,
 //! which may be out of date. So no request is sent until every listed node has reported that it has
-//! no cluster. With a [marker](super::bootstrap_marker), none is sent at all.
+//! no cluster. With a `bootstrap_marker`, none is sent at all.
 //!
 //! Without addresses it asks the node beside it, with that node's admin token. In a container both
 //! are in the environment, and on a machine they are in the systemd unit.
