@@ -2,9 +2,11 @@
 
 import asyncio
 import contextlib
+import gc
 import itertools
 import ssl
 import unittest
+import weakref
 from unittest import mock
 
 import ticketing
@@ -67,6 +69,15 @@ class Cost(unittest.IsolatedAsyncioTestCase):
                     async with client.lock("a", wait=60):
                         pass
             self.assertEqual((counts[1:], client._binding.standby._new), ([0, 0], {}))
+
+    async def test_a_block_leaves_no_ticket_for_the_garbage_collector(self):
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
+            gc.disable()
+            self.addCleanup(gc.enable)
+            async with client.lock("a", wait=60) as ticket:
+                reference = weakref.ref(ticket)
+            del ticket
+            await until(lambda: reference() is None)
 
     async def test_a_read_allocates_no_large_buffer(self):
         # In a process of its own, because the server's reads do allocate one.

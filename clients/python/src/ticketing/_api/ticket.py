@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import functools
 import logging
 import os
 import sys
@@ -20,6 +19,7 @@ from .._call.job import Run
 from .._call.request import Request
 from .._connection.timers import Timer
 from .._errors import Closed, Error, LockLost
+from .._lease.alarm import Alarm
 from .._lease.grant import Grant, Loss
 from .._lease.renewal import WATCH_AFTER, Renewal
 from .._lease.watchdog import Watchdog
@@ -27,9 +27,6 @@ from .binding import Binding
 
 if TYPE_CHECKING:
     from typing_extensions import Self
-
-#: Seconds between two checks of the clock that leases are counted on: timers stop while a machine sleeps.
-LEASE_CHECK_INTERVAL = 1.0
 
 #: Seconds for which a call of ``renew`` is tried.
 RENEW_TIMEOUT = 5.0
@@ -162,39 +159,13 @@ class Hold:
     def _until_lost_or_released(self) -> float:
         return self._until_lost() if self._release is None else 0.0
 
-    def _call_after(self, seconds_left: Callable[[], float], callback: Callable[[], object]) -> Callable[[], None]:
-        """Has the event loop call ``callback`` once no seconds are left. Returns a function that cancels this."""
-        timer: Timer
-
-        def check() -> None:
-            nonlocal timer
-            if listener in self._grants[0].listeners:
-                timer.cancel()
-                left = seconds_left()
-                if left > 0:
-                    timer = self._binding.call_later(min(left, LEASE_CHECK_INTERVAL), check)
-                else:
-                    cancel()
-                    callback()
-
-        def cancel() -> None:
-            timer.cancel()
-            for grant in self._grants:
-                grant.listeners.discard(listener)
-
-        listener = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, check)
-        for grant in self._grants:
-            grant.listeners.add(listener)
-        timer = self._binding.call_later(min(seconds_left(), LEASE_CHECK_INTERVAL), check)
-        return cancel
-
     async def _wait_while(self, seconds_left: Callable[[], float]) -> None:
         ended = asyncio.Event()
-        cancel = self._call_after(seconds_left, ended.set)
+        alarm = Alarm(self._binding.call_later, self._grants, seconds_left, ended.set)
         try:
             await ended.wait()
         finally:
-            cancel()
+            alarm.cancel()
 
     def _deliver(self) -> None:
         """From now on a loss is logged."""
@@ -415,13 +386,15 @@ class Holding:
         ticket = self._ticket
         ticket._worker, ticket._cancel_block = self._task, self._cancel
         ticket._binding.nesting.enter_block(ticket._grants)
-        self._stop_watching = ticket._call_after(ticket._until_lost_or_released, self._cancel)
+        self._alarm = Alarm(ticket._binding.call_later, ticket._grants, ticket._until_lost_or_released, self._cancel)
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
         """Returns True if the block has ended well, or by the cancellation that came with a resignation."""
         ticket = self._ticket
         ticket._worker = ticket._cancel_block = None
-        self._stop_watching()
+        self._alarm.cancel()
+        # It refers to this object.
+        del self._alarm
         is_interrupted = self._is_cancelled and not _uncancel(self._task) and isinstance(error, asyncio.CancelledError)
         if os.getpid() != self._process:
             return False
