@@ -94,7 +94,8 @@ fn names_real_ends_and_records_are_shown_after_a_failover() {
     let shown = |command: &str| {
         eventually("there is a quorum", SETTLE, || {
             let (code, shown) = operate(node, &Vec::from_iter(command.split(' ')));
-            (code == 0).then_some(shown)
+            // `top` also succeeds during an election, but then lists no jobs.
+            (code == 0 && !shown.contains("the state of the jobs is unknown")).then_some(shown)
         })
     };
     for (command, parts) in [
