@@ -33,7 +33,8 @@ final class Signal<T> {
         }
 
         boolean wasSeen() {
-            return wasRead || !wasChecked || getNumberOfDependents() > 0;
+            // In this order, because a delivery sets wasRead and then removes the dependents.
+            return getNumberOfDependents() > 0 || wasRead || !wasChecked;
         }
 
         void deliver(T value) {

@@ -108,6 +108,20 @@ public class CloseTest {
                 "anyOf", using(NOTHING, lost -> CompletableFuture.anyOf(lost, new CompletableFuture<>()).get())));
     }
 
+    public void testALossStaysSeenWhileItsCallbackIsDelivered() {
+        for (int round = 0; round < 50_000; round++) {
+            CompletableFuture<String> event = new CompletableFuture<>();
+            Signal<String> signal = new Signal<>(event);
+            CompletableFuture<String> lost = signal.future();
+            CompletableFuture<Void> callback = lost.thenRun(() -> {});
+            Check.that(!lost.isDone(), "it is held");
+            event.complete("lost");
+            // The limit keeps a busy machine from spinning through a time slice in each round.
+            for (int look = 0; look < 1_000 && !callback.isDone(); look++) Check.that(signal.wasSeen(), "it is seen");
+            callback.join();
+        }
+    }
+
     @SuppressWarnings("unchecked")
     private static boolean hasResult(CompletableFuture<?> future) {
         return !"none".equals(((CompletableFuture<Object>) future).getNow("none"));
