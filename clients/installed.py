@@ -23,22 +23,11 @@ from servers import BINARY, ROOT, await_that, free_port, read_metric, running
 CLIENTS = ROOT / "clients"
 LICENCES = ("LICENSE-APACHE", "LICENSE-MIT")
 
-#: The commit of the last release, 0.6.0.
-RELEASED = "b11b5691"
-
-#: The folders that had another name in it.
-RELEASED_FOLDERS = {"rust": "client"}
+#: The commit of the last release, 0.7.0.
+RELEASED = "1ba05607"
 
 #: The text in its examples that no longer works, and its replacement. Each has an upgrade step in the changelog.
-DIFFERENCES = {
-    # A lock that nothing renews has to state how long it is needed.
-    "java": {'acquire("cleanup")': 'acquire("cleanup", AcquireOptions.DEFAULT.withLease(Duration.ofSeconds(30)))'},
-    "python": {
-        'try_acquire("order-1")': 'try_acquire("order-1", lease=30)',
-        # The block of a `try_lock` could run without the lock.
-        'try_lock("report")': 'lock("report", wait=0)',
-    },
-}
+DIFFERENCES: dict[str, dict[str, str]] = {}
 
 #: Seconds that a command, or one test of a suite, may take: the machine may be busy.
 COMMAND_TIMEOUT = 300
@@ -113,8 +102,8 @@ class Project:
     def examples(self, fence: str) -> list[str]:
         """Returns the examples of the README, and those of the last release that differ from them."""
         readme = source(self.language) / "README.md"
-        folder = RELEASED_FOLDERS.get(self.language, f"clients/{self.language}")
-        released = subprocess.check_output(["git", "show", f"{RELEASED}:{folder}/README.md"], cwd=ROOT, text=True)
+        page = f"{RELEASED}:{readme.relative_to(ROOT)}"
+        released = subprocess.check_output(["git", "show", page], cwd=ROOT, text=True)
         for old, new in DIFFERENCES.get(self.language, {}).items():
             if old not in released:
                 sys.exit(f"DIFFERENCES has {old!r}, which the last release's README lacks")
