@@ -16,7 +16,7 @@ def sections(page: str) -> dict[str, list[str]]:
     return {heading: found for heading, _, body in parts if (found := re.findall(r"(?s)```sh\n(.*?)```", body))}
 
 
-_PAGES = "RECOVERY DISKS STARTING ROTATION STUCK_LOCK ADMINISTRATION ADDRESSES PACKAGES"
+_PAGES = "RECOVERY DISKS STARTING ROTATION ADMINISTRATION ADDRESSES PACKAGES"
 _unread = {heading: found for page in _PAGES.split() for heading, found in sections(f"docs/operations/{page}.md").items()}
 
 EMPTY, START, PROMOTE = _unread.pop("Replace a node")
