@@ -81,10 +81,10 @@ func TestADurationWithoutAUnitIsRefused(t *testing.T) {
 		{"Remember", once(OnceOptions{ID: "v1", Remember: 86400})},
 		{"Remember", once(OnceOptions{ID: "v1", Remember: 366 * 86400})},
 		{"Lease", once(OnceOptions{ID: "v1", Remember: time.Hour, Lease: 30})},
-		{"Grace", once(OnceOptions{Per: time.Hour, At: time.Now(), Grace: 600})},
+		{"Grace", once(OnceOptions{Per: time.Hour, Remember: time.Hour, At: time.Now(), Grace: 600})},
 		{"", lock(Options{Lease: time.Minute, WorkBudget: time.Millisecond})},
 		{"", once(OnceOptions{ID: "v1", Remember: 500 * time.Millisecond})},
-		{"", once(OnceOptions{Per: time.Hour, At: time.Now(), Wait: -1, Grace: -1, WorkBudget: -1})},
+		{"", once(OnceOptions{Per: time.Hour, Remember: time.Hour, At: time.Now(), Wait: -1, Grace: -1, WorkBudget: -1})},
 	} {
 		t.Run(fmt.Sprint(number), func(t *testing.T) {
 			client, log := loggedInMemory(t)

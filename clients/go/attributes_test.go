@@ -52,6 +52,7 @@ func aRunKnowsItsPast(t *testing.T, client *Client) {
 		{31, nil, Run{ID: second, Attempt: 2, LastSuccess: first}, RunOK},
 	} {
 		options, before, run := minutely, time.Now(), Run{}
+		options.Remember = time.Hour
 		options.At, options.RetryFailed = time.Date(2025, 3, 28, 23, c.minute, 10, 0, time.UTC), true
 		result, err := client.Once(background, "k", options, func(_ context.Context, ticket *Ticket) error {
 			run, c.run.Due = *ticket.Run(), ticket.Run().Due
@@ -68,7 +69,7 @@ func aRunKnowsItsPast(t *testing.T, client *Client) {
 		" @DAILY ": nil, " 0  0\t* *\u00a0* ": nil, "0 0 0 * * *": ErrInvalidInput, "0 0 * *": ErrInvalidInput,
 		"@reboot": ErrInvalidInput, "@daily @daily": ErrInvalidInput,
 	} {
-		options := OnceOptions{Schedule: schedule, TZ: "UTC", At: time.Unix(0, 0)}
+		options := OnceOptions{Schedule: schedule, TZ: "UTC", Remember: time.Hour, At: time.Unix(0, 0)}
 		expectError(t, await(t, startOnce(client, options, nil)).err, expected)
 	}
 	if _, isServer := client.backend.(*connections); isServer {
@@ -138,7 +139,7 @@ func TestALeaderBelowLevel4CountsAsLevel1UntilItOffersMore(t *testing.T) {
 			}
 		}
 		expect(t, await(t, released), Released)
-		job := startOnce(client, OnceOptions{Per: time.Hour, At: time.Unix(1, 0), Grace: -1, RetryFailed: true}, errWork)
+		job := startOnce(client, OnceOptions{Per: time.Hour, Remember: time.Hour, At: time.Unix(1, 0), Grace: -1, RetryFailed: true}, errWork)
 		node.next('a').grant(8)
 		node.nextWith('u', "due 7200", "tick 0", "next 3600", "now ", "grace 0").noRecord()
 		// The next connection offers level 4 a moment late, which must not cost the finish.
@@ -201,7 +202,7 @@ func TestAnOlderRunKeepsTheLastSuccessAndAWarningIsLoggedOnce(t *testing.T) {
 	client, log := ofRealServer(t), &warnings{}
 	client.log = log
 	lastSuccess := func(options OnceOptions, at int64) (id string) {
-		options.At = time.Unix(at, 0)
+		options.At, options.Remember = time.Unix(at, 0), time.Hour
 		_, err := client.Once(background, "k", options, func(_ context.Context, ticket *Ticket) error {
 			id = ticket.Run().LastSuccess
 			return nil

@@ -1,6 +1,6 @@
 package ticketing
 
-// The defaults of WithLock and of renewal, and releases from outside the work.
+// The defaults of WithLock and of renewal, and what ends a lock.
 
 import (
 	"context"
@@ -98,57 +98,80 @@ func TestResigningGivesTheSignalBeforeTheRelease(t *testing.T) {
 	expect(t, log.count("lost"), 0)
 }
 
-func TestTheWorkMayReleaseWithAnyContextInItsOwnGoroutine(t *testing.T) {
-	client := NewMemoryClient()
-	for _, work := range []func(context.Context, *Ticket) error{
-		func(ctx context.Context, ticket *Ticket) error {
-			expectError(t, errorOf(ticket.Release(background)), nil)
-			return ctx.Err()
-		},
-		func(_ context.Context, ticket *Ticket) error {
-			defer ticket.Release(background)
+func TestABlockThatOutlastsItsDeadlineReturnsItsResult(t *testing.T) {
+	t.Parallel()
+	// On a busy machine the deadline can pass before the work starts.
+	eventually(t, "the work starts", func() (hasRun bool) {
+		ctx, cancel := context.WithTimeout(background, 50*time.Millisecond)
+		defer cancel()
+		err := NewMemoryClient().WithLock(ctx, "k", options, func(ctx context.Context, _ *Ticket) error {
+			hasRun = true
+			<-ctx.Done()
 			return nil
-		},
-		func(_ context.Context, outer *Ticket) error {
-			return client.WithLock(background, "inner", options, func(context.Context, *Ticket) error {
-				return errorOf(outer.Release(background))
-			})
-		},
-	} {
-		expectError(t, client.WithLock(background, "k", options, work), nil)
+		})
+		expect(t, err == nil, hasRun)
+		return hasRun
+	})
+}
+
+func TestALateReleaseDoesNotCostAJobItsRecord(t *testing.T) {
+	node, client := scripted(t)
+	j := startJob(background, client, longRun)
+	ticket := node.beginJob(j)
+	close(j.leave)
+	finish := node.next('u')
+	expect(t, await(t, releasing(ticket)), NotCurrent)
+	finish.noRecord()
+	expectRecorded(t, j.done)
+	for len(node.requests) > 0 {
+		expect(t, (<-node.requests).op != 'w', true)
 	}
 }
 
-func TestAReleaseInAnotherBlockOfTheSameKeyComesFromOutside(t *testing.T) {
-	client, shared := NewMemoryClient().Client, Options{Lease: longLease, Shared: true}
-	b := enter(t, client, shared, func() {})
-	expectError(t, client.WithLock(background, "k", shared, func(ctx context.Context, _ *Ticket) error {
-		return errorOf(b.ticket.Release(ctx))
-	}), nil)
-	expectError(t, b.ctx.Err(), context.Canceled)
-	close(b.leave)
-	expectError(t, await(t, b.done).err, ErrLockLost)
-}
-
-func TestOnlyAReleaseFromOutsideStopsTheWork(t *testing.T) {
+func TestAReleaseLeavesTheSignalOfABareTicketOpen(t *testing.T) {
 	node, client, log := logged(t)
-	for _, isOutside := range []bool{false, true} {
-		b := enter(t, client, renewing, node.grantNext)
-		ctx := b.ctx
-		if isOutside {
-			ctx = background
-		}
-		go b.ticket.Release(ctx)
-		release := node.next('w')
-		expect(t, b.ctx.Err() != nil, isOutside)
-		expect(t, isClosed(b.ticket.Done()), isOutside)
-		release.released()
-		close(b.leave)
-		expect(t, await(t, b.done).err != nil, isOutside)
-	}
 	bare := node.hold(client, renewing)
 	released := releasing(bare)
 	node.next('w').released()
 	expect(t, await(t, released) == Released && !isClosed(bare.Done()), true)
 	expect(t, log.count("lost"), 0)
+}
+
+func TestAReleaseWithAnEndedContextReportsItsOutcome(t *testing.T) {
+	ended, cancel := context.WithCancel(background)
+	cancel()
+	client := NewMemoryClient()
+	leadership, _ := client.Elect(background, "leader", "me", longLease)
+	expectError(t, leadership.Resign(ended), nil)
+	ticket, _ := client.Acquire(background, "k", options)
+	expectError(t, errorOf(ticket.Release(ended)), nil)
+	set, _ := client.LockAll(background, []string{"leader", "k"}, options)
+	expectError(t, errorOf(set.Release(ended)), nil)
+}
+
+func TestAReleaseWithAnEndedContextDoesNotWaitOutAnOutage(t *testing.T) {
+	node, client := scripted(t)
+	ended, cancel := context.WithCancel(background)
+	cancel()
+	err := errorOf(node.hold(client, options).Release(ended))
+	expectError(t, err, ErrIndeterminate)
+	// The release itself has not given up, and is still answered.
+	expectError(t, err, context.Canceled)
+	node.next('w').released()
+}
+
+func TestOnlyACheckEndsASetInsideItsMargin(t *testing.T) {
+	stalled := func() *TicketSet {
+		set, err := NewMemoryClient().LockAll(background, []string{"a", "b"}, renewing)
+		expectError(t, err, nil)
+		stallBeforeRenewal(set.owned[1], longLease*21/30)
+		return set
+	}
+	expectError(t, stalled().Err(), ErrLockLost)
+	expect(t, stalled().Remaining(), 0)
+	outcome, _ := stalled().Release(background)
+	expect(t, outcome, Released)
+	renewed := stalled()
+	expectError(t, renewed.Renew(background), nil)
+	expectError(t, renewed.Err(), nil)
 }

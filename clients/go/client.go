@@ -76,7 +76,9 @@ type Client struct {
 	log             Logger
 	volatileWarning sync.Once
 	retryWarning    sync.Once
+	releaseWarning  sync.Once
 	warnedRuns      warnedRuns
+	ownKeys         ownKeys
 	// stickyReleases has the releases by name in progress: a channel that is closed at the end, and its stickyName.
 	stickyReleases sync.Map
 	// closed is closed by Close, which ends the sleep of calls that are early for their run.
@@ -87,7 +89,10 @@ type Client struct {
 }
 
 func clientOf(backend backend, log Logger) *Client {
-	return &Client{backend: backend, log: log, closed: make(chan struct{}), finishAfterClose: finishTimeout}
+	return &Client{
+		backend: backend, log: log, ownKeys: ownKeys{byKey: map[string]*ownKey{}},
+		closed: make(chan struct{}), finishAfterClose: finishTimeout,
+	}
 }
 
 // New makes a client, which begins to connect.
@@ -105,6 +110,9 @@ func New(config Config) (*Client, error) {
 
 // Acquire acquires the lock key. A deadline of ctx shortens the wait, on the server too. The end of ctx withdraws the
 // request; a grant that comes all the same is given back. Nothing is sent if ctx has already ended.
+//
+// Locks are not reentrant: a call for a key that this client holds waits like any other. It logs a warning after a second,
+// and its timeout names that cause.
 func (c *Client) Acquire(ctx context.Context, key string, options Options) (*Ticket, error) {
 	if err := options.check(key); err != nil {
 		return nil, err
@@ -137,20 +145,10 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 	if isShortened {
 		r.deadline = ctxDeadline
 	}
-	outer, _ := ctx.Value(heldKey{c.backend, r.key}).(*holding)
-	isNested := outer != nil && !r.isTry && (r.limit == 1 || outer.grant.limit == 1) && outer.Remaining() > 0
-	if isNested {
-		c.log.Warn("ticketing: "+errNested.Error(), "key", r.key, "token", outer.Token())
+	if own := c.ownKeys.blocking(r); own != nil {
+		defer time.AfterFunc(ownKeyWarningDelay, func() { c.warnOfOwnKey(r, own) }).Stop()
 	}
-	var granted grant
-	var err error
-	if isNested && r.isUnlimited && !hasDeadline {
-		// Its error names the cause already.
-		granted, err = c.acquireNested(ctx, r, outer)
-		isNested = false
-	} else {
-		granted, err = c.backend.acquire(ctx, r)
-	}
+	granted, err := c.backend.acquire(ctx, r)
 	switch {
 	case err == nil:
 		if left := granted.remaining(); left > granted.margin && left >= r.workBudget {
@@ -164,43 +162,11 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 		// A failover fails all waiters at once.
 		c.retryWarning.Do(func() { c.log.Warn("ticketing: an acquire got no reply", "key", r.key, "remedy", retryRemedy) })
 	}
-	if isNested && outer.Remaining() > 0 && (errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded)) {
-		err = &causedError{errNested, err}
+	if (errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded)) && c.ownKeys.blocking(r) != nil {
+		err = &causedError{errOwnKey, err}
 	}
 	return grant{}, err
 }
-
-// acquireNested waits for a key that outer holds, for one lease if outer still holds it then.
-//
-// Handles: work that would wait for itself, and keep the key, for ever. It is not refused at once, because a goroutine that
-// outlives the work may have inherited its context.
-func (c *Client) acquireNested(ctx context.Context, r request, outer *holding) (grant, error) {
-	waiting, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer time.AfterFunc(outer.grant.lease, func() {
-		if outer.Remaining() > 0 {
-			cancel()
-		}
-	}).Stop()
-	granted, err := c.backend.acquire(waiting, r)
-	if err != nil && waiting.Err() != nil && ctx.Err() == nil {
-		err = errNestedTimeout
-	}
-	return granted, err
-}
-
-// A heldKey is the key of a context value: the lock under which the context's work runs.
-type heldKey struct {
-	backend backend
-	key     string
-}
-
-var (
-	errNested               = errors.New("this task holds the key itself, and locks are not reentrant")
-	errNestedTimeout  error = &subError{ErrTimeout, errNested.Error() + ": the wait was ended after one lease"}
-	errOutsideRelease error = &causedError{ErrLockLost, &subError{ErrReleased,
-		"its ticket was released from outside the work (a helper goroutine must pass the work's context)"}}
-)
 
 // TryAcquire acquires the lock key if it is free. If others hold it, it returns false and no error. options.Wait is
 // ignored.
@@ -216,13 +182,13 @@ func (c *Client) TryAcquire(ctx context.Context, key string, options Options) (*
 // WithLock acquires a lock, does work under it, and releases it. Without options.Lease it renews a lease of 30 s for as
 // long as the work runs, unless the leader is at protocol level 1. A Lease without Renew limits the work.
 //
-// The work may release the ticket early: in its own goroutine, or by passing its context to Release. Any other release comes
-// from outside: it first cancels the work's context, and WithLock fails with ErrReleased and ErrLockLost. If ctx ends during
-// the work, that may have stopped early too, so WithLock returns the error of ctx in place of nil.
+// Unless the lock was lost, WithLock returns what the work returned, even if ctx has ended meanwhile. The lock ends with
+// the work, which cannot release it earlier.
 //
-// The context of the work ends when the lock is lost, so it follows renewals; from Go 1.20 on its context.Cause is then
-// the ticket's Err. An error of the work is returned, and also matches that. ErrLockLost says that the work was done, but
-// another client may have held the lock before its end.
+// The context of the work ends with ctx, so a deadline limits the work too; options.Wait limits only the wait. It also ends
+// when the lock is lost, and from Go 1.20 on its context.Cause is then the ticket's Err. After a loss the error matches
+// ErrLockLost, and any error of the work: another client may have held the lock before the work ended. If ctx is the
+// Context of another lock, check that lock's Err yourself.
 func (c *Client) WithLock(
 	ctx context.Context, key string, options Options, work func(context.Context, *Ticket) error,
 ) error {
@@ -237,28 +203,22 @@ func (c *Client) WithLock(
 	// The work may panic.
 	defer ticket.finish()
 	err = ticket.run(ctx, work)
-	cancellation := contextError(ctx)
 	wasHeld := ticket.finish()
 	loss := ticket.Err()
-	if loss == ErrReleased {
-		loss = errOutsideRelease
-	}
 	_, hasCause := loss.(*causedError)
 	switch {
 	case err != nil && loss != nil:
 		return &causedError{loss, err}
 	case hasCause:
 		return loss
-	case err != nil:
-		return err
-	case !wasHeld:
+	case err == nil && !wasHeld:
 		return ErrLockLost
 	}
-	return cancellation
+	return err
 }
 
 // Release releases a grant by its token. It is tried for 5 s, in the background if ctx ends earlier. Nothing is sent
-// if ctx has already ended.
+// if ctx has already ended. For a ticket that has this grant, it is a loss like any other.
 func (c *Client) Release(ctx context.Context, key string, token uint64) (ReleaseOutcome, error) {
 	if err := checkKey(key); err != nil {
 		return 0, err

@@ -19,7 +19,8 @@ const (
 	devAddresses = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227"
 )
 
-// A Config has the settings of a client.
+// A Config has the settings of a client. Printing, logging or encoding it hides its token. Below an unexported field, fmt
+// shows a token that you assigned yourself, so keep a *Config there.
 type Config struct {
 	// Addresses are those of all nodes, each as host:port and spelled as in the cluster's own configuration. No
 	// other address is dialled unless the client follows the leader.
@@ -32,8 +33,8 @@ type Config struct {
 	// FollowLeader lets the client dial a leader that a node names, so one address is enough. A client that verifies TLS
 	// does that by default. Without TLS, an attacker on the path can then decide where the client connects.
 	FollowLeader bool
-	// Logger receives all messages. If it is nil, warnings about lost, forgotten and nested locks, watches, runs and dead
-	// connections go to the standard logger, and nothing else is logged.
+	// Logger receives all messages. If it is nil, warnings about locks, watches, runs and dead connections go to the
+	// standard logger. Nothing else is logged then, such as a new connection or the skip of a successful run.
 	Logger Logger
 	// TokenFile has the auth token in its first line that is neither blank nor a comment. Surrounding whitespace and
 	// quotes are removed. It is read if AuthToken is empty, and again after each refusal.

@@ -5,6 +5,7 @@ package ticketing
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -28,33 +29,29 @@ type ending struct {
 }
 
 var endings = map[string]ending{
-	"returns":         {check: undisturbed(nil, "ok")},
-	"raises":          {check: undisturbed(errWork, "failed")},
-	"lazy":            {notInGo: onlyAnError},
-	"future":          {notInGo: onlyAnError},
-	"cancel-returns":  {check: cancelled(nil, context.Canceled)},
-	"cancel-raises":   {check: cancelled(errWork, errWork)},
-	"cancel-lazy":     {notInGo: onlyAnError},
-	"close-returns":   {check: closeReturns, onlyFor: "job"},
-	"close-raises":    {check: closeRaises, onlyFor: "job"},
-	"close-lazy":      {notInGo: onlyAnError},
-	"release-returns": {check: releasedFromOutside(nil)},
-	"release-raises":  {check: releasedFromOutside(errWork)},
-	"release-lazy":    {notInGo: onlyAnError},
-	"resign":          {check: resign, onlyFor: "block"},
-	"own-release":     {check: ownRelease},
-	"helper-release":  {check: helperRelease, onlyFor: "block"},
-	"loss-returns":    {check: lost(nil)},
-	"loss-raises":     {check: lost(errWork)},
-	"loss-lazy":       {notInGo: onlyAnError},
-	"stall":           {check: stall},
-	"first-budget":    {check: firstBudget},
-	"outage-returns":  {check: outage(nil, "ok"), notInMemory: noNetwork},
-	"outage-raises":   {check: outage(errWork, "failed"), notInMemory: noNetwork},
-	"outage-lazy":     {notInGo: onlyAnError},
-	"outage-cancel":   {check: outageCancel, onlyFor: "job", notInMemory: noNetwork},
-	"outage-close":    {check: outageClose, onlyFor: "job", notInMemory: noNetwork},
-	"nested":          {check: nested},
+	"returns":        {check: undisturbed(nil, "ok")},
+	"raises":         {check: undisturbed(errWork, "failed")},
+	"lazy":           {notInGo: onlyAnError},
+	"future":         {notInGo: onlyAnError},
+	"cancel-returns": {check: cancelReturns},
+	"cancel-raises":  {check: cancelRaises},
+	"cancel-lazy":    {notInGo: onlyAnError},
+	"close-returns":  {check: closeReturns, onlyFor: "job"},
+	"close-raises":   {check: closeRaises, onlyFor: "job"},
+	"close-lazy":     {notInGo: onlyAnError},
+	"release":        {check: refusedRelease},
+	"resign":         {check: resign, onlyFor: "block"},
+	"loss-returns":   {check: lost(nil)},
+	"loss-raises":    {check: lost(errWork)},
+	"loss-lazy":      {notInGo: onlyAnError},
+	"stall":          {check: stall},
+	"stall-check":    {check: stallCheck},
+	"first-budget":   {check: firstBudget},
+	"outage-returns": {check: outage(nil, "ok"), notInMemory: noNetwork},
+	"outage-raises":  {check: outage(errWork, "failed"), notInMemory: noNetwork},
+	"outage-lazy":    {notInGo: onlyAnError},
+	"outage-cancel":  {check: outageCancel, onlyFor: "job", notInMemory: noNetwork},
+	"outage-close":   {check: outageClose, onlyFor: "job", notInMemory: noNetwork},
 }
 
 func TestEveryEndingOfTheProtocolHasACaseOrAReason(t *testing.T) {
@@ -242,15 +239,30 @@ func undisturbed(outcome error, record string) func(*scene) {
 	}
 }
 
-func cancelled(outcome, wanted error) func(*scene) {
-	return func(s *scene) {
-		r := s.begin()
-		s.cancel()
-		await(s.T, r.ctx.Done())
-		s.end(r, outcome, wanted)
-		s.expectLeft("")
-	}
+// endCancelled cancels the call during its work, and returns its error once the work has returned outcome.
+func (s *scene) endCancelled(outcome error) error {
+	r := s.begin()
+	s.cancel()
+	await(s.T, r.ctx.Done())
+	r.leave <- outcome
+	err := await(s.T, r.done).err
+	s.expectLeft("")
+	return err
 }
+
+func cancelReturns(s *scene) {
+	err := s.endCancelled(nil)
+	if !s.isJob {
+		expectError(s.T, err, nil)
+		return
+	}
+	expectError(s.T, err, context.Canceled)
+	expectError(s.T, err, ErrIndeterminate)
+	expect(s.T, IsDefinitive(err), false)
+	expect(s.T, strings.Contains(err.Error(), "may be complete and may run again"), true)
+}
+
+func cancelRaises(s *scene) { expect(s.T, s.endCancelled(errWork) == errWork, true) }
 
 func closeReturns(s *scene) {
 	plain, _ := s.client.Acquire(background, "other", renewing)
@@ -276,21 +288,28 @@ func closeRaises(s *scene) {
 	s.expectLeft("")
 }
 
-func releasedFromOutside(outcome error) func(*scene) {
-	return func(s *scene) {
-		r := s.begin()
-		expectError(s.T, errorOf(r.ticket.Release(background)), nil)
-		expect(s.T, isClosed(r.ticket.Done()) && r.ctx.Err() != nil, true)
-		wanted := []error{ErrReleased, ErrLockLost}
-		if s.isJob {
-			wanted[1] = ErrNotRecorded
+func refusedRelease(s *scene) {
+	var kept *Ticket
+	err := s.call(s.ctx, func(ctx context.Context, ticket *Ticket) error {
+		kept = ticket
+		fromOutside := await(s.T, start(func() (ReleaseOutcome, error) { return ticket.Release(background) })).err
+		for _, err := range []error{fromOutside, errorOf(ticket.Release(ctx)), errorOf(ticket.Release(background))} {
+			expectError(s.T, err, ErrInvalidInput)
+			expect(s.T, strings.Contains(fmt.Sprint(err), "bare Acquire"), true)
 		}
-		if outcome != nil {
-			wanted = append(wanted, outcome)
-		}
-		s.end(r, outcome, wanted...)
-		s.expectLeft("")
-	}
+		expect(s.T, len(s.labels("k")), 1)
+		expectError(s.T, ticket.Err(), nil)
+		return ctx.Err()
+	})
+	expectError(s.T, err, nil)
+	s.expectLeft("ok")
+	expect(s.T, s.log.count("a release was refused"), 1)
+
+	// A late release is harmless.
+	next, err := s.standby.Acquire(background, "k", options)
+	expectError(s.T, err, nil)
+	expect(s.T, await(s.T, releasing(kept)), NotCurrent)
+	expect(s.T, await(s.T, releasing(next)), Released)
 }
 
 func resign(s *scene) {
@@ -299,32 +318,6 @@ func resign(s *scene) {
 	leading := leadership.Context(background)
 	expectError(s.T, await(s.T, start(func() (any, error) { return nil, leadership.Resign(background) })).err, nil)
 	expect(s.T, leading.Err() != nil && leadership.Err() == ErrReleased && s.log.count("lost") == 0, true)
-	s.expectLeft("")
-}
-
-func ownRelease(s *scene) {
-	err := s.call(s.ctx, func(ctx context.Context, ticket *Ticket) error {
-		expectError(s.T, errorOf(ticket.Release(ctx)), nil)
-		expectError(s.T, ctx.Err(), nil)
-		return nil
-	})
-	if s.isJob {
-		// The record needs the lock.
-		expectError(s.T, err, ErrNotRecorded)
-	} else {
-		expectError(s.T, err, nil)
-	}
-	s.expectLeft("")
-}
-
-// A helper is told by its context. One without it is an outsider, as in release-returns.
-func helperRelease(s *scene) {
-	r := s.begin()
-	limited, cancel := context.WithTimeout(r.ctx, patience)
-	defer cancel()
-	expectError(s.T, errorOf(r.ticket.Release(limited)), nil)
-	expectError(s.T, r.ctx.Err(), nil)
-	s.end(r, nil, nil)
 	s.expectLeft("")
 }
 
@@ -345,8 +338,15 @@ func lost(outcome error) func(*scene) {
 func stall(s *scene) {
 	r := s.begin()
 	age(r.ticket, longLease*22/30)
-	expectError(s.T, r.ticket.Err(), nil)
 	awaitRenewed(s.T, r.ticket)
+	expectError(s.T, r.ctx.Err(), nil)
+	s.end(r, nil, nil)
+	s.expectLeft("ok")
+
+	// Work that ends straight after the stall has held its lock throughout.
+	s.id = "v3"
+	r = s.begin()
+	age(r.ticket, longLease*22/30)
 	s.end(r, nil, nil)
 	s.expectLeft("ok")
 
@@ -362,19 +362,45 @@ func stall(s *scene) {
 	if s.link == nil {
 		return
 	}
-	// The try counts as failed after one renewal interval.
+	// The try counts as failed after half of the time that was left.
 	s.budget = 0
 	r = s.begin()
 	s.link.setCut(true)
-	age(r.ticket, longLease*2/3)
+	age(r.ticket, longLease*24/30)
+	var left time.Duration
 	eventually(s.T, "it tries to renew", func() bool {
 		r.ticket.mu.Lock()
 		defer r.ticket.mu.Unlock()
+		left = r.ticket.deadlineIn()
 		return r.ticket.isRenewing
 	})
-	expectSignalIn(s.T, r.ticket, r.ticket.grant.renewalInterval(), ErrLeaseOver)
+	age(r.ticket, left/8)
+	expect(s.T, unasked(r.ticket) > 0, true)
+	age(r.ticket, left*3/8+time.Second)
+	await(s.T, r.ctx.Done())
+	r.ticket.mu.Lock()
+	expect(s.T, r.ticket.deadlineIn() > left/8, true)
+	r.ticket.mu.Unlock()
 	s.link.setCut(false)
 	s.end(r, nil, ErrLockLost)
+}
+
+func stallCheck(s *scene) {
+	for id, isLost := range map[string]func(*Ticket) bool{
+		"err":       func(t *Ticket) bool { return errors.Is(t.Err(), ErrLockLost) },
+		"remaining": func(t *Ticket) bool { return t.Remaining() == 0 },
+		"context":   func(t *Ticket) bool { return t.Context(background).Err() != nil },
+	} {
+		s.id = id
+		r := s.begin()
+		expect(s.T, isLost(r.ticket), false)
+		stallBeforeRenewal(r.ticket, longLease*21/30)
+		expect(s.T, isLost(r.ticket), true)
+		expect(s.T, isClosed(r.ticket.Done()) && r.ctx.Err() != nil, true)
+		expectError(s.T, r.ticket.Renew(background), ErrLockLost)
+		s.end(r, nil, ErrLockLost)
+		s.expectLeft("")
+	}
 }
 
 func firstBudget(s *scene) {
@@ -442,50 +468,4 @@ func outageClose(s *scene) {
 	s.client.Close()
 	err := await(s.T, r.done).err
 	expect(s.T, errors.Is(err, ErrNotRecorded) && errors.Is(err, ErrClosed), true)
-}
-
-// detached keeps a context's values, as context.WithoutCancel does from Go 1.21 on.
-type detached struct{ context.Context }
-
-func (detached) Done() <-chan struct{} { return nil }
-func (detached) Err() error            { return nil }
-
-func nested(s *scene) {
-	// The waits count the ticket's first lease, which is short here. Its real one is long, so a busy machine cannot lose it.
-	begin := func() *running {
-		r := s.begin()
-		r.ticket.stopRenewing()
-		r.ticket.mu.Lock()
-		defer r.ticket.mu.Unlock()
-		r.ticket.isWatchPending, r.ticket.grant.lease = false, 2*time.Second
-		return r
-	}
-	nothing := func(context.Context, *Ticket) error { return nil }
-	r := begin()
-	limited := startAcquire(r.ctx, s.client, Options{Wait: time.Hour, Lease: longLease, Retry: true})
-	awaitQueued(s.T, s.client, 1)
-	started := time.Now()
-	err := await(s.T, start(func() (any, error) { return nil, s.call(r.ctx, nothing) })).err
-	expectError(s.T, err, ErrTimeout)
-	expect(s.T, strings.Count(err.Error(), "holds the key itself"), 1)
-	expect(s.T, time.Since(started) >= r.ticket.grant.lease && len(limited) == 0, true)
-	s.end(r, nil, nil)
-	if got := await(s.T, limited); got.err == nil {
-		_, _ = got.ticket.Release(background)
-	}
-	s.expectLeft("ok")
-
-	// A goroutine that outlives the work keeps waiting, here behind another holder.
-	s.id = "v2"
-	r = begin()
-	next := startAcquire(background, s.client, retrying)
-	awaitQueued(s.T, s.client, 1)
-	later := start(func() (any, error) { return nil, s.call(detached{r.ctx}, nothing) })
-	awaitQueued(s.T, s.client, 2)
-	started = time.Now()
-	s.end(r, nil, nil)
-	holder := await(s.T, next).ticket
-	eventually(s.T, "a lease has passed", func() bool { return time.Since(started) > r.ticket.grant.lease*3/2 })
-	_, _ = holder.Release(background)
-	expectError(s.T, await(s.T, later).err, nil)
 }

@@ -11,7 +11,8 @@ const (
 	renewRemedy = "set Options.Renew for work that can outlast its lease"
 )
 
-// The reasons why a call did not do what was asked. Compare with errors.Is.
+// The reasons why a call did not do what was asked. Compare with errors.Is. If Options.Retry or Options.Renew would have
+// avoided an error, the log says so.
 var (
 	// ErrTimeout: the wait is over, and others held the lock. A server that leads said so. Once also fails with it
 	// after waiting for longer than Remember.
@@ -27,11 +28,12 @@ var (
 	// ErrUnsupported: the call needs protocol level 4, or a feature that the leader does not offer, as a single server
 	// offers no sticky locks and runs. The request had no effect.
 	ErrUnsupported = errors.New("the leader does not offer protocol level 4, which this call needs")
-	// ErrIndeterminate: the request may have reached a server, and its outcome is unknown.
+	// ErrIndeterminate: the request may have reached a server, and its outcome is unknown. Once also fails with it if
+	// its work returned nil after a cancellation.
 	ErrIndeterminate = errors.New("the outcome is unknown")
 	// ErrInsufficientLease: too little was left of the lease when the grant came. The grant is given back.
 	ErrInsufficientLease = errors.New("too little was left of the lease when the grant came")
-	// ErrInvalidInput: an argument or a setting is not valid. The request had no effect.
+	// ErrInvalidInput: an argument, a setting or the call itself is not valid. The request had no effect.
 	ErrInvalidInput = errors.New("invalid input")
 	// ErrAuth: the auth token was refused.
 	ErrAuth = errors.New("the auth token was refused")
@@ -53,9 +55,8 @@ var (
 	ErrRenewalRefused error = &subError{ErrLeaseOver, "the lock was lost: the server refused to renew it"}
 	// ErrMaxHold: the maximum hold of the options, or that of the identity, was reached. It also matches ErrLeaseOver.
 	ErrMaxHold error = &subError{ErrLeaseOver, "the lock was lost: its maximum hold was reached"}
-	// ErrReleased: a ticket cannot be renewed after its release. It is also the Err of a Leadership after Resign, and of a
-	// ticket that was released from outside its work. It does not match ErrLockLost, but the error of that WithLock
-	// matches both.
+	// ErrReleased: a ticket cannot be renewed after its release. It is also the Err of a Leadership after Resign.
+	// It does not match ErrLockLost.
 	ErrReleased = errors.New("the ticket was released")
 	// ErrNotRecorded: Once did the work, but no server confirmed its record.
 	ErrNotRecorded = errors.New("the work was done but not recorded, and may run again")
@@ -66,7 +67,8 @@ func invalid(format string, args ...any) error {
 }
 
 // IsDefinitive reports whether a call that ended with err surely changed nothing that lasts, and never
-// will. After any other error the lock may stay held until its lease ends, by a grant that no caller got.
+// will. After any other error the lock may stay held until its lease ends, by a grant that no caller got, or the work
+// may have been done. It knows only this package's errors, so test for those of your own work first.
 func IsDefinitive(err error) bool {
 	for _, unknown := range []error{ErrIndeterminate, ErrInsufficientLease, ErrLockLost, ErrNotRecorded} {
 		if errors.Is(err, unknown) {

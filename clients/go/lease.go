@@ -58,9 +58,9 @@ type holding struct {
 
 	mu      sync.Mutex
 	renewed grant
-	// loss is set once, and never after a release. It is ErrReleased if a release gave the lost signal.
+	// loss is set once, and never after a release. It is ErrReleased after a Resign.
 	loss error
-	// isLeadership is true if every release gives that signal.
+	// isLeadership is true if a release gives the lost signal.
 	isLeadership bool
 	// cancelWork is set while the work of WithLock or Once runs.
 	cancelWork func(cause error)
@@ -89,6 +89,7 @@ func hold(c *Client, g grant) *holding {
 	t.lost, t.ended = make(chan struct{}), make(chan struct{})
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	c.ownKeys.add(g)
 	t.letGo = t.backend.hold(g, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -106,7 +107,7 @@ func hold(c *Client, g grant) *holding {
 // scheduleCheck sets the ticket's one alarm, for its watch, its next renewal or its loss. The caller has mu.
 func (t *holding) scheduleCheck() {
 	if t.remaining() > 0 {
-		t.check.set(readClocks(), shorter(shorter(t.lostIn(t.deadlineIn()), t.renewIfDue()), t.watchIfDue()))
+		t.check.set(readClocks(), shorter(shorter(t.signalIn(t.deadlineIn()), t.renewIfDue()), t.watchIfDue()))
 	}
 }
 
@@ -115,21 +116,24 @@ func (t *holding) deadlineIn() time.Duration {
 	return shorter(t.renewed.endsIn(), t.holdLeft())
 }
 
-// lostIn returns the time until the lost signal, given that until the deadline. The caller has mu.
-func (t *holding) lostIn(deadlineIn time.Duration) time.Duration {
-	signalIn := deadlineIn - t.grant.margin
-	if t.grant.margin == 0 {
-		return signalIn
-	}
+// marginIn returns the time until the margin begins, given that until the deadline. The caller has mu.
+func (t *holding) marginIn(deadlineIn time.Duration) time.Duration {
+	marginIn := deadlineIn - t.grant.margin
 	// Work that fits into its budget must be able to finish. Nothing has failed at a maximum hold, and a block's first budget
 	// was covered by its grant.
-	if t.grant.workBudget > signalIn && (t.grant.isBlock || t.isAtMaxHold()) {
-		signalIn = longer(signalIn, t.grant.workBudget-readClocks().since(t.workSince))
+	if t.grant.margin > 0 && t.grant.workBudget > marginIn && (t.grant.isBlock || t.isAtMaxHold()) {
+		marginIn = longer(marginIn, t.grant.workBudget-readClocks().since(t.workSince))
 	}
-	if t.grant.hasDefaultMargin && signalIn < t.grant.renewalInterval() {
-		signalIn = longer(signalIn, t.firstTryLeft())
+	return shorter(marginIn, deadlineIn)
+}
+
+// signalIn is marginIn for the signal that nobody asked for, which waits for a renewal's try. The caller has mu.
+func (t *holding) signalIn(deadlineIn time.Duration) time.Duration {
+	marginIn := t.marginIn(deadlineIn)
+	if t.grant.hasDefaultMargin && marginIn < t.grant.renewalInterval() {
+		return longer(marginIn, t.firstTryLeft(deadlineIn))
 	}
-	return shorter(signalIn, deadlineIn)
+	return marginIn
 }
 
 // restartBudget makes the work budget count from now.
@@ -139,12 +143,19 @@ func (t *holding) restartBudget() {
 	t.workSince = readClocks()
 }
 
-// remaining also records a loss, so a renewal that is confirmed later cannot revive the lock. The caller has mu.
-func (t *holding) remaining() time.Duration {
+// remaining returns the time until the deadline, or 0 once the signal is due. The caller has mu.
+func (t *holding) remaining() time.Duration { return t.remainingUntil(t.signalIn) }
+
+// answer is remaining for a program that asks. It would start its next step at once, so it cannot wait for a renewal's try.
+// The caller has mu.
+func (t *holding) answer() time.Duration { return t.remainingUntil(t.marginIn) }
+
+// remainingUntil also records a loss, so a renewal that is confirmed later cannot revive the lock. The caller has mu.
+func (t *holding) remainingUntil(lostIn func(deadlineIn time.Duration) time.Duration) time.Duration {
 	if isClosed(t.ended) {
 		return 0
 	}
-	if left := t.deadlineIn(); t.lostIn(left) > 0 {
+	if left := t.deadlineIn(); lostIn(left) > 0 {
 		return left
 	}
 	if t.isAtMaxHold() {
@@ -165,6 +176,7 @@ func (t *holding) end(loss error) {
 	close(t.ended)
 	t.check.stop()
 	t.letGo()
+	t.client.ownKeys.remove(t.grant)
 	if t.stopRenewals != nil {
 		t.stopRenewals()
 	}
@@ -195,16 +207,13 @@ func (t *holding) logLoss(loss error) {
 }
 
 // releaseOnce returns the first release, and reports whether this call started it.
-//
-// Handles: work that continues beside the next holder, because another goroutine has released its lock. Such a release
-// gives the lost signal before it is sent. The work is recognised by its context, or by its goroutine.
-func (t *holding) releaseOnce(ctx context.Context) (release *pendingRelease, isFirst bool) {
+func (t *holding) releaseOnce() (release *pendingRelease, isFirst bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if isFirst = t.firstRelease == nil; isFirst {
 		// Remaining must be 0 before another client can get the lock. An expiry before this moment is a loss.
 		isLost := t.remaining() == 0
-		if t.isLeadership || t.cancelWork != nil && !t.hasMarked(ctx) && !t.runsInThisGoroutine() {
+		if t.isLeadership {
 			t.end(ErrReleased)
 		}
 		t.end(nil)
@@ -218,6 +227,9 @@ func (t *holding) releaseOnce(ctx context.Context) (release *pendingRelease, isF
 	}
 	return t.firstRelease, isFirst
 }
+
+// endedContextWait is long enough for a healthy cluster to answer a release, and delays a shutdown little in an outage.
+const endedContextWait = time.Second
 
 // A pendingRelease has its outcome once done is closed.
 type pendingRelease struct {
@@ -238,27 +250,34 @@ func startRelease(backend backend, isLost bool, release func() (ReleaseOutcome, 
 	return pending
 }
 
+// awaitBriefly gives the releases of a ticket or a set time for their answers, if ctx has already ended.
+//
+// Handles: a deferred release at a shutdown. It works, so it should not report an unknown outcome.
+func awaitBriefly(ctx context.Context, releases ...*pendingRelease) {
+	if ctx.Err() == nil {
+		return
+	}
+	deadline := time.Now().Add(endedContextWait)
+	for _, release := range releases {
+		if !release.isLost {
+			sleep(time.Until(deadline), release.done, nil)
+		}
+	}
+}
+
 // wait never lets the server's answer hide a known loss.
-func (r *pendingRelease) wait(ctx context.Context) (outcome ReleaseOutcome, err error) {
+func (r *pendingRelease) wait(ctx context.Context) (ReleaseOutcome, error) {
 	select {
 	case <-r.done:
-		outcome, err = r.outcome, r.err
 	case <-ctx.Done():
-		err = &causedError{ErrIndeterminate, ctx.Err()}
 	}
-	if r.isLost {
+	switch {
+	case r.isLost:
 		return NotCurrent, nil
+	case isClosed(r.done):
+		return r.outcome, r.err
 	}
-	return outcome, err
-}
-
-// mark lets an acquire under the returned context see that its own task holds the key.
-func (t *holding) mark(ctx context.Context) context.Context {
-	return context.WithValue(ctx, heldKey{t.backend, t.grant.key}, t)
-}
-
-func (t *holding) hasMarked(ctx context.Context) bool {
-	return ctx.Value(heldKey{t.backend, t.grant.key}) == t
+	return 0, &causedError{ErrIndeterminate, ctx.Err()}
 }
 
 // contexts has the contexts of a ticket or a set.
@@ -277,14 +296,9 @@ func (c *contexts) cancel(cause error) {
 	})
 }
 
-type lock interface {
-	Err() error
-	mark(context.Context) context.Context
-}
-
-func (c *contexts) until(parent context.Context, ended <-chan struct{}, held lock) context.Context {
+func (c *contexts) until(parent context.Context, ended <-chan struct{}, loss func() error) context.Context {
 	// This reads the clock, and closes ended if the lock is lost.
-	_ = held.Err()
+	_ = loss()
 	// Other types may panic when they are compared.
 	kind := reflect.TypeOf(parent)
 	isKey := kind.Kind() == reflect.Pointer || kind.Size() == 0 && kind.Comparable()
@@ -293,11 +307,11 @@ func (c *contexts) until(parent context.Context, ended <-chan struct{}, held loc
 			return known.(context.Context)
 		}
 	}
-	ctx, cancel := withCancelCause(held.mark(parent))
+	ctx, cancel := withCancelCause(parent)
 	c.cancels.Store(ctx, cancel)
 	if isClosed(ended) {
 		c.cancels.Delete(ctx)
-		cancel(held.Err())
+		cancel(loss())
 		return ctx
 	}
 	if isKey {

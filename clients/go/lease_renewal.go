@@ -129,15 +129,17 @@ func (t *holding) canRenew() bool {
 // firstTryLeft returns the time until the first try to renew counts as failed. The caller has mu.
 //
 // Handles: a process that was paused past the default margin, on a healthy cluster. That margin is for renewals that go
-// unanswered, so one is tried first. Without a pause this time is over one interval before the signal, and does not delay it.
-func (t *holding) firstTryLeft() time.Duration {
-	switch {
-	case !t.canRenew():
+// unanswered, so one is tried first. It gets at most half of the time that was left at its start, so that work which is cut
+// off can still stop. Without a pause the try ends before the margin begins, and does not delay the signal.
+func (t *holding) firstTryLeft(deadlineIn time.Duration) time.Duration {
+	if !t.canRenew() {
 		return 0
-	case t.triedAt == reading{}:
-		return t.grant.renewalInterval()
 	}
-	return t.grant.renewalInterval() - readClocks().since(t.triedAt)
+	spent := time.Duration(0)
+	if t.triedAt != (reading{}) {
+		spent = readClocks().since(t.triedAt)
+	}
+	return shorter(t.grant.renewalInterval(), (spent+deadlineIn)/2) - spent
 }
 
 // renewIfDue starts an automatic renewal, or returns the time until one is due. The caller has mu.
@@ -171,7 +173,7 @@ func (t *holding) renewIfDue() time.Duration {
 // watchKey learns of a forced release before the next renewal would. A watch may be outdated, so a missing token only
 // triggers a renewal, whose answer decides.
 func (t *holding) watchKey(ctx context.Context) {
-	for ; t.Remaining() > 0; sleep(t.grant.lease, ctx.Done(), nil) {
+	for ; ctx.Err() == nil; sleep(t.grant.lease, ctx.Done(), nil) {
 		err := t.client.followHolders(ctx, poll{key: t.grant.key, isForTicket: true}, func(holders []Holder) {
 			for _, holder := range holders {
 				if holder.Token == t.grant.token {

@@ -3,6 +3,7 @@ package ticketing
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,10 +22,21 @@ type MemoryClient struct {
 	table *memoryTable
 }
 
-// NewMemoryClient returns a client in which no lock is held.
+// greatestMemoryToken is the greatest token of any MemoryClient. It covers a clock that has not moved between two of them.
+var greatestMemoryToken atomic.Uint64
+
+// NewMemoryClient returns a client in which no lock is held. Its tokens start at the time in microseconds since 1970, so a
+// store that has seen those of an earlier MemoryClient does not refuse them as stale.
 func NewMemoryClient() *MemoryClient {
-	table := &memoryTable{keys: map[string]*memoryKey{}, changed: make(chan struct{})}
+	raise(&greatestMemoryToken, uint64(time.Now().UnixMicro()))
+	table := &memoryTable{keys: map[string]*memoryKey{}, changed: make(chan struct{}), tokens: greatestMemoryToken.Load()}
 	return &MemoryClient{Client: clientOf(table, standardLogger{}), table: table}
+}
+
+func raise(greatest *atomic.Uint64, value uint64) {
+	for known := greatest.Load(); known < value; known = greatest.Load() {
+		greatest.CompareAndSwap(known, value)
+	}
 }
 
 // Expire ends the leases on key now, as if their time had passed without a renewal. It reports whether the lock was held.
@@ -213,6 +225,7 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 
 func (t *memoryTable) add(key *memoryKey, r request) *memoryHolder {
 	t.tokens++
+	raise(&greatestMemoryToken, t.tokens)
 	holder := &memoryHolder{grant: r.grant(t.tokens, readClocks()), label: r.label, expire: func() {}}
 	holder.slot = key.freeSlot()
 	key.holders = append(key.holders, holder)

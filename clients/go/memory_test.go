@@ -6,9 +6,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"reflect"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 )
@@ -18,7 +16,7 @@ func TestTheMemoryClientBehavesLikeAServer(t *testing.T) {
 		"try": aHeldLockIsNoErrorForATry, "readers": readersShareAKeyAndDoNotOvertakeAWriter,
 		"election": anElectionIsObservedAndHandedOver, "several keys": severalKeysAreLostAndReleasedTogether,
 		"interruption": anInterruptedWaitHasAnUnknownOutcome, "forced release": aForcedReleaseIsALoss,
-		"nesting": aNestedAcquireBlamesItself, "maximum hold of a set": theWaitForALaterKeyCountsAsHeld,
+		"maximum hold of a set": theWaitForALaterKeyCountsAsHeld,
 	})
 }
 
@@ -101,21 +99,6 @@ func aForcedReleaseIsALoss(t *testing.T, client *Client) {
 	}
 }
 
-func aNestedAcquireBlamesItself(t *testing.T, client *Client) {
-	log := &warnings{}
-	client.log = log
-	err := client.WithLock(context.Background(), "k", retrying, func(ctx context.Context, _ *Ticket) (err error) {
-		// On a busy machine the answer may miss the deadline.
-		for err = ErrIndeterminate; errors.Is(err, ErrIndeterminate); {
-			_, err = client.Acquire(ctx, "k", Options{Wait: time.Second, Lease: time.Second})
-		}
-		return err
-	})
-	if !errors.Is(err, ErrTimeout) || !strings.Contains(err.Error(), "itself") || log.count("itself") == 0 {
-		t.Errorf("got %v", err)
-	}
-}
-
 func theWaitForALaterKeyCountsAsHeld(t *testing.T, client *Client) {
 	blocker, _ := client.Acquire(background, "y", renewing)
 	defer blocker.Release(background)
@@ -155,6 +138,21 @@ func aHeldLockIsNoErrorForATry(t *testing.T, client *Client) {
 	go first.Release(ctx)
 	if second, err := client.Acquire(ctx, "a", options); err != nil || second.Token() != first.Token()+1 {
 		t.Errorf("got %v, %v", second, err)
+	}
+}
+
+func TestTokensInMemoryStartAtTheClockAndGrowAcrossClients(t *testing.T) {
+	last := uint64(time.Now().UnixMicro())
+	for clients := 0; clients < 3; clients++ {
+		client := NewMemoryClient()
+		for grants := 0; grants < 100; grants++ {
+			ticket, _ := client.Acquire(background, "k", options)
+			if ticket.Token() <= last {
+				t.Fatalf("got %d after %d", ticket.Token(), last)
+			}
+			last = ticket.Token()
+			_, _ = ticket.Release(background)
+		}
 	}
 }
 
@@ -225,7 +223,7 @@ func anElectionIsObservedAndHandedOver(t *testing.T, client *Client) {
 func severalKeysAreLostAndReleasedTogether(t *testing.T, client *Client) {
 	ctx := context.Background()
 	set, err := client.LockAll(ctx, []string{"y", "x", "y"}, renewing)
-	if err != nil || !reflect.DeepEqual(set.Tokens(), map[string]uint64{"x": 1, "y": 2}) {
+	if err != nil || len(set.Tokens()) != 2 || set.Tokens()["y"] != set.Tokens()["x"]+1 {
 		t.Fatal(err)
 	}
 	_, err = client.LockAll(ctx, []string{"x", "a"}, Options{Lease: time.Minute})

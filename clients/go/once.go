@@ -11,6 +11,9 @@ import (
 // finishTimeout is the least time for which the record of a finished run is sent.
 const finishTimeout = 10 * time.Minute
 
+var errCancelledJob error = &subError{
+	ErrIndeterminate, "the job was cancelled and is not recorded, so its work may be complete and may run again"}
+
 // A OnceResult tells a run from a skip.
 type OnceResult struct {
 	// Ran is true if this call started the work.
@@ -52,9 +55,12 @@ type Run struct {
 // run, or take over if the runner died.
 //
 // The run is recorded when the work returns, also with an error, which Once passes on. Work that may have stopped early is
-// left to the next caller: if the lock was lost, if it panics, if it fails after Close, or if ctx has ended, whose error
-// Once then returns in place of nil. A crash between the work and its record repeats the work too, unless AtMostOnce is set.
-// The work must not release its ticket.
+// left to the next caller: if the lock was lost, if it panics, if it fails after Close, or if ctx has ended. If it returns
+// nil although ctx has ended, Once cannot know whether it is complete, and its error matches both ErrIndeterminate and that
+// of ctx. A crash between the work and its record repeats the work too, unless AtMostOnce is set.
+//
+// To let a running job finish at a shutdown, keep the cancellation from it. Or call Close, which ends the calls that wait,
+// but also fails the job's own further calls. Either way, let Once return before main does.
 //
 // During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. The call
 // gives up 5 s after ctx has ended, and ten minutes after Close. It then fails with ErrNotRecorded.
@@ -117,8 +123,8 @@ func (c *Client) Once(
 	// The finish releases the lock, so the ticket must end first.
 	ticket.stop()
 	loss, cancellation := ticket.Err(), contextError(ctx)
-	if err == nil {
-		err = cancellation
+	if err == nil && cancellation != nil {
+		err = &causedError{errCancelledJob, cancellation}
 	}
 	finish, outcome := begin, RunOK
 	if err != nil {
@@ -126,8 +132,6 @@ func (c *Client) Once(
 	}
 	finish.kind, finish.label, finish.attributes = stepFinish, recordLabel(lock.Label, outcome), attribute("outcome", outcome)
 	switch {
-	case loss == ErrReleased:
-		return OnceResult{Ran: true}, withCause(withCause(ErrNotRecorded, loss), err)
 	case loss != nil:
 		return OnceResult{Ran: true}, withCause(loss, err)
 	case cancellation != nil || err != nil && isClosed(c.closed):
@@ -205,7 +209,7 @@ func (c *Client) acquireJob(ctx context.Context, key string, o OnceOptions, lock
 	wait := orDefault(o.Wait, name.wait)
 	lock.Wait = wait - shorter(spent, wait)
 	r := lock.request(key)
-	r.isJob, r.isBlock, r.isUnlimited = true, true, o.Wait == 0 || o.Wait >= longestWait
+	r.isJob, r.isBlock = true, true
 	ticket, err := c.acquire(ctx, r)
 	return ticket, name, err
 }

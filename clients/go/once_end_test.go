@@ -43,12 +43,18 @@ func expectRecorded(t *testing.T, done <-chan result[OnceResult]) {
 	expect(t, got.value, OnceResult{true, "me ok", RunOK})
 }
 
-func TestAnIDNeedsRemember(t *testing.T) {
-	client := NewMemoryClient().Client
-	refused := await(t, startOnce(client, OnceOptions{ID: "v1"}, nil))
-	expectError(t, refused.err, ErrInvalidInput)
-	expect(t, strings.Contains(refused.err.Error(), "add Remember"), true)
-	for _, options := range []OnceOptions{longRun, {Per: time.Hour, At: time.Now()}} {
+func TestAnIDAndAnAtNeedRemember(t *testing.T) {
+	client, now := NewMemoryClient().Client, time.Now()
+	// The refusal must come before the wait for this holder.
+	holder, _ := client.Acquire(background, "k", options)
+	for _, options := range []OnceOptions{{ID: "v1"}, {Per: time.Hour, At: now}, {Schedule: "@daily", TZ: "UTC", At: now}} {
+		options.Wait = -1
+		refused := await(t, startOnce(client, options, nil))
+		expectError(t, refused.err, ErrInvalidInput)
+		expect(t, strings.Contains(refused.err.Error(), "Remember: "), true)
+	}
+	_, _ = holder.Release(background)
+	for _, options := range []OnceOptions{longRun, {Per: time.Hour}, {Per: time.Minute, At: now, Remember: time.Hour}} {
 		expect(t, await(t, startOnce(client, options, nil)).value.Ran, true)
 	}
 }

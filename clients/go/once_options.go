@@ -20,7 +20,8 @@ type OnceOptions struct {
 	// ID names the run, such as a release. It needs Remember, has no space or '@', and "key@ID" has at most 128 bytes.
 	ID string
 	// Remember is the time for which the record is kept, up to 366 days. 0 is two periods or ticks, but at least
-	// 5 minutes. A call that has waited this long and finds no record fails with ErrTimeout, because one may have expired.
+	// 5 minutes; ID and At have no default. A call that has waited this long and finds no record fails with ErrTimeout,
+	// because one may have expired.
 	Remember time.Duration
 	// AtMostOnce writes the record before the work starts, so a run that crashes is not repeated.
 	AtMostOnce bool
@@ -34,7 +35,7 @@ type OnceOptions struct {
 	// Label names the runner. Empty is the host name and the process id.
 	Label string
 	// At selects the period or tick of this time, instead of the current one. Pass the time that a queued or retried
-	// task was scheduled for, and make Remember cover the longest backlog. It has no effect with ID.
+	// task was scheduled for. It needs a Remember that covers the longest backlog, and has no effect with ID.
 	At time.Time
 	// WorkBudget is the time that the work needs to stop, as in Options: its context ends this long before the lease does.
 	// 0 is a third of the lease, but at most half of MaxHold. A negative one is none.
@@ -64,6 +65,9 @@ func (o OnceOptions) lock(key string) (Options, error) {
 	case o.ID != "" && o.Remember == 0:
 		return lock, invalid("ID needs Remember, because the run is repeated once its record has expired: " +
 			"for example, add Remember: 30 * 24 * time.Hour")
+	case !o.At.IsZero() && o.Remember == 0:
+		return lock, invalid("At needs Remember, because a duplicate that arrives after the record has expired runs again: " +
+			"cover the longest backlog, for example with Remember: 7 * 24 * time.Hour")
 	case lacksUnit(o.Remember, longDurationMin):
 		return lock, unitError("Remember", o.Remember)
 	case lacksUnit(o.Grace, longDurationMin):

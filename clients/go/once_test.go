@@ -167,7 +167,7 @@ func aSkipIsLogged(t *testing.T, client *Client) {
 	log := &allLevels{}
 	client.log = log
 	for call := 0; call < 2; call++ {
-		await(t, startOnce(client, OnceOptions{Per: time.Hour, At: time.Unix(7200, 0), Label: "me"}, nil))
+		await(t, startOnce(client, OnceOptions{Per: time.Hour, Remember: time.Hour, At: time.Unix(7200, 0), Label: "me"}, nil))
 		await(t, startOnce(client, OnceOptions{ID: "it's", Remember: time.Hour, At: time.Unix(7200, 0), Label: "me"}, errWork))
 	}
 	for words, count := range map[string]int{

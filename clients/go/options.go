@@ -23,8 +23,7 @@ const longestWait = 100 * 365 * 24 * time.Hour
 // makes the call fail with ErrUnsupported.
 type Options struct {
 	// Wait is the time limit of the whole call, connecting included: up to 255 s, or any time with Retry. The server
-	// counts whole seconds, so the call can end up to a second later. 0 is one immediate try. Work that waits Forever
-	// for its own key fails with ErrTimeout after one lease.
+	// counts whole seconds, so the call can end up to a second later. 0 is one immediate try.
 	Wait time.Duration
 	// Lease is the duration of the grant, and of each renewal: 1 s to 250 s. AcquireSticky takes longer ones.
 	// Only WithLock and Once do without it: they then renew a lease of 30 s.
@@ -34,13 +33,13 @@ type Options struct {
 	// With Renew, 0 is a third of the lease, but at most half of MaxHold. A negative one leaves no time to stop: when the
 	// work learns of the loss, another client may hold the lock already.
 	//
-	// With 0, a process that was paused until then first tries to renew. The work of WithLock and Once always gets its
-	// first WorkBudget, unless the server refuses a renewal.
+	// With 0, a process that was paused until then first tries to renew: see Ticket.Done. The work of WithLock and Once
+	// always gets its first WorkBudget, unless the server refuses a renewal.
 	WorkBudget time.Duration
 	// Label describes the holder to those who watch the key: up to 128 bytes without a newline. A leader at protocol
 	// level 1 does not get it.
 	Label string
-	// Renew renews the lease until the ticket is released or the client is closed.
+	// Renew renews the lease until the ticket is released or the client is closed, even if the program drops the ticket.
 	Renew bool
 	// MaxHold, which needs Renew, is the time after the grant at which the lease ends. 0 is no maximum. The lock counts as
 	// lost up to one WorkBudget earlier, but not before one WorkBudget has passed since the grant. The same goes for the
@@ -67,9 +66,7 @@ type request struct {
 	limit       uint16
 	needsLevel4 bool
 	// isJob is true for the key of a run, and isBlock also for that of WithLock.
-	isJob, isBlock bool
-	// isUnlimited is true if the caller has set no limit on the wait.
-	isUnlimited      bool
+	isJob, isBlock   bool
 	hasDefaultMargin bool
 	isTry            bool
 	retries          bool
@@ -133,7 +130,7 @@ func (o Options) request(key string) request {
 	r := request{
 		key: key, label: o.Label, lease: wholeSeconds(o.Lease), limit: 1, isTry: o.Wait == 0, retries: o.Retry,
 		deadline: time.Now().Add(wholeSeconds(shorter(o.Wait, longestWait))), workBudget: o.WorkBudget, renews: o.Renew,
-		isUnlimited: o.Wait >= longestWait, hasDefaultMargin: o.WorkBudget == 0,
+		hasDefaultMargin: o.WorkBudget == 0,
 	}
 	if o.Renew {
 		r.margin = shorter(orDefault(o.WorkBudget, r.lease/3), r.lease/2)

@@ -18,7 +18,7 @@ var renewing = Options{Wait: 250 * time.Second, Lease: longLease, Renew: true}
 
 func awaitRenewed(t *testing.T, ticket *Ticket) {
 	t.Helper()
-	eventually(t, "the lease is extended", func() bool { return ticket.Remaining() > longLease*2/3 })
+	eventually(t, "the lease is extended", func() bool { return unasked(ticket) > longLease*2/3 })
 }
 
 func TestTheContextOfTheWorkFollowsRenewalsUntilOneIsRefused(t *testing.T) {

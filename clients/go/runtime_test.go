@@ -173,21 +173,6 @@ func TestAFollowerWasReached(t *testing.T) {
 	}
 }
 
-func TestTheWorkMayReleaseItsTicket(t *testing.T) {
-	t.Parallel()
-	client := newClient(t, Config{Addresses: []string{newServer(t, nil).address}})
-	err := client.WithLock(context.Background(), "a", options, func(ctx context.Context, ticket *Ticket) error {
-		_, err := ticket.Release(ctx)
-		if ticket.Remaining() != 0 {
-			t.Errorf("%v remain", ticket.Remaining())
-		}
-		return err
-	})
-	if err != nil {
-		t.Errorf("got %v", err)
-	}
-}
-
 func TestManyCallsAtOnceNeedFewThreads(t *testing.T) {
 	const calls, batch = 10_000, 250
 	granting := make(chan struct{})

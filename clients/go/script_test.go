@@ -167,6 +167,21 @@ func age(ticket *Ticket, duration time.Duration) {
 	}
 }
 
+// stallBeforeRenewal ages a ticket whose next renewal never gets its turn.
+func stallBeforeRenewal(ticket *Ticket, duration time.Duration) {
+	ticket.mu.Lock()
+	ticket.isRenewing = true
+	ticket.mu.Unlock()
+	age(ticket, duration)
+}
+
+// unasked returns what remains of a ticket, without the check that would end it inside its margin.
+func unasked(ticket *Ticket) time.Duration {
+	ticket.mu.Lock()
+	defer ticket.mu.Unlock()
+	return ticket.remaining()
+}
+
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for until := time.Now().Add(patience); !condition(); time.Sleep(5 * time.Millisecond) {

@@ -85,6 +85,8 @@ type stepAnswer struct {
 // ErrForbidden and changes nothing. So it does if the lease would outlast the identity's maximum hold, which counts from
 // the name's grant.
 //
+// It first waits for this client's own ReleaseSticky of that name, which may be continuing in the background.
+//
 // It always retries. After ErrIndeterminate the name may hold the key: repeat the call, or call ReleaseSticky.
 func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options Options) (StickyGrant, error) {
 	held, err := c.AcquireStickyPermit(ctx, key, holder, options)

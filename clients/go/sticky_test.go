@@ -90,13 +90,13 @@ func aNameKeepsItsToken(t *testing.T, client *Client) {
 	again, _ := client.AcquireSticky(background, "k", "h", Options{Lease: time.Minute})
 	renewed, _ := client.RenewSticky(background, "k", "h", 0)
 	for _, held := range []StickyGrant{first, again, renewed} {
-		expect(t, held.Token == 1 && held.Remaining > time.Hour && held.Remaining <= 2*time.Hour+time.Second, true)
+		expect(t, held.Token == first.Token && held.Remaining > time.Hour && held.Remaining <= 2*time.Hour+time.Second, true)
 	}
-	expect(t, holdersOf(client, "k"), "[{1 a b}] <nil>")
+	expect(t, holdersOf(client, "k"), fmt.Sprintf("[{%d a b}] <nil>", first.Token))
 	endless, _ := client.AcquireSticky(background, "k", "h", Options{Lease: Forever, Label: "new"})
 	renewed, _ = client.RenewSticky(background, "k", "h", time.Hour)
-	expect(t, [2]StickyGrant{endless, renewed}, [2]StickyGrant{{1, Forever}, {1, Forever}})
-	expect(t, holdersOf(client, "k"), "[{1 new}] <nil>")
+	expect(t, [2]StickyGrant{endless, renewed}, [2]StickyGrant{{first.Token, Forever}, {first.Token, Forever}})
+	expect(t, holdersOf(client, "k"), fmt.Sprintf("[{%d new}] <nil>", first.Token))
 	_, err = client.AcquireSticky(background, "k", "other", Options{Lease: time.Hour})
 	expectError(t, err, ErrTimeout)
 	_, err = client.RenewSticky(background, "k", "other", 0)
@@ -105,7 +105,7 @@ func aNameKeepsItsToken(t *testing.T, client *Client) {
 		outcome, _ := client.ReleaseSticky(background, "k", holder, token)
 		return outcome
 	}
-	outcomes := [4]ReleaseOutcome{release("other", 0), release("h", 2), release("h", 1), release("h", 0)}
+	outcomes := [4]ReleaseOutcome{release("other", 0), release("h", first.Token+1), release("h", first.Token), release("h", 0)}
 	expect(t, outcomes, [4]ReleaseOutcome{NotCurrent, NotCurrent, Released, NotCurrent})
 	_, isServer := client.backend.(*connections)
 	expect(t, log.count("one-node cluster"), map[bool]int{true: 1}[isServer])
@@ -181,9 +181,10 @@ func aFailedRunCanBeLeftToTheNextCaller(t *testing.T, client *Client) {
 }
 
 func aPeriodNamesItsRun(t *testing.T, client *Client) {
-	options := OnceOptions{Per: stickyLeaseMax, At: time.Unix(0, 0).Add(stickyLeaseMax), Label: "me"}
+	options := OnceOptions{Per: stickyLeaseMax, Remember: time.Hour, At: time.Unix(0, 0).Add(stickyLeaseMax), Label: "me"}
 	expect(t, await(t, startOnce(client, options, nil)).value.Ran, true)
-	expect(t, holdersOf(client, "k@1"), "[{2 me ok}] <nil>")
+	record, err := client.Leader(background, "k@1")
+	expect(t, err == nil && record != nil && record.Label == "me ok", true)
 	for per, remember := range map[time.Duration]time.Duration{time.Second: 5 * time.Minute, time.Hour: 2 * time.Hour} {
 		expect(t, OnceOptions{Per: per}.localName(time.Now()).remember, remember)
 	}

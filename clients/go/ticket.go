@@ -1,11 +1,9 @@
 package ticketing
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"runtime"
-	"runtime/debug"
 	"time"
 )
 
@@ -58,23 +56,33 @@ func (t *holding) Slot() (slot int, ok bool) { return t.grant.slot.get() }
 func (t *Ticket) Run() *Run { return t.jobRun }
 
 // Remaining returns the time for which the lock is surely still held, which renewals extend up to the maximum hold. It is 0
-// once the lock is lost or a release has started.
+// once the lock is lost, which it checks as Err does, or a release has started.
 func (t *holding) Remaining() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.remaining()
+	return t.answer()
 }
 
 // Done returns a channel that is closed when the lock is lost: when the lease expires, on a clock that continues while
 // the machine sleeps, when a renewal is refused, or at the maximum hold. With Renew, it is closed one WorkBudget before
-// the lease expires; Options has the exceptions. A release leaves it open, unless that is a Resign, or comes
-// from outside the work of WithLock.
+// the lease expires; Options has the exceptions. A release leaves it open, unless that is a Resign.
+//
+// If the process was paused into the default margin, Done and the contexts first wait for a renewal, for at most half of
+// the time that is left. So before a step that cannot be interrupted, call Err, which does not wait.
 func (t *holding) Done() <-chan struct{} { return t.lost }
 
 // Err returns nil unless the lock was lost, and then the reason, which matches ErrLockLost: ErrLeaseOver,
-// ErrRenewalRefused or ErrMaxHold. If a release has closed Done, it returns ErrReleased. It reads the clock and allocates
-// nothing, so a loop may call it at each step.
+// ErrRenewalRefused or ErrMaxHold. After a Resign it returns ErrReleased. Inside the margin it always reports a loss, and
+// the ticket stays lost. It reads the clock and allocates nothing, so a loop may call it at each step.
 func (t *holding) Err() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.answer()
+	return t.loss
+}
+
+// signalled is Err for the library's own steps, which start no work, and so leave a renewal its try.
+func (t *holding) signalled() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.remaining()
@@ -84,15 +92,23 @@ func (t *holding) Err() error {
 // Context returns a context that is cancelled when the lock is lost or released. It has no deadline of its own, because
 // renewals move the end of the lease. From Go 1.20 on its context.Cause after a loss is Err.
 func (t *holding) Context(parent context.Context) context.Context {
-	return t.contexts.until(parent, t.ended, t)
+	return t.contexts.until(parent, t.ended, t.Err)
 }
 
-// Release releases the lock. It is tried for 5 s, in the background if ctx ends earlier or has ended, so
-// `defer ticket.Release(ctx)` works with a cancelled context. After an error the lock ends with its lease at the latest;
-// with Options.Retry the release continues in the background. After a loss the outcome is NotCurrent.
+// Release releases the lock. It is tried for 5 s, in the background if ctx ends earlier. If ctx has already ended, Release
+// still waits a second for the answer, so `defer ticket.Release(ctx)` works with a cancelled context. After an error the
+// lock ends with its lease at the latest; with Options.Retry the release continues in the background. After a loss the
+// outcome is NotCurrent.
+//
+// The lock of WithLock or Once ends only with its work. Until then Release fails with ErrInvalidInput, and afterwards it
+// returns NotCurrent. Neither changes anything.
 func (t *Ticket) Release(ctx context.Context) (ReleaseOutcome, error) {
+	if t.grant.isBlock {
+		return t.refuseRelease()
+	}
 	defer runtime.KeepAlive(t)
-	release, isFirst := t.releaseOnce(ctx)
+	release, isFirst := t.releaseOnce()
+	awaitBriefly(ctx, release)
 	if isFirst {
 		return release.wait(ctx)
 	}
@@ -103,31 +119,29 @@ func (t *Ticket) Release(ctx context.Context) (ReleaseOutcome, error) {
 	return startRelease(t.backend, false, again).wait(ctx)
 }
 
+// refuseRelease answers a Release of the ticket of a block or a job. Even a late one sends nothing, because a job needs its
+// grant until the record is written.
+func (t *holding) refuseRelease() (ReleaseOutcome, error) {
+	t.mu.Lock()
+	isWorking := t.cancelWork != nil
+	t.mu.Unlock()
+	if !isWorking {
+		return NotCurrent, nil
+	}
+	err := invalid("this lock belongs to a block or a job, and ends with it: " +
+		"return from the work of WithLock or Once, cancel its context, or use a bare Acquire")
+	// Programs often drop the result of a release.
+	t.client.releaseWarning.Do(func() { t.log.Warn("ticketing: a release was refused", "key", t.Key(), "error", err) })
+	return 0, err
+}
+
 // run does work under a context that ends when the lock is lost.
 func (t *Ticket) run(ctx context.Context, work func(context.Context, *Ticket) error) error {
-	ctx, cancel := withCancelCause(t.mark(ctx))
+	ctx, cancel := withCancelCause(ctx)
 	defer cancel(nil)
 	t.setCancelWork(cancel)
 	defer t.setCancelWork(nil)
-	return t.workFrame(ctx, t, work)
-}
-
-// workFrame puts the address of t into the stack trace of the work's goroutine.
-//
-//go:noinline
-func (t *holding) workFrame(ctx context.Context, ticket *Ticket, work func(context.Context, *Ticket) error) error {
-	err := work(ctx, ticket)
-	// A stack trace shows only live arguments exactly.
-	runtime.KeepAlive(t)
-	return err
-}
-
-// runsInThisGoroutine reports whether the caller is inside this ticket's work.
-//
-// Noting a goroutine's id would cost each block a stack trace, so this looks for the frame only when it is needed. If the
-// trace omits that frame, or has another format, the caller counts as an outsider, which is safe.
-func (t *holding) runsInThisGoroutine() bool {
-	return bytes.Contains(debug.Stack(), fmt.Appendf(nil, ".workFrame(%p,", t))
+	return work(ctx, t)
 }
 
 func (t *holding) setCancelWork(cancel func(cause error)) {
@@ -146,10 +160,10 @@ func (t *holding) stop() {
 	t.end(nil)
 }
 
-// finish releases the lock unless the work did. It reports whether the lock was held until its release.
+// finish releases the lock of a block or a job. It reports whether the lock was held until its release.
 func (t *Ticket) finish() bool {
 	defer runtime.KeepAlive(t)
-	release, _ := t.releaseOnce(context.Background())
+	release, _ := t.releaseOnce()
 	// Without an answer from the server, the client's clock decides.
 	outcome, _ := release.wait(context.Background())
 	return outcome != NotCurrent

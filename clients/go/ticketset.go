@@ -93,7 +93,7 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 			s.owned = append(s.owned, ticket)
 			s.add(ticket.holding)
 		}
-		if loss := s.Err(); loss != nil {
+		if loss := s.signalled(); loss != nil {
 			return loss
 		}
 		if err != nil {
@@ -108,7 +108,7 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 		}
 	}
 	// An earlier lease may be a third used.
-	if s.Remaining() < options.WorkBudget && (s.Renew(ctx) != nil || s.Remaining() < options.WorkBudget) {
+	if budget := options.WorkBudget; budget > 0 && s.Remaining() < budget && (s.Renew(ctx) != nil || s.Remaining() < budget) {
 		return ErrInsufficientLease
 	}
 	return nil
@@ -121,7 +121,7 @@ func (s *holdings) add(ticket *holding) {
 	go func() {
 		select {
 		case <-ticket.Done():
-			_ = s.Err()
+			_ = s.signalled()
 		case <-s.ended:
 		}
 	}()
@@ -160,14 +160,22 @@ func (s *holdings) Remaining() time.Duration {
 func (s *holdings) Done() <-chan struct{} { return s.lost }
 
 // Err returns nil unless a lock was lost, and then its key and its ticket's Err.
-func (s *holdings) Err() error {
+func (s *holdings) Err() error { return s.firstLoss((*holding).Err) }
+
+func (s *holdings) signalled() error { return s.firstLoss((*holding).signalled) }
+
+// firstLoss ends the set if a ticket is lost.
+func (s *holdings) firstLoss(lossOf func(*holding) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, ticket := range s.tickets {
-		if loss := ticket.Err(); loss != nil && !isClosed(s.ended) {
+		if loss := lossOf(ticket); loss != nil && !isClosed(s.ended) {
 			s.loss = fmt.Errorf("%s: %w", ticket.Key(), loss)
 			close(s.lost)
 			s.end()
+			for _, other := range s.tickets {
+				other.stopRenewing()
+			}
 		}
 	}
 	return s.loss
@@ -180,26 +188,16 @@ func (s *holdings) end() {
 	}
 	close(s.ended)
 	s.contexts.cancel(s.loss)
-	for _, ticket := range s.tickets {
-		ticket.stopRenewing()
-	}
 }
 
 // Context returns a context that is cancelled when any lock is lost, or the set is released. See Ticket.Context.
 func (s *holdings) Context(parent context.Context) context.Context {
-	return s.contexts.until(parent, s.ended, s)
-}
-
-func (s *holdings) mark(ctx context.Context) context.Context {
-	for _, ticket := range s.tickets {
-		ctx = ticket.mark(ctx)
-	}
-	return ctx
+	return s.contexts.until(parent, s.ended, s.Err)
 }
 
 // Renew renews each lock, and stops at the first error. See Ticket.Renew.
 func (s *holdings) Renew(ctx context.Context) error {
-	if loss := s.Err(); loss != nil {
+	if loss := s.signalled(); loss != nil {
 		return loss
 	}
 	for _, ticket := range s.tickets {
@@ -215,14 +213,15 @@ func (s *holdings) Renew(ctx context.Context) error {
 func (s *TicketSet) Release(ctx context.Context) (ReleaseOutcome, error) {
 	defer runtime.KeepAlive(s)
 	// An expiry before this moment is a loss.
-	_ = s.Err()
+	_ = s.signalled()
 	s.mu.Lock()
 	s.end()
 	s.mu.Unlock()
 	releases := make([]*pendingRelease, len(s.tickets))
 	for index, ticket := range s.tickets {
-		releases[index], _ = ticket.releaseOnce(ctx)
+		releases[index], _ = ticket.releaseOnce()
 	}
+	awaitBriefly(ctx, releases...)
 	worst := Released
 	var failure error
 	for _, release := range releases {
