@@ -15,11 +15,17 @@ import upgrades
 from shell import attempt
 
 SCENARIOS = {
+    # Forms a cluster by Helm's notes, deletes all volumes, and checks that nothing forms another.
     "first-start": first_start.check,
+    # Holds a lock through a lost volume, updates that go wrong, a lost quorum, and pods that swap addresses.
     "faults": faults.check,
+    # Installs with TLS and monitoring, connects the application, restarts, grows and shrinks.
     "helm": first_month.with_helm,
+    # Installs likewise, follows the runbooks, and grows.
     "kustomize": first_month.with_kustomize,
+    # Drops the leader's packets, drains five times, times a restart, and drains with frozen DNS answers.
     "evictions": evictions.check,
+    # These two upgrade a cluster of the last release. The second also rolls back.
     "old-manifests": upgrades.from_the_manifests,
     "old-chart": upgrades.from_the_chart,
 }
