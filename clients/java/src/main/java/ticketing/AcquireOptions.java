@@ -81,8 +81,7 @@ public final class AcquireOptions {
 
     /**
      * Returns the time limit of the whole call: 0 to 255 s, or any time with retries. 0 is one immediate try, whose answer
-     * may take 5 s. The server counts whole seconds, so after a slow connect the call can end up to a second later. Work
-     * that waits {@link #FOREVER} for its own key fails with {@code TIMEOUT} after one lease.
+     * may take 5 s. The server counts whole seconds, so after a slow connect the call can end up to a second later.
      */
     public Duration maxWait() {
         return maxWait;
@@ -99,8 +98,11 @@ public final class AcquireOptions {
      *
      * <p>With renewal it is also the time to stop: the lock counts as lost this long before the lease ends, at most half a
      * lease. If none was given, that is a third of the lease, but at most half the maximum hold. A given zero leaves no time
-     * to stop. If none was given, a process that was paused until then first tries to renew. In {@code withLock} and {@code
-     * once}, and at a maximum hold, the margin never signals the loss before one work budget has passed since the grant.
+     * to stop. In {@code withLock} and {@code once}, and at a maximum hold, the margin never signals the loss before one work
+     * budget has passed since the grant.
+     *
+     * <p>If none was given, and the process was paused into the margin, the signal waits for a renewal, for at most half of
+     * the time that is left. A check such as {@link Ticket#isLost} does not wait: it finds the lock lost, which is final.
      */
     public Duration workBudget() {
         return Objects.requireNonNullElse(workBudget, Duration.ZERO);

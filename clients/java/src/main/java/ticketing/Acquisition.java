@@ -11,13 +11,15 @@ final class Acquisition extends Pending<Ticket> {
     Acquisition(Backend backend, Call.AcquireRequest request) {
         this.backend = backend;
         call = backend.acquire(request);
+        backend.holdings().warnIfBlocked(call, backend.time());
         call.answer.whenComplete(
                 (grant, failure) -> {
                     if (failure != null) {
-                        answer.completeExceptionally(failure);
+                        answer.completeExceptionally(backend.holdings().explain(request, failure));
                         return;
                     }
                     ticket = new Ticket(grant, backend);
+                    ticket.lease.isExclusive = request.options().limit() == 1;
                     if (grant.renews()) ticket.lease.startRenewing(request.options());
                     answer.complete(ticket);
                 });
@@ -25,7 +27,7 @@ final class Acquisition extends Pending<Ticket> {
 
     @Override
     boolean isUsable(Ticket granted) {
-        return covers(granted.remaining(), call.request.options());
+        return covers(granted.lease.remaining(), call.request.options());
     }
 
     static boolean covers(Duration remaining, AcquireOptions options) {

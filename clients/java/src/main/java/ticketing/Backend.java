@@ -22,6 +22,8 @@ interface Backend {
 
     Time time();
 
+    Holdings holdings();
+
     /** Asks for a lock. */
     Call.Acquire acquire(Call.AcquireRequest request);
 
@@ -51,9 +53,6 @@ interface Backend {
      * with {@link Cause#ENDED} if its grant is not current.
      */
     CompletableFuture<Step.Result> step(Step step, long timeout);
-
-    /** Notes that a ticket was made (1) or has ended (-1). */
-    default void countTickets(int change) {}
 
     /**
      * Notes that a job has got its key (1) or has ended (-1). In between it can renew and finish, even after {@link #close}.

@@ -24,11 +24,12 @@ import javax.net.ssl.SSLContext;
  * options ask for that. If an outcome is unknown, the client says so and does not guess. A call that ends without a
  * ticket is withdrawn.
  *
- * <p>It logs to the {@link System.Logger} named {@code ticketing}.
+ * <p>It logs to the {@link System.Logger} named {@code ticketing}. The {@code Async} calls, renewals and watches take no
+ * thread while they wait, and no callback can delay a renewal. Tomcat's warning about the thread {@code ticketing-timer}
+ * is harmless, because that thread ends within 15 s.
  */
 public sealed class Client implements Locker, AutoCloseable permits MemoryClient {
     private final Backend backend;
-    private final Nesting nesting = new Nesting();
     private final WarnedRuns warnedRuns = new WarnedRuns();
 
     /** Ends the sleep of calls that are early for their run. */
@@ -76,7 +77,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
             return this;
         }
 
-        /** Connects with TLS. {@link Tls} makes contexts. */
+        /** Connects with TLS. {@link Tls} makes contexts. The JDK refuses to verify a host name with an underscore. */
         public Builder tls(SSLContext tls) {
             this.tls = tls;
             caFile = null;
@@ -140,7 +141,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
 
     @Override
     public Ticket acquire(String key, AcquireOptions options) throws InterruptedException {
-        return nesting.await(backend, List.of(key), options, () -> ticket(key, options), List::of);
+        return Pending.await(backend, () -> ticket(key, options));
     }
 
     @Override
@@ -151,8 +152,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     @Override
     public TicketSet lockAll(Collection<String> keys, AcquireOptions options) throws InterruptedException {
         List<String> sorted = SetAcquisition.sorted(keys);
-        return nesting.await(
-                backend, sorted, options, () -> new SetAcquisition(backend, sorted, options.forBareCall()), set -> set.tickets);
+        return Pending.await(backend, () -> new SetAcquisition(backend, sorted, options.forBareCall()));
     }
 
     @Override
@@ -163,12 +163,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
 
     @Override
     public Leadership elect(String key, String label, Duration lease) throws InterruptedException {
-        return nesting.await(
-                backend,
-                List.of(key),
-                Candidacy.OPTIONS,
-                () -> new Candidacy(backend, key, label, lease),
-                leadership -> List.of(leadership.ticket));
+        return Pending.await(backend, () -> new Candidacy(backend, key, label, lease));
     }
 
     @Override
@@ -195,7 +190,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     public <T, E extends Exception> T withLock(String key, AcquireOptions options, Work<T, E> work)
             throws E, InterruptedException {
         var request = Call.AcquireRequest.starting(key, options, backend.time().now()).scoped();
-        Ticket ticket = nesting.await(backend, List.of(key), options, () -> new Acquisition(backend, request), List::of);
+        Ticket ticket = Pending.await(backend, () -> new Acquisition(backend, request));
         T done;
         try {
             done = LeaseWatch.run(ticket, work);
@@ -205,7 +200,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
         }
         // The work is done, so an interrupt must not end this wait. Without an answer the client's own clock decides.
         ReleaseOutcome outcome = ticket.startRelease().exceptionally(unanswered -> null).join();
-        if (outcome != ReleaseOutcome.NOT_CURRENT && !ticket.lease.isReleasedFromOutside()) return done;
+        if (outcome != ReleaseOutcome.NOT_CURRENT) return done;
         throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
     }
 
@@ -234,7 +229,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     /** Does what {@link #acquireSticky} does, and also returns the slot. */
     public StickyPermit acquireStickyPermit(String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
-        return Sticky.acquire(backend, nesting, key, holder, Objects.requireNonNull(lease), options);
+        return Sticky.acquire(backend, key, holder, Objects.requireNonNull(lease), options);
     }
 
     /**
@@ -287,19 +282,23 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      *
      * <p>The run is recorded when the work returns or throws. It is not recorded if the work was interrupted, if the lock
      * was lost, or if the work throws after {@link #close}. So a crash between the work and its record repeats the work, unless
-     * {@link OnceOptions#withAtMostOnce} is set. The work must not release its ticket, whose {@link Ticket#run}
-     * describes the run.
+     * {@link OnceOptions#withAtMostOnce} is set. {@link Ticket#run} describes the run.
+     *
+     * <p>Futures that the work returns are awaited, and the run fails with a {@link java.util.concurrent.CompletionException}
+     * if one fails or is cancelled. A member of a list that the work itself has cancelled is no failure.
      *
      * <p>During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. The
      * call gives up 5 s after an interrupt, whose flag it keeps, and ten minutes after {@link #close}.
      *
-     * @throws InterruptedException also if the work returns after an interrupt. Work that catches one should restore the
-     *     flag, because a cleared interrupt cannot always be detected
+     * @throws InterruptedException also if the work returns after an interrupt. The work may then be complete and may run
+     *     again, so the cause is a {@link TicketingException} with the reason {@code INDETERMINATE}. Work that catches an
+     *     interrupt must restore the flag: the JDK can hide a cleared one, and always does after the work has used a
+     *     blocking NIO channel or a selector. Such a run is recorded as {@code ok}
      * @throws NotRecordedException if the work was done, but may run again
      */
     public <T, E extends Exception> OnceResult<T> once(String key, OnceOptions options, Work<T, E> work)
             throws E, InterruptedException {
-        return new RunCall(backend, closed, warnedRuns, key, options).perform(nesting, work);
+        return new RunCall(backend, closed, warnedRuns, key, options).perform(work);
     }
 
     /**
@@ -320,6 +319,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      *
      * <p>A job that {@link #once} has started is the exception. It keeps its lock and records its success, and the last such job
      * closes the connections. This call does not wait for it, so the JVM must not exit before {@code once} has returned.
+     * The job cannot acquire or renew other locks through a closed client, so give it a second client for those.
      */
     @Override
     public void close() {

@@ -74,7 +74,7 @@ final class Dispatcher implements Backend, Session.Events {
     private boolean isClosing;
     private boolean hasWarnedOfSingleMode;
     private int releases;
-    private int tickets;
+    private final Holdings holdings = new Holdings();
     private long submittedAt;
 
     /** True once credentials have worked. Until then a refusal is a mistake in the settings. */
@@ -316,8 +316,8 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
-    public synchronized void countTickets(int change) {
-        tickets += change;
+    public Holdings holdings() {
+        return holdings;
     }
 
     @Override
@@ -332,7 +332,7 @@ final class Dispatcher implements Backend, Session.Events {
      */
     synchronized boolean isDialUrgent(long since) {
         if (routes.isWellConnected()) return false;
-        return tickets > 0 || !acquires.isEmpty() || !queries.isEmpty() || submittedAt > since;
+        return !holdings.isEmpty() || !acquires.isEmpty() || !queries.isEmpty() || submittedAt > since;
     }
 
     @Override

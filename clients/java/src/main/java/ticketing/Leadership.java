@@ -12,7 +12,7 @@ public final class Leadership implements AutoCloseable {
 
     Leadership(Ticket ticket) {
         this.ticket = ticket;
-        ticket.lease.isOutsideWork = () -> true;
+        ticket.lease.signalsRelease = true;
     }
 
     /** Returns the fencing token of this leadership, see {@link Ticket#token}. */

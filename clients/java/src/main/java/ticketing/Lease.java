@@ -5,7 +5,6 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 
 /** A grant from its delivery until its release or loss: the deadline, renewal and the lost signal. */
@@ -21,16 +20,16 @@ final class Lease {
     /** Is completed once, and never after a release. What depends on it runs under the lock, and must not wait. */
     final CompletableFuture<Loss> loss = new CompletableFuture<>();
 
-    /** Is completed, in the same way, once it is lost or given up. */
-    final CompletableFuture<Void> ended = new CompletableFuture<>();
-
-    final Signal<Loss> lost = new Signal<>(loss);
+    final Signal<Loss> lost = new Signal<>(loss, this::check);
 
     /** Is told of the loss too. It can be replaced, so that the lease does not keep a former owner reachable. */
     Consumer<Loss> owner = reason -> {};
 
     /** The time of the lost signal, as of the last reading of the clocks. */
-    private volatile long lostAt;
+    private long lostAt;
+
+    /** The start of the margin, likewise. It is before {@code lostAt} only while the signal waits for a renewal. */
+    private volatile long marginAt;
 
     private volatile String whyLost = "the server no longer had it";
 
@@ -54,15 +53,16 @@ final class Lease {
     private final Set<CompletableFuture<?>> renewals = new HashSet<>();
 
     /** True once it is lost or given up. */
-    private boolean isEnded;
+    private volatile boolean isEnded;
+
+    boolean isExclusive;
+
+    private boolean hasWarnedOfWaiter;
 
     volatile CompletableFuture<ReleaseOutcome> released;
 
-    /**
-     * Returns whether a release by the current thread comes from outside the work, which would otherwise continue beside
-     * the next holder. Such a release gives the lost signal before it is sent.
-     */
-    volatile BooleanSupplier isOutsideWork = () -> false;
+    /** True if a release gives the lost signal first, because work would otherwise continue beside the next holder. */
+    volatile boolean signalsRelease;
 
     /** True once the work of {@code withLock} or {@code once} has started under it. */
     volatile boolean isBlock;
@@ -72,7 +72,7 @@ final class Lease {
         this.grant = grant;
         this.backend = backend;
         heldSince = grant.since();
-        backend.countTickets(1);
+        backend.holdings().add(this);
         grant.expired().thenRun(this::expire);
         checkLease();
     }
@@ -83,22 +83,32 @@ final class Lease {
         }
     }
 
+    /** Returns whether the lost signal is due. This is for the client's own use, and lets a renewal's try continue. */
     boolean isLost() {
-        if (!ended.isDone() && backend.time().now() >= lostAt) remaining();
+        if (backend.time().now() >= marginAt) remaining();
         return loss.isDone();
+    }
+
+    /** Returns whether it is lost, to a program that is about to act on the answer. Inside the margin it always is. */
+    boolean check() {
+        if (backend.time().now() >= marginAt) checkedRemaining();
+        return loss.isDone();
+    }
+
+    /** Returns the time that remains, by the rule of {@link #check}. */
+    Duration checkedRemaining() {
+        synchronized (backend) {
+            return Duration.ofNanos(left(false));
+        }
     }
 
     /** Returns whether the lost signal came for another reason than a release. */
     boolean isLostBeforeRelease() {
-        return isLost() && !isReleasedFromOutside();
-    }
-
-    boolean isReleasedFromOutside() {
-        return loss.getNow(null) == Loss.RELEASED;
+        return isLost() && loss.getNow(null) != Loss.RELEASED;
     }
 
     void warnIfHeld() {
-        if (!ended.isDone()) Threads.warn("the ticket of " + grant.key() + " was garbage collected without a release");
+        if (!isEnded) Threads.warn("the ticket of " + grant.key() + " was garbage collected without a release");
     }
 
     LockLostException lossException(TicketingException.Reason reason) {
@@ -119,10 +129,7 @@ final class Lease {
             // The loss may have released it, as one of several keys.
             if (released != null) return released;
             end();
-            if (!isLost && isOutsideWork.getAsBoolean()) {
-                whyLost = "its ticket was released in another thread (to release it early, do so in the work's own)";
-                loss.complete(Loss.RELEASED);
-            }
+            if (!isLost && signalsRelease) loss.complete(Loss.RELEASED);
             CompletableFuture<ReleaseOutcome> answer = backend.release(grant, isLost);
             released = isLost ? answer.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : answer;
             answer.thenAccept(
@@ -169,6 +176,10 @@ final class Lease {
 
     /** Returns the ns that remain. It also records an expiry, so a later confirmation cannot revive the lock. */
     long left() {
+        return left(true);
+    }
+
+    private long left(boolean waitsForRenewal) {
         if (isEnded) return 0;
         ClockReading now = backend.time().read();
         long left = Math.min(grant.remaining(now), holdLeft(now));
@@ -176,7 +187,8 @@ final class Lease {
         boolean isAtMaxHold = isAtMaxHold(now);
         // The grant promised time for one work budget, so the margin must not cut into that in a block, or at a maximum hold.
         if (isBlock || isAtMaxHold) lostIn = Math.max(lostIn, firstBudgetEnd - now.since(heldSince));
-        if (renewer != null && !isAtMaxHold) lostIn = Math.max(lostIn, renewer.signalDelay(now));
+        marginAt = now.awake() + Math.min(left, lostIn);
+        if (waitsForRenewal && renewer != null && !isAtMaxHold) lostIn = Math.max(lostIn, renewer.signalDelay(now));
         lostIn = Math.min(left, lostIn);
         lostAt = now.awake() + lostIn;
         if (lostIn > 0) return left;
@@ -223,7 +235,7 @@ final class Lease {
     /** Stops all that keeps or observes the lock, without releasing it. */
     void end() {
         isEnded = true;
-        if (ended.complete(null)) backend.countTickets(-1);
+        backend.holdings().remove(this);
         stopRenewing();
         if (leaseCheck != null) leaseCheck.cancel();
         for (CompletableFuture<?> renewal : List.copyOf(renewals)) renewal.cancel(false);
@@ -247,6 +259,11 @@ final class Lease {
         loss.complete(reason);
         owner.accept(reason);
         end();
+    }
+
+    void warnOfWaiter(String warning) {
+        if (!isEnded && !hasWarnedOfWaiter) Threads.warn(warning);
+        hasWarnedOfWaiter = true;
     }
 
     private void warnOfLoss() {

@@ -9,8 +9,7 @@ import java.util.concurrent.Future;
 /** Interrupts the thread that made it at the lost signal, unless the work under the lease has ended before. */
 final class LeaseWatch {
     private final Thread worker = Thread.currentThread();
-    private final LossReport report;
-    private volatile boolean isEnded;
+    private boolean isEnded;
     private boolean hasInterrupted;
 
     /** Does work in this thread. If it fails after the loss of the lock, the loss is thrown instead. */
@@ -20,10 +19,6 @@ final class LeaseWatch {
             T value = work.run(ticket);
             Unfinished rest = Unfinished.of(value);
             await(ticket.lease, rest.futures());
-            // Work that catches an interrupt and returns has probably stopped early. After a loss the caller reports that.
-            if (Thread.currentThread().isInterrupted() && !ticket.lease.isLost() && Thread.interrupted()) {
-                throw new InterruptedException("the work was interrupted, and may have stopped early");
-            }
             rest.refuseLazyValues();
             return value;
         } catch (Throwable failure) {
@@ -38,21 +33,24 @@ final class LeaseWatch {
 
     /** Waits for the rest of work that continues in other threads, which would otherwise run without the lock. */
     private static void await(Lease lease, List<Future<?>> rest) throws InterruptedException {
+        boolean isJob = lease.grant.isJob();
         RuntimeException failure = null;
         for (Future<?> future : rest) {
             try {
-                future.get();
+                // Some futures throw for a pending interrupt even if they are done.
+                if (isJob || !future.isDone()) future.get();
             } catch (ExecutionException | CancellationException ended) {
                 RuntimeException next = failureOf(ended);
                 if (failure == null || rank(next) > rank(failure)) failure = next;
             } catch (InterruptedException interrupted) {
                 // Cancelling does not stop a CompletableFuture, so the release that follows gives the lost signal too.
-                lease.isOutsideWork = () -> true;
+                lease.signalsRelease = true;
                 rest.forEach(part -> part.cancel(true));
-                throw interrupted;
+                throw isJob ? RunCall.interrupted() : interrupted;
             }
         }
-        if (failure != null) throw failure;
+        // The caller of a block gets the futures with their errors. A job's record must tell whether it succeeded.
+        if (isJob && failure != null) throw failure;
     }
 
     /** A part that fails, or an executor that shuts down, may cancel the other parts, so both outrank a cancellation. */
@@ -72,17 +70,13 @@ final class LeaseWatch {
     }
 
     LeaseWatch(Ticket ticket) {
-        report = ticket.report;
         ticket.lease.isBlock = true;
-        // A helper thread cannot be told from an outsider: a pool serves both, and the work may have made a shutdown hook.
-        ticket.lease.isOutsideWork = () -> !isEnded && Thread.currentThread() != worker;
         // In the timer's own thread: no pool, however busy, delays the interrupt.
         ticket.lease.loss.thenRun(this::interrupt);
     }
 
     private synchronized void interrupt() {
         if (isEnded) return;
-        report.markSeen();
         hasInterrupted = true;
         worker.interrupt();
     }

@@ -16,7 +16,8 @@ public interface Locker {
     }
 
     /**
-     * Asks for the lock {@code key}, 1 to 128 bytes of UTF-8 without space and newline, and waits for it.
+     * Asks for the lock {@code key}, 1 to 128 bytes of UTF-8 without space and newline, and waits for it. Locks are not
+     * reentrant. A call that waits for about a second behind a ticket of the same client logs a warning.
      *
      * @throws IllegalArgumentException unless the options have a work budget, a lease or renewal. The same goes for
      *     {@link #tryAcquire}, {@link #lockAll} and the {@code Async} forms
@@ -37,7 +38,7 @@ public interface Locker {
 
     /**
      * Asks for a lock as {@link #acquire(String, AcquireOptions)} does, without waiting. Cancelling the future
-     * withdraws the request. The future is completed in a small pool that all clients share, so move long work
+     * withdraws the request. The future is completed in a pool of eight threads that all clients share, so move long work
      * to an executor of your own.
      */
     CompletableFuture<Ticket> acquireAsync(String key, AcquireOptions options);
@@ -47,14 +48,14 @@ public interface Locker {
      * AcquireOptions#withLease chosen lease}, the lock is renewed for as long as the work runs. A leader at protocol level 1
      * then grants a plain lease.
      *
+     * <p>Unless the lock was lost, the call returns or throws what the work did, and a pending interrupt stays pending. The
+     * lock ends only with the work, so {@link Ticket#release} and {@link Ticket#close} are refused.
+     *
      * <p>If the work returns a {@code Future} or a {@code CompletionStage}, or a list, set or array of them, the call waits
-     * for all under the lock. A failure is thrown as a {@link java.util.concurrent.CompletionException}, and a loss or an
-     * interrupt cancels them. A {@code Stream}, a publisher or an Rx value would run without the lock, and is refused with
+     * for all under the lock, and returns them with their errors. A loss or an interrupt ends that wait and cancels them, as
+     * in {@code invokeAll}. A {@code Stream}, a publisher or an Rx value would run without the lock, and is refused with
      * an {@link IllegalArgumentException}. So is a list with a periodic task. Do not return the list of {@code shutdownNow}:
      * a submitted task in it looks like one that is still queued, so the call would wait for ever.
-     *
-     * <p>The work may release the ticket early, in its own thread. A release in any other thread counts as a loss. If the work
-     * returns with its thread's interrupt flag set, the call throws {@link InterruptedException}.
      *
      * <p>When the lock is lost, the thread is interrupted, and the call ends with a {@link LockLostException}. So does
      * work that was done if another client may have held the lock before its end. A release that fails after work

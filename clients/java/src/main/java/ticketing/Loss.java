@@ -8,7 +8,7 @@ public enum Loss {
     REFUSED("the server refused to renew it"),
     /** The maximum hold of the options, or that of the identity, was reached. */
     MAX_HOLD("its maximum hold was reached"),
-    /** The program gave it up: it resigned, or released the ticket of {@link Locker#withLock} in another thread. */
+    /** The leader resigned, or a call was interrupted while it waited for the futures of its work. */
     RELEASED("it was released");
 
     final String description;

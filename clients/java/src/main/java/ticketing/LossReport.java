@@ -20,7 +20,7 @@ final class LossReport {
         return wasReported || signal.wasSeen();
     }
 
-    void markSeen() {
+    private void markSeen() {
         wasReported = true;
     }
 

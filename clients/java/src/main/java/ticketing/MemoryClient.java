@@ -4,7 +4,8 @@ package ticketing;
  * A client with a lock table of its own, for testing programs that use locks. It is a real client in everything
  * but the network. Leases expire in real time, or when the test calls {@link #expire}. It checks only that a
  * schedule has five fields or is a known macro, treats it as {@code * * * * *}, and does not sleep until a tick.
- * It orders runs by arrival, not by their ticks.
+ * It orders runs by arrival, not by their ticks. Its tokens start at the time in microseconds since 1970, so they
+ * exceed those of an earlier client.
  */
 public final class MemoryClient extends Client {
     private final MemoryTable table;

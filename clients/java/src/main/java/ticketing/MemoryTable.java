@@ -1,6 +1,8 @@
 package ticketing;
 
 import java.time.Duration;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayDeque;
 import java.util.BitSet;
 import java.util.HashMap;
@@ -83,13 +85,22 @@ final class MemoryTable implements Backend {
     private final Map<String, Key> keys = new HashMap<>();
     private final Queue<TicketingException.Reason> failures = new ArrayDeque<>();
     private final MemoryJobs jobs = new MemoryJobs();
-    private long token;
+    private final Holdings holdings = new Holdings();
+
+    /** Starts at the clock, so that a store which outlives one client accepts the tokens of the next. */
+    private long token = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
+
     private int runningJobs;
     private boolean isClosed;
 
     @Override
     public Time time() {
         return time;
+    }
+
+    @Override
+    public Holdings holdings() {
+        return holdings;
     }
 
     @Override

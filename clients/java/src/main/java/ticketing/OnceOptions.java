@@ -89,7 +89,8 @@ public final class OnceOptions {
 
     /**
      * Returns the same for the period or tick of this time, instead of the current one. Pass the time that a queued or
-     * retried task was scheduled for, and make {@link #withRemember} cover the longest backlog. It has no effect with an id.
+     * retried task was scheduled for. It needs {@link #withRemember}, which must cover the longest backlog. It has no
+     * effect with an id.
      */
     public OnceOptions withAt(Instant at) {
         if (at.isBefore(Instant.EPOCH) && naming.id() == null) {
@@ -165,6 +166,10 @@ public final class OnceOptions {
         if (naming.id() != null && rememberSeconds == null) {
             throw new IllegalArgumentException("an id needs withRemember, because the run is repeated once its record has"
                     + " expired: for example, OnceOptions.id(\"" + naming.id() + "\").withRemember(Duration.ofDays(30))");
+        }
+        if (naming.at() != null && rememberSeconds == null) {
+            throw new IllegalArgumentException("withAt needs withRemember, because a late duplicate repeats the run once its"
+                    + " record has expired: cover the longest backlog, for example with withRemember(Duration.ofDays(7))");
         }
         return workBudget == null ? lock : lock.withWorkBudget(workBudget);
     }

@@ -19,7 +19,6 @@ final class Renewer {
 
     private final Lease ticket;
     private final Backend backend;
-    private final boolean isExclusive;
     private final boolean hasDefaultMargin;
     private final long watchAt;
     private Time.Timer renewalTimer;
@@ -34,7 +33,6 @@ final class Renewer {
     Renewer(Lease ticket, Backend backend, AcquireOptions options) {
         this.ticket = ticket;
         this.backend = backend;
-        isExclusive = options.limit() == 1;
         hasDefaultMargin = !options.hasChosenBudget();
         watchAt = backend.time().now() + WATCH_DELAY;
     }
@@ -43,7 +41,7 @@ final class Renewer {
     void start() {
         if (isStarted || isStopped) return;
         isStarted = true;
-        if (isExclusive) watchTimer = backend.time().after(Math.max(0, watchAt - backend.time().now()), this::watch);
+        if (ticket.isExclusive) watchTimer = backend.time().after(Math.max(0, watchAt - backend.time().now()), this::watch);
         renewIfDue();
     }
 
@@ -58,11 +56,13 @@ final class Renewer {
      * Returns the ns for which the lost signal waits for the first try to renew.
      *
      * <p>Handles: a process that was paused past the default margin, on a healthy cluster. That margin is for renewals that go
-     * unanswered, so one is tried first. Without a pause this time is over one interval before the signal, and does not delay it.
+     * unanswered, so one is tried first. The try gets at most half of the time that is left, and the work keeps the rest to
+     * stop. Without a pause this time is over one interval before the signal, and does not delay it.
      */
     long signalDelay(ClockReading now) {
         if (isStopped || !hasDefaultMargin) return 0;
-        return ticket.grant.renewalInterval() - (triedAt == null ? 0 : now.since(triedAt));
+        ClockReading start = triedAt == null ? now : triedAt;
+        return Math.min(ticket.grant.renewalInterval(), ticket.grant.remaining(start) / 2) - now.since(start);
     }
 
     private void renewIfDue() {

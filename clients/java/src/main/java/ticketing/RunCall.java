@@ -5,7 +5,6 @@ import java.net.InetAddress;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.time.Instant;
-import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -57,9 +56,8 @@ final class RunCall {
         log = new RunLog(backend, warnedRuns, key);
     }
 
-    <T, E extends Exception> OnceResult<T> perform(Nesting nesting, Locker.Work<T, E> work)
-            throws E, InterruptedException {
-        Ticket ticket = acquire(nesting);
+    <T, E extends Exception> OnceResult<T> perform(Locker.Work<T, E> work) throws E, InterruptedException {
+        Ticket ticket = acquire();
         backend.countJobs(1);
         try {
             Step.Result recorded = begin(ticket);
@@ -74,13 +72,12 @@ final class RunCall {
         }
     }
 
-    private Ticket acquire(Nesting nesting) throws InterruptedException {
+    private Ticket acquire() throws InterruptedException {
         log.waitStarted();
         try {
             AcquireOptions waiting = lock.withLabel(who).withMaxWait(nameRun());
             var request = Call.AcquireRequest.starting(key, waiting, backend.time().now()).forJob();
-            boolean isUnlimited = options.maxWait == null || options.maxWait.equals(AcquireOptions.FOREVER);
-            return nesting.await(backend, List.of(key), waiting, isUnlimited, () -> new Acquisition(backend, request), List::of);
+            return Pending.await(backend, () -> new Acquisition(backend, request));
         } catch (UnsupportedException refused) {
             throw refused.forCaller();
         } finally {
@@ -128,7 +125,7 @@ final class RunCall {
                         : step(Step.Kind.BEGIN, "", ticket, attributes);
         Step.Result begun;
         try {
-            begun = Sticky.await(backend, step, ticket.remaining().toNanos());
+            begun = Sticky.await(backend, step, ticket.lease.remaining().toNanos());
         } catch (UnsupportedException refused) {
             throw refused.forCaller();
         }
@@ -141,7 +138,7 @@ final class RunCall {
                     + key + "@" + name.id() + " may have run already";
             throw new TicketingException(TicketingException.Reason.TIMEOUT, message, "raise remember, or shorten the wait");
         }
-        if (ticket.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
+        if (ticket.lease.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
         ticket.run = new Run(name, begun.attributes());
         return null;
     }
@@ -166,21 +163,28 @@ final class RunCall {
         } catch (Throwable failure) {
             // The next caller would be refused too, after repeating whatever the work has done.
             boolean isRefused = failure instanceof Unfinished.Refusal;
+            if (isRefused && isCancelled(interrupts)) throw interrupted();
             // Closing fails the work's own calls, so its error may only mean that it was cut short.
             boolean isClosing = closed.getCount() == 0 && !isRefused;
             boolean isStopped = isClosing || failure instanceof InterruptedException || failure instanceof CancellationException
-                    || isCancelled(interrupts) || ticket.isLost();
+                    || isCancelled(interrupts) || ticket.lease.isLost();
             if (isStopped) throw failure;
             if (options.policy == OnceOptions.Policy.RETRY_FAILED && !isRefused) leaveToNextCaller(ticket);
             else finish(ticket, failure);
             throw failure;
         }
         // A loss interrupts the work too, and the finish reports that.
-        if (!ticket.isLost() && isCancelled(interrupts)) {
-            Thread.interrupted();
-            throw new InterruptedException("the work was interrupted, so its outcome is not recorded");
-        }
+        if (!ticket.lease.isLost() && isCancelled(interrupts)) throw interrupted();
         return new OnceResult<>(true, value, finish(ticket, null), RunOutcome.OK);
+    }
+
+    /** Returns the exception for work that returned, but was interrupted. It clears the flag, as the JDK does. */
+    static InterruptedException interrupted() {
+        Thread.interrupted();
+        String message = "the job was interrupted and has no record, but its work may be complete and may run again";
+        InterruptedException interrupted = new InterruptedException(message);
+        interrupted.initCause(new TicketingException(TicketingException.Reason.INDETERMINATE, message, null));
+        return interrupted;
     }
 
     /** Work that catches an interrupt and returns has probably stopped early, whether or not it restores the flag. */
@@ -201,8 +205,7 @@ final class RunCall {
         synchronized (backend) {
             // This reads the clocks that count leases.
             ticket.lease.left();
-            if (ticket.lease.isReleasedFromOutside()) throw new NotRecordedException("its ticket was released");
-            if (ticket.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
+            if (ticket.lease.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
             // The finish releases the lock, so the ticket must end first.
             ticket.lease.end();
             long wait = AcquireOptions.shorter(maxWait(), AcquireOptions.FOREVER).toNanos();

@@ -88,7 +88,7 @@ final class SetAcquisition extends Pending<TicketSet> {
 
     @Override
     boolean isUsable(TicketSet set) {
-        return Acquisition.covers(set.remaining(), options);
+        return Acquisition.covers(set.shortestRemaining(), options);
     }
 
     @Override

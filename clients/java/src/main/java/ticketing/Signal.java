@@ -13,16 +13,20 @@ import java.util.concurrent.TimeoutException;
  */
 final class Signal<T> {
     private final CompletableFuture<T> event;
-    private final List<UserFuture<T>> futures = new ArrayList<>();
+
+    /** Reads the clock, and completes the event if it is due. */
+    private final Runnable check;
+
+    private final List<UserFuture> futures = new ArrayList<>();
     private int pruneAt;
-    private boolean isRaised;
+    private volatile boolean isRaised;
     private boolean wasTakenAfterEvent;
 
     /**
      * A future that notes whether the program has seen its result. {@link CompletableFuture#anyOf} reads a result
      * without calling any method. So the result counts as seen, unless the program has only checked for it too early.
      */
-    private static final class UserFuture<T> extends CompletableFuture<T> {
+    private final class UserFuture extends CompletableFuture<T> {
         /** True after a poll or a wait, until the program takes this future again or chains a stage to it. */
         private volatile boolean wasChecked;
 
@@ -45,6 +49,9 @@ final class Signal<T> {
         @Override
         public boolean isDone() {
             wasChecked = true;
+            check.run();
+            // The pool may not have delivered it yet.
+            if (isRaised) deliver(event.join());
             return !isPending() && read(true);
         }
 
@@ -67,7 +74,12 @@ final class Signal<T> {
         @Override
         public T get(long timeout, TimeUnit unit) throws InterruptedException, ExecutionException, TimeoutException {
             wasChecked = true;
-            return read(super.get(timeout, unit));
+            try {
+                return read(super.get(timeout, unit));
+            } catch (TimeoutException notYet) {
+                if (isDone()) return get();
+                throw notYet;
+            }
         }
 
         /** Every stage that is chained to this future starts here. */
@@ -90,8 +102,9 @@ final class Signal<T> {
         }
     }
 
-    Signal(CompletableFuture<T> event) {
+    Signal(CompletableFuture<T> event, Runnable check) {
         this.event = event;
+        this.check = check;
         event.thenAccept(this::raise);
     }
 
@@ -100,7 +113,7 @@ final class Signal<T> {
             wasTakenAfterEvent = true;
             return event.copy();
         }
-        UserFuture<T> newest = futures.isEmpty() ? null : futures.get(futures.size() - 1);
+        UserFuture newest = futures.isEmpty() ? null : futures.get(futures.size() - 1);
         if (newest != null && newest.isPending() && newest.getNumberOfDependents() == 0) {
             newest.wasChecked = false;
             return newest;
@@ -109,7 +122,7 @@ final class Signal<T> {
             prune();
             pruneAt = 2 * futures.size();
         }
-        newest = new UserFuture<>();
+        newest = new UserFuture();
         futures.add(newest);
         return newest;
     }
@@ -122,7 +135,7 @@ final class Signal<T> {
     private synchronized void raise(T value) {
         prune();
         isRaised = true;
-        for (UserFuture<T> future : futures) Threads.LEASES.execute(() -> future.deliver(value));
+        for (UserFuture future : futures) Threads.LEASES.execute(() -> future.deliver(value));
     }
 
     /** Drops the futures that their users have cancelled or completed. */

@@ -1,7 +1,6 @@
 package ticketing;
 
 import java.time.Duration;
-import java.util.List;
 import java.util.concurrent.CompletableFuture;
 
 /**
@@ -23,9 +22,10 @@ final class Sticky {
         Brief(Backend backend, Call.AcquireRequest request) {
             this.backend = backend;
             call = backend.acquire(request);
+            backend.holdings().warnIfBlocked(call, backend.time());
             call.answer.whenComplete((grant, failure) -> {
                 if (failure == null) answer.complete(call);
-                else answer.completeExceptionally(failure);
+                else answer.completeExceptionally(backend.holdings().explain(request, failure));
             });
         }
 
@@ -35,8 +35,7 @@ final class Sticky {
         }
     }
 
-    static StickyPermit acquire(
-            Backend backend, Nesting nesting, String key, String holder, Duration lease, AcquireOptions options)
+    static StickyPermit acquire(Backend backend, String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
         if (options.renew() || !options.workBudget().isZero()) {
             throw new IllegalArgumentException("a sticky lock takes neither renewal nor a work budget");
@@ -49,7 +48,7 @@ final class Sticky {
             Step.Result held = reacquire(backend, byName, timeout);
             if (held != null) return held.held();
             if (time.now() >= request.deadline()) throw new TicketingException(TicketingException.Reason.TIMEOUT);
-            held = convert(backend, nesting, request, byName);
+            held = convert(backend, request, byName);
             if (held != null) return held.held();
         }
     }
@@ -108,12 +107,11 @@ final class Sticky {
     }
 
     /** Acquires a short grant and makes it sticky. Returns null if the call must start over. */
-    private static Step.Result convert(Backend backend, Nesting nesting, Call.AcquireRequest request, Step byName)
+    private static Step.Result convert(Backend backend, Call.AcquireRequest request, Step byName)
             throws InterruptedException {
         Call.Acquire call = null;
         try {
-            call = nesting.await(
-                    backend, List.of(request.key()), request.options(), () -> new Brief(backend, request), brief -> List.of());
+            call = Pending.await(backend, () -> new Brief(backend, request));
             return await(backend, byName.converting(call.answer.join()), stepTimeout(request, backend.time()));
         } catch (InterruptedException interrupted) {
             if (call != null) backend.abandon(call);

@@ -8,14 +8,17 @@ import java.util.Optional;
 import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 
-/** A lock that this client holds until {@link #remaining} is zero. */
+/**
+ * A lock that this client holds until {@link #remaining} is zero. A ticket with renewal that the program forgets is
+ * renewed until the client is closed.
+ */
 public final class Ticket implements AutoCloseable {
     private static final Cleaner CLEANER = Cleaner.create();
 
     /** Timers refer only to this, so a ticket that the program has dropped can be collected. */
     final Lease lease;
 
-    final LossReport report;
+    private final LossReport report;
 
     /** Is set before the work of a run gets the ticket. */
     volatile Run run;
@@ -59,23 +62,26 @@ public final class Ticket implements AutoCloseable {
      * hold, and is zero once the lock is lost or a release has started.
      */
     public Duration remaining() {
-        return report.remaining(lease.remaining());
+        return report.remaining(lease.checkedRemaining());
     }
 
-    /** Returns whether the lock is lost. It reads the clock and allocates nothing, so a loop may call it. */
+    /**
+     * Returns whether the lock is lost, which it is once less than the {@linkplain AcquireOptions#workBudget time to stop} is
+     * left. It reads the clock and allocates nothing, so a loop may call it.
+     */
     public boolean isLost() {
-        return report.isLost(lease.isLost());
+        return report.isLost(lease.check());
     }
 
     /**
      * Returns a future that is completed, with the reason, when the lock is lost: when the lease expires by the
      * client's own clock, a renewal is refused, or the maximum hold is reached. With automatic renewal that is one work
      * budget before the lease expires; {@link AcquireOptions#workBudget} has the exceptions. After a sleep
-     * of the machine it is noticed within a second. A release completes it only if it comes from outside
-     * the work: see {@link Loss#RELEASED}.
+     * of the machine it is noticed within a second. A release does not complete it, except as {@link Loss#RELEASED}
+     * describes. This call, and a poll of the future, check the lease as {@link #isLost} does.
      */
     public CompletableFuture<Loss> lost() {
-        lease.isLost();
+        lease.check();
         return lease.lost.future();
     }
 
@@ -102,14 +108,18 @@ public final class Ticket implements AutoCloseable {
      *
      * @throws TicketingException if it failed. With {@link AcquireOptions#withRetry} the release continues in the
      *     background, and otherwise the lease ends the grant
+     * @throws IllegalArgumentException if this is the ticket of a running {@code withLock} or {@code once}. The lock stays
+     *     held. The same goes for {@link #releaseAsync} and {@link #close}
      * @throws InterruptedException if the thread was interrupted; the release goes on
      */
     public ReleaseOutcome release() throws InterruptedException {
+        refuseInBlock();
         return Answers.await(startRelease());
     }
 
     /** Releases the lock as {@link #release} does, without waiting. */
     public CompletableFuture<ReleaseOutcome> releaseAsync() {
+        refuseInBlock();
         return Answers.apart(Answers.beforeExit(startRelease()), Threads.ANSWERS);
     }
 
@@ -117,14 +127,23 @@ public final class Ticket implements AutoCloseable {
      * Releases the lock in the background, unless that was done already. The exit of the JVM waits for it.
      *
      * <p>It reports a loss only to a program that has not seen it. The program has seen it if {@link #isLost} returned
-     * true, {@link #remaining} returned zero, a renewal failed with it, or {@code withLock} interrupted the work for it.
-     * A future from {@link #lost} counts too, unless it was cancelled, or only checked before the loss.
+     * true, {@link #remaining} returned zero, or a renewal failed with it.
+     * A future from {@link #lost} counts too, unless it was cancelled, or only checked before the loss. To learn of
+     * a forced release that no renewal has noticed, use {@link #release} or {@code withLock}.
      *
      * @throws LockLostException if this call releases the lock, and it is known to be lost, and the program has not seen that
      */
     @Override
     public void close() {
+        refuseInBlock();
         close(List.of(this), report);
+    }
+
+    /** Once the block has released its lock, a release only returns that outcome. */
+    private void refuseInBlock() {
+        if (!lease.isBlock || lease.released != null) return;
+        throw new IllegalArgumentException("this lock belongs to a block or a job, and ends with it: return from the work of"
+                + " withLock or once, interrupt it, or use a bare acquire");
     }
 
     static void close(List<Ticket> tickets, LossReport report) {

@@ -7,6 +7,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Predicate;
 
 /** Several locks that are held together. It is lost when any of them is; the others are then no longer renewed. */
 public final class TicketSet implements AutoCloseable {
@@ -15,6 +16,7 @@ public final class TicketSet implements AutoCloseable {
 
     private final Backend backend;
     final List<Ticket> tickets;
+    private final List<Lease> leases;
     private final Signal<Loss> lost;
     private final LossReport report;
 
@@ -23,8 +25,10 @@ public final class TicketSet implements AutoCloseable {
         this.backend = backend;
         this.tickets = List.copyOf(tickets);
         List<Lease> leases = tickets.stream().map(ticket -> ticket.lease).toList();
+        this.leases = leases;
         CompletableFuture<Loss> loss = new CompletableFuture<>();
-        lost = new Signal<>(loss);
+        // The leases refer to the signal, so it must not refer to this set, or forgotten tickets would not be collected.
+        lost = new Signal<>(loss, () -> isAny(leases, Lease::check));
         report = new LossReport(lost);
         loss.thenRun(() -> leases.forEach(Lease::stopRenewing));
         for (Lease lease : leases) lease.owner = loss::complete;
@@ -46,17 +50,17 @@ public final class TicketSet implements AutoCloseable {
 
     /** Returns the time for which all locks are surely still held. */
     public Duration remaining() {
-        return report.remaining(shortestRemaining());
+        return report.remaining(leases.stream().map(Lease::checkedRemaining).min(Comparator.naturalOrder()).orElseThrow());
     }
 
     /** Returns whether any lock is lost, see {@link Ticket#isLost}. */
     public boolean isLost() {
-        return report.isLost(isAnyLost());
+        return report.isLost(isAny(leases, Lease::check));
     }
 
     /** Returns a future that is completed when any lock is lost, see {@link Ticket#lost}. */
     public CompletableFuture<Loss> lost() {
-        isAnyLost();
+        isAny(leases, Lease::check);
         return lost.future();
     }
 
@@ -97,13 +101,14 @@ public final class TicketSet implements AutoCloseable {
         return CompletableFuture.allOf(renewals).thenApply(renewed -> shortestRemaining());
     }
 
-    private Duration shortestRemaining() {
-        return tickets.stream().map(ticket -> ticket.lease.remaining()).min(Comparator.naturalOrder()).orElseThrow();
+    Duration shortestRemaining() {
+        return leases.stream().map(Lease::remaining).min(Comparator.naturalOrder()).orElseThrow();
     }
 
-    private boolean isAnyLost() {
-        for (int index = 0; index < tickets.size(); index++) {
-            if (tickets.get(index).lease.isLost()) return true;
+    /** Allocates nothing. */
+    private static boolean isAny(List<Lease> leases, Predicate<Lease> isLost) {
+        for (int index = 0; index < leases.size(); index++) {
+            if (isLost.test(leases.get(index))) return true;
         }
         return false;
     }
@@ -113,7 +118,7 @@ public final class TicketSet implements AutoCloseable {
         synchronized (backend) {
             for (Ticket ticket : tickets) worst = worst.thenCombine(ticket.startRelease(), TicketSet::worse);
         }
-        return isAnyLost() ? worst.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : worst;
+        return isAny(leases, Lease::isLost) ? worst.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : worst;
     }
 
     private static ReleaseOutcome worse(ReleaseOutcome one, ReleaseOutcome other) {

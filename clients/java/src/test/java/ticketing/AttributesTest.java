@@ -38,8 +38,8 @@ public class AttributesTest {
     public void testAScheduledRunKnowsItsAttemptAndTheLastSuccess() throws Exception {
         onBoth(client -> {
             Instant before = Instant.now();
-            OnceOptions first = MINUTELY.withAt(Instant.parse("2025-03-28T23:30:10Z"));
-            OnceOptions second = MINUTELY.withAt(Instant.parse("2025-03-28T23:31:00Z")).withRetryFailed();
+            OnceOptions first = MINUTELY.withAt(Instant.parse("2025-03-28T23:30:10Z")).withRemember(HOUR);
+            OnceOptions second = MINUTELY.withAt(Instant.parse("2025-03-28T23:31:00Z")).withRemember(HOUR).withRetryFailed();
             Run run = client.once("k", first, Ticket::run).value().orElseThrow();
             Check.equal(facts(run), "2025-03-28T23:30Z 1 -");
             Instant due = run.due().orElseThrow();
@@ -48,7 +48,7 @@ public class AttributesTest {
             Check.thrown(IOException.class, () -> client.once("k", second, StickyTest::fail));
             Check.equal(facts(client.once("k", second, Ticket::run).value().orElseThrow()), "2025-03-28T23:31Z 2 " + run.id());
             for (String schedule : List.of(" @DAILY ", " 0  0\t* *\u00a0* ")) {
-                client.once("k", OnceOptions.schedule(schedule, "UTC").withAt(Instant.EPOCH), Ticket::key);
+                client.once("k", OnceOptions.schedule(schedule, "UTC").withAt(Instant.EPOCH).withRemember(HOUR), Ticket::key);
             }
             for (String schedule : List.of("0 0 0 * * *", "0 0 * *", "@reboot", "@daily @daily")) {
                 OnceOptions bad = OnceOptions.schedule(schedule, "UTC");
@@ -146,7 +146,8 @@ public class AttributesTest {
     }
 
     private static String runAt(Client client, OnceOptions options, long at) throws InterruptedException {
-        return client.once("k", options.withAt(Instant.ofEpochSecond(at)), ticket -> facts(ticket.run().orElseThrow())).value();
+        OnceOptions queued = options.withAt(Instant.ofEpochSecond(at)).withRemember(HOUR);
+        return client.once("k", queued, ticket -> facts(ticket.run().orElseThrow())).value();
     }
 
     public void testAWarningIsNotRepeatedForTheLast64Runs() {
@@ -167,7 +168,7 @@ public class AttributesTest {
 
     public void testAJobRunsOnceItsLeaderOffersLevel4() throws Exception {
         Node node = new Node(3);
-        OnceOptions options = OnceOptions.per(HOUR).withAt(Instant.EPOCH).withGrace(HOUR).withRetryFailed();
+        OnceOptions options = OnceOptions.per(HOUR).withAt(Instant.EPOCH).withRemember(HOUR).withGrace(HOUR).withRetryFailed();
         var early = Started.of(() -> node.client.once("k", options, StickyTest::fail));
         node.answer('R', probe -> node.peer.answer('N', probe));
         Check.thrown(UnsupportedException.class, early::get);

@@ -5,7 +5,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
@@ -111,7 +110,7 @@ public class CloseTest {
     public void testALossStaysSeenWhileItsCallbackIsDelivered() {
         for (int round = 0; round < 50_000; round++) {
             CompletableFuture<String> event = new CompletableFuture<>();
-            Signal<String> signal = new Signal<>(event);
+            Signal<String> signal = new Signal<>(event, () -> {});
             CompletableFuture<String> lost = signal.future();
             CompletableFuture<Void> callback = lost.thenRun(() -> {});
             Check.that(!lost.isDone(), "it is held");
@@ -156,20 +155,6 @@ public class CloseTest {
                     Check.equal(List.of(throwsLoss(ticket::close), throwsLoss(set::close)), List.of(!isLate, !isLate));
                 }
             }
-        }
-    }
-
-    public void testCloseIsSilentInWorkThatWasInterruptedForTheLoss() {
-        try (MemoryClient client = new MemoryClient()) {
-            Locker.Work<Void, RuntimeException> work =
-                    ticket -> {
-                        client.expire("k");
-                        Check.thrown(InterruptedException.class, new CountDownLatch(1)::await);
-                        ticket.close();
-                        return null;
-                    };
-            // The reason shows that the work ran to its end.
-            Check.fails(TicketingException.Reason.LOCK_LOST, () -> client.withLock("k", LONG, work));
         }
     }
 }

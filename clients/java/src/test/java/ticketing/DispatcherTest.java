@@ -10,6 +10,7 @@ import static ticketing.TicketingException.Reason.NO_LEADER;
 import static ticketing.TicketingException.Reason.TIMEOUT;
 
 import java.util.List;
+import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 
@@ -43,7 +44,8 @@ public class DispatcherTest {
             Cluster cluster = new Cluster(3);
             List<Peer> peers = List.of(cluster.connect(0), cluster.connect(1));
             peers.get(1).say('L', "a:1");
-            cluster.dispatcher.countTickets(1);
+            var request = Call.AcquireRequest.starting("k", AcquireOptions.DEFAULT, cluster.time.now());
+            new Lease(request.grant(7, OptionalInt.empty(), cluster.time.read(), null), cluster.dispatcher);
             Check.equal(cluster.dispatcher.isDialUrgent(cluster.time.now()), false);
             peers.get(lost).lose();
             Check.equal(cluster.dispatcher.isDialUrgent(cluster.time.now()), true);

@@ -24,6 +24,7 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Flow;
+import java.util.concurrent.ForkJoinTask;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.ScheduledExecutorService;
@@ -67,24 +68,20 @@ public class EndingsTest {
             entry("raises", scene -> undisturbed(scene, Way.RAISES)),
             entry("lazy", EndingsTest::lazy),
             entry("future", EndingsTest::future),
-            entry("cancel-returns", scene -> cancelled(scene, Way.RETURNS, InterruptedException.class)),
-            entry("cancel-raises", scene -> cancelled(scene, Way.RAISES, IOException.class)),
-            entry("cancel-lazy", scene -> cancelled(scene, Way.LAZY, InterruptedException.class)),
+            entry("cancel-returns", scene -> cancelled(scene, Way.RETURNS)),
+            entry("cancel-raises", scene -> cancelled(scene, Way.RAISES)),
+            entry("cancel-lazy", scene -> cancelled(scene, Way.LAZY)),
             entry("close-returns", scene -> closed(scene, Way.RETURNS, "ok")),
             entry("close-raises", scene -> closed(scene, Way.RAISES, "")),
             entry("close-lazy", scene -> closed(scene, Way.LAZY, "failed")),
-            entry("release-returns", scene -> released(scene, Way.RETURNS)),
-            entry("release-raises", scene -> released(scene, Way.RAISES)),
-            entry("release-lazy", scene -> released(scene, Way.LAZY)),
+            entry("release", EndingsTest::release),
             entry("resign", EndingsTest::resign),
-            entry("own-release", EndingsTest::ownRelease),
-            entry("helper-release", EndingsTest::helperRelease),
             entry("loss-returns", scene -> lost(scene, Way.RETURNS)),
             entry("loss-raises", scene -> lost(scene, Way.RAISES)),
             entry("loss-lazy", scene -> lost(scene, Way.LAZY)),
             entry("stall", EndingsTest::stall),
-            entry("first-budget", EndingsTest::firstBudget),
-            entry("nested", EndingsTest::nested));
+            entry("stall-check", EndingsTest::stallCheck),
+            entry("first-budget", EndingsTest::firstBudget));
 
     /** These run against a scripted server. The in-memory client cannot have them, because it has no connection to lose. */
     private static final Map<String, Check.Step> OUTAGES = Map.of(
@@ -140,6 +137,7 @@ public class EndingsTest {
         final Client standby;
         final boolean isJob;
         Duration budget;
+        volatile boolean wasLeftInterrupted;
         private int run;
 
         Scene(Client client, Client standby, boolean isJob) {
@@ -151,7 +149,11 @@ public class EndingsTest {
         /** Runs a block or a new run of the job, with no limit on the wait. */
         Object call(Locker.Work<Object, Exception> work) throws Exception {
             run++;
-            return again(work);
+            try {
+                return again(work);
+            } finally {
+                wasLeftInterrupted = Thread.currentThread().isInterrupted();
+            }
         }
 
         Object again(Locker.Work<Object, Exception> work) throws Exception {
@@ -225,19 +227,23 @@ public class EndingsTest {
         return field;
     }
 
-    /** Makes a ticket look as after a pause of the process, and returns whether it is lost then. */
+    /** Makes a ticket look as after a pause of the process, and returns whether its signal comes at once. */
     private static boolean isLostAfter(long seconds, Ticket ticket) throws Exception {
-        return shift(ticket.lease, ticket.lease.grant.leaseSeconds(), -seconds, seconds);
+        return stalled(seconds, ticket, () -> ticket.lease.left() == 0);
     }
 
-    private static boolean shift(Lease lease, int leaseSeconds, long sinceSeconds, long heldSeconds) throws Exception {
+    /** Makes a ticket look as after a pause of the process, and does {@code first} before a renewal can start. */
+    private static boolean stalled(long seconds, Ticket ticket, Callable<Boolean> first) throws Exception {
+        Lease lease = ticket.lease;
         synchronized (field(Lease.class, "backend").get(lease)) {
             Grant old = lease.grant;
-            lease.grant = new Grant(old.key(), old.token(), old.slot(), leaseSeconds, old.renews(), old.margin(), old.isJob(),
-                    old.since().plus(sinceSeconds * 1_000_000_000L), old.claim(), old.expired());
+            lease.grant = new Grant(old.key(), old.token(), old.slot(), old.leaseSeconds(), old.renews(), old.margin(),
+                    old.isJob(), old.since().plus(-seconds * 1_000_000_000L), old.claim(), old.expired());
             Field heldSince = field(Lease.class, "heldSince");
-            heldSince.set(lease, ((ClockReading) heldSince.get(lease)).plus(-heldSeconds * 1_000_000_000L));
-            return lease.left() == 0;
+            heldSince.set(lease, ((ClockReading) heldSince.get(lease)).plus(-seconds * 1_000_000_000L));
+            // As the timer does when the process resumes.
+            lease.left();
+            return first.call();
         }
     }
 
@@ -299,6 +305,8 @@ public class EndingsTest {
         FutureTask<String> slow = new FutureTask<>(() -> "done");
         Object failed = CompletableFuture.failedFuture(new IOException());
         checkAwaited(scene, List.of(failed, slow), slow, CompletionException.class, "failed");
+        FutureTask<String> declined = new FutureTask<>(() -> StickyTest.fail(null));
+        checkAwaited(scene, declined, declined, CompletionException.class, "failed");
         CompletableFuture<String> stopped = new CompletableFuture<>();
         Runnable stop = () -> stopped.completeExceptionally(new InterruptedException());
         checkAwaited(scene, stopped, stop, CancellationException.class, "");
@@ -307,12 +315,13 @@ public class EndingsTest {
         Running interrupted = awaiting(scene, rest);
         interrupted.call.thread().interrupt();
         interrupted.end(InterruptedException.class);
+        if (scene.isJob) checkMayBeComplete(interrupted);
         Check.that(rest.get(1).isCancelled() && interrupted.ticket().isLost(), "the rest of the work is told to stop");
         scene.checkLeft("");
 
-        Running released = awaiting(scene, new CompletableFuture<>());
-        released.ticket().release();
-        released.end(LockLostException.class);
+        Running lost = awaiting(scene, new CompletableFuture<>());
+        scene.standby.release("k", lost.ticket().token());
+        lost.end(LockLostException.class);
         scene.checkLeft("");
     }
 
@@ -327,11 +336,12 @@ public class EndingsTest {
         });
     }
 
-    public void testAnyOtherCancelledFutureIsAFailure() throws Exception {
+    public void testAnyOtherCancelledFutureFailsAJob() throws Exception {
         inMemory(scene -> {
             CompletableFuture<String> later = new CompletableFuture<>();
             checkAwaited(scene, List.of(later), () -> later.cancel(true), CompletionException.class, "failed");
-            Check.thrown(CompletionException.class, () -> scene.call(ticket -> later));
+            if (scene.isJob) Check.thrown(CompletionException.class, () -> scene.call(ticket -> later));
+            else Check.that(scene.call(ticket -> later) == later, "it is returned");
             scene.checkLeft("failed");
         });
     }
@@ -391,21 +401,44 @@ public class EndingsTest {
         return running;
     }
 
+    /** A job throws {@code thrown} unless that is null. A block always returns the futures. */
     private static void checkAwaited(
             Scene scene, Object futures, Runnable complete, Class<? extends Exception> thrown, String record) throws Exception {
         Running running = awaiting(scene, futures);
         Check.equal(scene.standby.holders("k").size(), 1);
         complete.run();
-        if (thrown == null) Check.that(running.call.get() == futures, "it is returned");
+        if (thrown == null || !scene.isJob) Check.that(running.call.get() == futures, "it is returned");
         else running.end(thrown);
         scene.checkLeft(record);
     }
 
-    private static void cancelled(Scene scene, Way way, Class<? extends Exception> thrown) throws Exception {
+    private static void cancelled(Scene scene, Way way) throws Exception {
         Running running = scene.begin(way);
         running.call.thread().interrupt();
-        running.end(thrown);
+        boolean isUnknown = scene.isJob && way != Way.RAISES;
+        running.end(isUnknown ? InterruptedException.class : way.thrown);
+        if (isUnknown) checkMayBeComplete(running);
+        Check.equal(scene.wasLeftInterrupted, !isUnknown, "an interrupt that is not thrown stays pending");
         scene.checkLeft("");
+    }
+
+    private static void checkMayBeComplete(Running job) {
+        Exception thrown = Check.thrown(InterruptedException.class, job.call::get);
+        Check.that(thrown.getMessage().contains("may be complete and may run again"), thrown.toString());
+        Check.that(thrown.getCause() instanceof TicketingException cause && !cause.isDefinitive(), "it is indeterminate");
+    }
+
+    public void testAnInterruptedBlockReturnsFuturesThatAreDone() throws Exception {
+        try (Client client = new MemoryClient()) {
+            ForkJoinTask<String> paid = ForkJoinTask.adapt(() -> "paid");
+            paid.invoke();
+            Scene scene = new Scene(client, client, false);
+            Running running = scene.start(() -> List.of(paid));
+            running.ticket();
+            running.call.thread().interrupt();
+            running.endWith(futures -> Check.equal(futures, List.of(paid)));
+            Check.that(scene.wasLeftInterrupted, "the interrupt stays pending");
+        }
     }
 
     private static void closed(Scene scene, Way way, String record) throws Exception {
@@ -434,12 +467,26 @@ public class EndingsTest {
         }
     }
 
-    private static void released(Scene scene, Way way) throws Exception {
-        Running running = scene.begin(way);
-        running.ticket().close();
-        Check.equal(running.ticket().lost().getNow(null), Loss.RELEASED);
-        running.end(scene.isJob && way == Way.RETURNS ? NotRecordedException.class : LockLostException.class);
-        scene.checkLeft("");
+    private static void release(Scene scene) throws Exception {
+        Ticket ended = (Ticket) scene.call(ticket -> {
+            for (Check.Step release : List.<Check.Step>of(ticket::release, ticket::releaseAsync, ticket::close)) {
+                Callable<Exception> refusal = () -> Check.thrown(IllegalArgumentException.class, release);
+                for (Exception refused : List.of(refusal.call(), Started.of(refusal).get())) {
+                    Check.that(refused.getMessage().contains("use a bare acquire"), refused.getMessage());
+                }
+            }
+            Check.that(!ticket.isLost() && !Thread.interrupted(), "the work continues");
+            Check.equal(scene.standby.holders("k").stream().map(Holder::token).toList(), List.of(ticket.token()));
+            return ticket;
+        });
+        scene.checkLeft("ok");
+        Running next = scene.begin(Way.RETURNS);
+        ended.close();
+        Check.equal(ended.release(), ReleaseOutcome.RELEASED, "a late release is harmless");
+        next.end(null);
+
+        Check.thrown(IllegalArgumentException.class, () -> scene.call(Ticket::release));
+        scene.checkLeft("failed");
     }
 
     private static void resign(Scene scene) throws Exception {
@@ -447,30 +494,6 @@ public class EndingsTest {
             Check.equal(Started.of(leadership::resign).get(), ReleaseOutcome.RELEASED);
             Check.equal(leadership.lost().get(), Loss.RELEASED);
         }
-        scene.checkLeft("");
-    }
-
-    private static void ownRelease(Scene scene) throws Exception {
-        Locker.Work<Object, Exception> work = ticket -> {
-            ticket.release();
-            Check.that(!ticket.isLost() && !Thread.interrupted(), "the work continues");
-            return "value";
-        };
-        // A record needs the lock.
-        if (scene.isJob) Check.thrown(NotRecordedException.class, () -> scene.call(work));
-        else Check.equal(scene.call(work), "value");
-        scene.checkLeft("");
-    }
-
-    /** Java cannot tell a helper thread from an outsider. */
-    private static void helperRelease(Scene scene) throws Exception {
-        Locker.Work<Object, Exception> work = ticket -> {
-            Started.of(ticket::release).get();
-            Thread.sleep(60_000);
-            return "value";
-        };
-        String message = Check.thrown(LockLostException.class, () -> scene.call(work)).getMessage();
-        Check.that(message.contains("in another thread") && !Thread.interrupted(), message);
         scene.checkLeft("");
     }
 
@@ -485,7 +508,8 @@ public class EndingsTest {
     private static void stall(Scene scene) throws Exception {
         Running running = scene.begin(Way.RETURNS);
         Check.that(!isLostAfter(176, running.ticket()), "it tries to renew first");
-        Check.eventually("it is renewed", () -> running.ticket().remaining().toSeconds() > 160);
+        Check.eventually("it is renewed", () -> running.ticket().lease.remaining().toSeconds() > 160);
+        Check.that(!running.ticket().isLost(), "a check after the renewal finds it held");
         running.end(null);
         scene.checkLeft("ok");
 
@@ -499,60 +523,51 @@ public class EndingsTest {
         scene.checkLeft("");
     }
 
+    private static void stallCheck(Scene scene) throws Exception {
+        for (int index = 0; index < 4; index++) {
+            Running running = scene.begin(Way.RETURNS);
+            Ticket ticket = running.ticket();
+            CompletableFuture<Loss> earlier = ticket.lost();
+            Callable<Boolean> check = List.<Callable<Boolean>>of(
+                    ticket::isLost, () -> ticket.remaining().isZero(), () -> ticket.lost().isDone(), earlier::isDone).get(index);
+            Check.that(!stalled(150, ticket, check), "it is held before the margin");
+            Check.eventually("it is renewed", () -> ticket.lease.remaining().toSeconds() > 160);
+            Check.that(stalled(176, ticket, check), "check " + index + " finds it lost");
+            Check.thrown(LockLostException.class, ticket::renew);
+            running.end(LockLostException.class);
+            scene.checkLeft("");
+        }
+    }
+
+    public void testEachCheckOfASetOrALeadershipIsCautious() throws Exception {
+        for (int index = 0; index < 6; index++) {
+            try (Client client = new MemoryClient()) {
+                TicketSet set = client.lockAll(List.of("a", "b"), Candidacy.OPTIONS.withLease(LEASE));
+                Leadership leadership = client.elect("k", "me", LEASE);
+                CompletableFuture<Loss> ofSet = set.lost();
+                CompletableFuture<Loss> ofLeader = leadership.lost();
+                Callable<Boolean> check = List.<Callable<Boolean>>of(
+                        set::isLost, () -> set.remaining().isZero(), () -> set.lost().isDone(), ofSet::isDone,
+                        leadership::isLost, () -> ofLeader.get(0, TimeUnit.SECONDS) == Loss.EXPIRED).get(index);
+                Check.that(stalled(176, index < 4 ? set.tickets.get(1) : leadership.ticket, check), "check " + index);
+            }
+        }
+    }
+
     private static void firstBudget(Scene scene) throws Exception {
         scene.budget = Duration.ofSeconds(200);
         for (int seconds : List.of(136, 200)) {
             Running running = scene.begin(Way.RETURNS);
             stopRenewing(running.ticket());
-            Check.equal(isLostAfter(seconds, running.ticket()), seconds == 200);
+            Check.equal(stalled(seconds, running.ticket(), running.ticket()::isLost), seconds == 200);
             running.end(seconds == 200 ? LockLostException.class : null);
             scene.checkLeft(seconds == 200 ? "" : "ok");
         }
     }
 
-    /** Makes a ticket's lease one second, which begins in the future, so that a busy machine cannot lose it. */
-    private static void shortenLease(Ticket ticket) throws Exception {
-        stopRenewing(ticket);
-        shift(ticket.lease, 1, LEASE.toSeconds(), 0);
-    }
-
-    private static void nested(Scene scene) throws Exception {
-        AcquireOptions endless = AcquireOptions.DEFAULT.withRetry().withMaxWait(AcquireOptions.FOREVER);
-        Map<Check.Step, Long> seconds = Map.of(
-                () -> scene.again(Ticket::key), 1L,
-                () -> scene.client.acquireSticky("k", "h", LEASE, endless), 1L,
-                () -> scene.client.lockAll(List.of("a", "k"), endless.withRenew()), 1L,
-                () -> scene.client.acquire("k", endless.withRenew().withMaxWait(Duration.ofSeconds(3))), 2L);
-        var call = Started.of(() -> scene.call(ticket -> {
-            shortenLease(ticket);
-            for (var wait : seconds.entrySet()) {
-                long started = System.nanoTime();
-                // On a busy machine the answer to a limited wait may miss its deadline.
-                Check.eventually("it names the cause",
-                        () -> Check.thrown(TicketingException.class, wait.getKey()).getMessage().contains("holds k itself"));
-                Check.that(System.nanoTime() - started >= wait.getValue() * 1_000_000_000L, "it is not cut early");
-            }
-            return "value";
-        }));
-        Check.eventually("the call ends", call.task()::isDone);
-        Check.equal(call.get(), "value");
-        scene.checkLeft("ok");
-        Check.eventually("the earlier key is free", () -> scene.standby.holders("a").isEmpty());
-    }
-
-    public void testAThreadMayWaitForABareTicketThatItHasHandedOn() throws Exception {
-        try (Client client = new MemoryClient()) {
-            AcquireOptions endless = Candidacy.OPTIONS.withLease(LEASE);
-            Ticket first = client.acquire("k", endless);
-            shortenLease(first);
-            CompletableFuture.delayedExecutor(2, TimeUnit.SECONDS).execute(first::close);
-            Check.equal(client.acquire("k", endless).token(), first.token() + 1);
-        }
-    }
-
     public void testAfterAStallTheSignalComesWhenTheFirstTryHasFailed() throws Exception {
-        // The pause, and the time of the signal: after one renewal interval of 53.3 s, or at the deadline.
-        for (var ms : Map.of(1L, 160_000L, 170_000L, 223_334L, 200_000L, 240_000L).entrySet()) {
+        // The pause, and the time of the signal: after one renewal interval of 53.3 s, or half of what was left.
+        for (var ms : Map.of(1L, 160_000L, 120_000L, 173_334L, 170_000L, 205_000L, 200_000L, 220_000L).entrySet()) {
             Node node = new Node(4);
             Ticket ticket = begin(node, false, Way.RETURNS).ticket();
             synchronized (node.cluster.dispatcher) {
@@ -560,9 +575,9 @@ public class EndingsTest {
                 node.cluster.time.freezeMs(ms.getKey());
             }
             pass(node, ms.getValue() - ms.getKey() - 1);
-            Check.that(!ticket.isLost(), "it is held until " + ms);
+            Check.that(!ticket.lease.loss.isDone(), "it is held until " + ms);
             pass(node, 1);
-            Check.that(ticket.isLost(), "it is lost at " + ms);
+            Check.that(ticket.lease.loss.isDone(), "it is lost at " + ms);
         }
     }
 

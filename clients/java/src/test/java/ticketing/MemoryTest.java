@@ -83,7 +83,7 @@ public class MemoryTest {
 
     public void testAHeldLockIsNoErrorForATry() throws Exception {
         onBoth(client -> {
-            Check.equal(client.tryAcquire("k", LONG).map(Ticket::token), Optional.of(1L));
+            Check.equal(client.tryAcquire("k", LONG).map(Ticket::key), Optional.of("k"));
             Check.equal(client.tryAcquire("k", LONG), Optional.empty());
         });
     }
@@ -100,9 +100,10 @@ public class MemoryTest {
                 (client, options) -> client.lockAll(List.of("k", "m"), options),
                 (client, options) -> client.lockAllAsync(List.of("k", "m"), options).get())) {
             try (Client client = new MemoryClient()) {
+                long before = client.withLock("k", unsaid, Ticket::token);
                 String message = Check.thrown(IllegalArgumentException.class, () -> bare.call(client, unsaid)).getMessage();
                 Check.that(message.matches(".*withWorkBudget.*withLease.*withRenew.*"), message);
-                Check.equal(client.withLock("k", unsaid, Ticket::token), 1L, "nothing was locked");
+                Check.equal(client.withLock("k", unsaid, Ticket::token), before + 1, "nothing was locked");
                 for (AcquireOptions said : List.of(unsaid.withWorkBudget(Duration.ofSeconds(1)), LONG, unsaid.withRenew())) {
                     ((AutoCloseable) bare.call(client, said)).close();
                 }
@@ -119,7 +120,7 @@ public class MemoryTest {
             first.cancel(true);
             holder.close();
             second.get().close();
-            Check.equal(List.of(second.get().token(), third.get().token()), List.of(2L, 3L));
+            Check.equal(List.of(second.get().token(), third.get().token()), List.of(holder.token() + 1, holder.token() + 2));
         });
     }
 
@@ -158,8 +159,9 @@ public class MemoryTest {
 
     public void testSeveralKeysAreLostAndReleasedTogether() throws Exception {
         onBoth(client -> {
+            long before = client.withLock("x", LONG, Ticket::token);
             TicketSet set = client.lockAll(List.of("y", "x", "y"), LONG.withRenew());
-            Check.equal(set.tokens(), Map.of("x", 1L, "y", 2L));
+            Check.equal(set.tokens(), Map.of("x", before + 1, "y", before + 2));
             AcquireOptions once = LONG.withMaxWait(Duration.ZERO);
             Check.fails(TicketingException.Reason.TIMEOUT, () -> client.lockAll(List.of("x", "a"), once));
             Check.eventually("the earlier key is released", () -> client.holders("a").isEmpty());
@@ -210,17 +212,17 @@ public class MemoryTest {
         });
     }
 
-    public void testANestedAcquireBlamesItself() throws Exception {
-        onBoth(client -> {
-            try (Log log = new Log(); Ticket outer = client.acquire("k", LONG)) {
-                Check.Step nested = () -> client.acquire(outer.key(), LONG.withMaxWait(Duration.ofSeconds(1)));
-                // On a busy machine the answer may miss the deadline.
-                Check.eventually(
-                        "the error names the cause",
-                        () -> Check.thrown(TicketingException.class, nested).getMessage().contains("holds k itself"));
-                log.await("holds k itself");
+    public void testTokensInMemoryStartAtTheClock() throws Exception {
+        long newest = System.currentTimeMillis() * 1000 - 1;
+        for (int round = 0; round < 100; round++) {
+            try (Client client = new MemoryClient()) {
+                for (int grant = 0; grant < 5; grant++) {
+                    long token = client.withLock("k", LONG, Ticket::token);
+                    Check.that(token > newest, token + " follows " + newest);
+                    newest = token;
+                }
             }
-        });
+        }
     }
 
     public void testAForgottenTicketIsLogged() throws Exception {

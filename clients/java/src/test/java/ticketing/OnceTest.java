@@ -136,6 +136,22 @@ public class OnceTest {
         }
     }
 
+    public void testAtNeedsRemember() throws Exception {
+        onBoth(client -> {
+            for (OnceOptions timed : List.of(HOURLY, OnceOptions.schedule("@daily", "UTC"))) {
+                OnceOptions queued = timed.withAt(Instant.ofEpochSecond(7200));
+                try (Ticket runner = client.acquire("k", AcquireOptions.DEFAULT.withRenew())) {
+                    // A call that asked for the key would time out.
+                    Check.Step call = () -> client.once(runner.key(), queued.withMaxWait(Duration.ZERO), Ticket::key);
+                    String message = Check.thrown(IllegalArgumentException.class, call).getMessage();
+                    Check.that(message.contains("withRemember(Duration"), message);
+                }
+                Check.that(client.once("k", queued.withRemember(Duration.ofDays(1)), Ticket::key).ran(), "it runs with remember");
+                Check.that(client.once("now", timed, Ticket::key).ran(), "and without at");
+            }
+        });
+    }
+
     static void pass(Node node, long ms) {
         synchronized (node.cluster.dispatcher) {
             node.cluster.time.passMs(ms);
@@ -207,7 +223,7 @@ public class OnceTest {
     public void testASkipIsLogged() throws Exception {
         onBoth(client -> {
             try (Log log = new Log()) {
-                OnceOptions backfill = HOURLY.withAt(Instant.ofEpochSecond(7200));
+                OnceOptions backfill = HOURLY.withAt(Instant.ofEpochSecond(7200)).withRemember(Duration.ofDays(1));
                 client.once("k", backfill, Ticket::key);
                 client.once("k", backfill, Ticket::key);
                 Check.thrown(IOException.class, () -> client.once("it's", RUN, StickyTest::fail));

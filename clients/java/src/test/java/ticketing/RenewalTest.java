@@ -45,7 +45,7 @@ public class RenewalTest {
             Check.equal(ticket.remaining(), Duration.ofSeconds(29));
         }
         Check.that(!work.end(), "the work was interrupted");
-        ticket.close();
+        ticket.startRelease();
         leader.released(leader.next('w'));
         cluster.time.passMs(60_000);
         Check.that(leader.take().isEmpty() && !ticket.lost().isDone(), "a release ends all");

@@ -200,17 +200,6 @@ public class RuntimeTest {
         }
     }
 
-    public void testTheWorkMayReleaseItsTicketOfWhichNothingRemainsThen() throws Exception {
-        try (Service service = new Service(); Client client = client(service.address())) {
-            Locker.Work<Duration, Exception> work =
-                    ticket -> {
-                        ticket.release();
-                        return ticket.remaining();
-                    };
-            Check.equal(client.withLock("k", LONG, work), Duration.ZERO);
-        }
-    }
-
     public void testAShortHostNameIsSentAsTheTlsServerName() throws Exception {
         CompletableFuture<Object> names = new CompletableFuture<>();
         BiPredicate<Request, Socket> noting =

@@ -5,7 +5,6 @@ import static ticketing.MemoryTest.onBoth;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
-import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
@@ -62,23 +61,25 @@ public class StickyTest {
     public void testANameKeepsItsToken() throws Exception {
         onBoth(client -> {
             try (Log log = new Log()) {
+                StickyGrant first = client.acquireSticky("k", "h", HOURS, TRY.withLabel("a b"));
+                long token = first.token();
                 for (StickyGrant held : List.of(
-                        client.acquireSticky("k", "h", HOURS, TRY.withLabel("a b")),
+                        first,
                         client.acquireSticky("k", "h", Duration.ofMinutes(1), TRY),
                         client.renewSticky("k", "h"))) {
                     long minutes = held.remaining().orElseThrow().toMinutes();
-                    Check.that(held.token() == 1 && minutes > 60 && minutes <= 120, held.toString());
+                    Check.that(held.token() == token && minutes > 60 && minutes <= 120, held.toString());
                 }
-                Check.equal(client.holders("k"), List.of(new Holder(1, "a b")));
-                StickyGrant endless = new StickyGrant(1, Optional.empty());
+                Check.equal(client.holders("k"), List.of(new Holder(token, "a b")));
+                StickyGrant endless = new StickyGrant(token, Optional.empty());
                 Check.equal(client.acquireSticky("k", "h", AcquireOptions.FOREVER, TRY.withLabel("new")), endless);
                 Check.equal(client.renewSticky("k", "h", HOURS), endless);
-                Check.equal(client.holders("k"), List.of(new Holder(1, "new")));
+                Check.equal(client.holders("k"), List.of(new Holder(token, "new")));
                 Check.fails(TicketingException.Reason.TIMEOUT, () -> client.acquireSticky("k", "other", HOURS, TRY));
                 Check.thrown(LockLostException.class, () -> client.renewSticky("k", "other"));
                 Check.equal(client.releaseSticky("k", "other"), ReleaseOutcome.NOT_CURRENT);
-                Check.equal(client.releaseSticky("k", "h", 2), ReleaseOutcome.NOT_CURRENT);
-                Check.equal(client.releaseSticky("k", "h", 1), ReleaseOutcome.RELEASED);
+                Check.equal(client.releaseSticky("k", "h", token + 1), ReleaseOutcome.NOT_CURRENT);
+                Check.equal(client.releaseSticky("k", "h", token), ReleaseOutcome.RELEASED);
                 Threads.warn("the end");
                 log.await("the end");
                 if (!(client instanceof MemoryClient)) Check.equal(log.count("one-node cluster"), 1L);
@@ -195,14 +196,15 @@ public class StickyTest {
             Check.thrown(InterruptedException.class, () -> client.once("k", RUN, ticket -> {
                 throw new InterruptedException();
             }));
-            Check.thrown(NotRecordedException.class, () -> client.once("k", RUN, Ticket::release));
+            Check.thrown(IllegalArgumentException.class, () -> client.once("k", RUN.withRetryFailed(), Ticket::release));
             Check.equal(client.once("k", RUN, Ticket::key).ran(), true);
         });
     }
 
     public void testAPeriodNamesItsRun() throws Exception {
         onBoth(client -> {
-            client.once("k", OnceOptions.per(Step.LEASE_MAX).withAt(Instant.EPOCH.plus(Step.LEASE_MAX)), Ticket::key);
+            OnceOptions yearly = OnceOptions.per(Step.LEASE_MAX).withRemember(HOURS);
+            client.once("k", yearly.withAt(Instant.EPOCH.plus(Step.LEASE_MAX)), Ticket::key);
             Check.that(client.holders("k@1").get(0).label().endsWith(ProcessHandle.current().pid() + " ok"), "it has a record");
         });
         Check.equal(OnceOptions.per(Duration.ofSeconds(1)).naming.local(Instant.EPOCH).rememberSeconds(), 300L);
