@@ -28,12 +28,6 @@ pub enum Error {
     /// also mean that the call waited for longer than a record lasts.
     #[error("the wait is over")]
     Timeout,
-    /// The work of a block or job waited for its own key, and had set no limit on that wait. It
-    /// fails after one lease, and its request is withdrawn in the background.
-    #[error(
-        "this call waits for a key that its own block or job holds, and locks are not reentrant"
-    )]
-    Nested,
     /// The server is at one of its limits, in quarantine, or out of disk space;
     /// [`AcquireError::busy_cause`] tells which. The lock was not acquired.
     #[error("the server is busy")]
@@ -192,11 +186,7 @@ impl Error {
     /// error the lock may stay held until its lease ends, by a grant that no caller got.
     pub fn is_definitive(&self) -> bool {
         match self {
-            Self::Indeterminate
-            | Self::Nested
-            | Self::LeaseOver
-            | Self::LockLost
-            | Self::NotRecorded(_) => false,
+            Self::Indeterminate | Self::LeaseOver | Self::LockLost | Self::NotRecorded(_) => false,
             Self::InsufficientLease { granted } => !granted,
             Self::UnknownReason { sent, .. } => !sent,
             _ => true,
@@ -308,7 +298,7 @@ impl fmt::Display for AcquireError {
         if self.lacks_retry {
             write!(f, ": {RETRY_ADVICE}")?;
         }
-        if self.is_nested && matches!(self.error, Error::Timeout) {
+        if self.is_nested {
             f.write_str(": this task or thread holds the key itself, and locks are not reentrant")?;
         }
         Ok(())

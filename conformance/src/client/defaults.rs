@@ -35,6 +35,11 @@ macro_rules! with {
 }
 
 fn naming() -> Vec<Case> {
+    let hour_at = |at_ms| OnceOptions {
+        name: Per(3600),
+        at_ms: Some(at_ms),
+        ..BY_ID
+    };
     vec![
         case(
             "3/defaults-id",
@@ -78,11 +83,12 @@ fn naming() -> Vec<Case> {
         ),
         case(
             "3/defaults-at",
-            "`at` names exactly the period that contains it, however old. An id ignores it.",
+            "`at` needs `remember`, and names the period that contains it. An id ignores it.",
             &[
-                &skipped("a", with!(name: Per(3600), at_ms: Some(1_800_007_199_999))),
-                &skipped("b", with!(name: Per(3600), at_ms: Some(1_800_007_200_000))),
+                &skipped("a", hour_at(1_800_007_199_999)),
+                &skipped("b", hour_at(1_800_007_200_000)),
                 &skipped("c", with!(at_ms: Some(1_800_007_200_000))),
+                &refused("d", with!(name: Per(3600), at_ms: Some(1_800_007_200_000))),
             ],
         ),
         case(

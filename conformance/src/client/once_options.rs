@@ -101,7 +101,8 @@ impl OnceOptions {
     /// Returns how long the record lasts, or `None` if the call must be refused.
     fn expected_remember_s(&self) -> Option<u64> {
         let default = |per_s: u64| (2 * per_s).clamp(300, STICKY_SECONDS_MAX.into());
-        self.remember_s.map(u64::from).or(self.per_s().map(default))
+        let per_s = self.per_s().filter(|_| self.at_ms.is_none());
+        self.remember_s.map(u64::from).or(per_s.map(default))
     }
 
     /// Checks a `u`. The client read its wall clock at some Unix time within `began`.
@@ -115,7 +116,7 @@ impl OnceOptions {
         }
         let remember_s = self
             .expected_remember_s()
-            .ok_or("it accepted an id without `remember`")?;
+            .ok_or("it accepted an id or `at` without `remember`")?;
         if run.remember.seconds().map(u64::from) != Some(remember_s) {
             return Err(format!("its record should last for {remember_s} s: {run:?}").into());
         }

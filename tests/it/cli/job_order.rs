@@ -257,7 +257,11 @@ async fn tasks_of_a_backlog_hide_neither_a_failure_nor_that_the_job_has_stopped(
         let deliver = async |at, result| {
             let work = async move |_: &Ticket| result;
             let _: Result<_, Error> = client
-                .once("job", once.clone().at(at).retry_failed(), work)
+                .once(
+                    "job",
+                    once.clone().at(at).remember(24 * HOUR).retry_failed(),
+                    work,
+                )
                 .await;
             job(&server)
         };

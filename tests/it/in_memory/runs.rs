@@ -45,6 +45,7 @@ async fn one_caller_of_a_period_runs_until_the_record_is_released(
     let at = |seconds: u32| {
         Once::per(LONG)
             .at(UNIX_EPOCH + seconds * SECOND)
+            .remember(2 * LONG)
             .label("me")
     };
     let both = tokio::try_join!(succeed(&one, at(200)), succeed(&other, at(399)))?;
@@ -212,7 +213,9 @@ async fn a_schedule_names_the_run_by_its_tick(connect: Connect<'_>) -> Result<()
         (1_735_689_540, "2024-12-31T23:59Z"),
         (1_735_689_600, "2025-01-01T00:00Z"),
     ] {
-        let once = Once::schedule("* * * * *", "Asia/Tokyo").at(UNIX_EPOCH + at * SECOND);
+        let once = Once::schedule("* * * * *", "Asia/Tokyo")
+            .at(UNIX_EPOCH + at * SECOND)
+            .remember(LONG);
         let work = async |ticket: &Ticket| {
             let run = ticket.run().expect("it has begun");
             let next_tick = started..SystemTime::now() + 76 * SECOND;
@@ -231,7 +234,11 @@ async fn a_schedule_names_the_run_by_its_tick(connect: Connect<'_>) -> Result<()
         ("@reboot", false),
         ("@daily @daily", false),
     ] {
-        let ended = succeed(&client, Once::schedule(cron, "UTC").at(UNIX_EPOCH)).await;
+        let ended = succeed(
+            &client,
+            Once::schedule(cron, "UTC").at(UNIX_EPOCH).remember(LONG),
+        )
+        .await;
         let is_refused =
             matches!(&ended, Err(Error::InvalidInput(it)) if it.contains("five fields"));
         assert!(
@@ -262,6 +269,8 @@ async fn invalid_runs_are_refused(connect: Connect<'_>) -> Result<(), Error> {
         by_id("i".repeat(125)),
         by_id(""),
         Once::id("forgotten"),
+        Once::per(LONG).at(UNIX_EPOCH),
+        Once::schedule("@daily", "UTC").at(UNIX_EPOCH),
         by_id("a@b"),
         Once::per(Duration::ZERO),
         Once::per(SECOND * 3 / 2),

@@ -2,21 +2,18 @@
 //! becomes a ticket.
 
 use std::fmt::{self, Display};
-use std::future::pending;
 use std::marker::PhantomData;
-use std::pin::{Pin, pin};
-use std::slice;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::{HOLDERS_MAX, Key, LEASE_SECONDS_MAX, Label, Lease, Limit};
 
-use crate::api::scope;
 use crate::call::attempts::{CheckedAcquire, FRAME_WAIT_MAX, OnRetry};
 use crate::call::claim::ClaimTerms;
 use crate::call::request::{Grant, whole_seconds};
-use crate::clock::{LONG_TIME, sleep_until};
+use crate::clock::LONG_TIME;
 use crate::connection::handles::DispatcherHandle;
 use crate::lease::held::LossPolicy;
 use crate::lease::renewal::interval;
@@ -47,7 +44,6 @@ pub(super) const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 ///   [`Error::InsufficientLease`] (there was a grant, and it is released).
 /// - No server that leads took the request: [`Error::NoLeader`], [`Error::NotConnected`],
 ///   [`Error::ClientCapacity`], [`Error::Auth`], [`Error::Protocol`], [`Error::Closed`].
-/// - A block or job has waited for its own key: [`Error::Nested`].
 /// - The leader lacks what the request needs, and nothing was sent: [`Error::Unsupported`].
 /// - The outcome is unknown: [`Error::Indeterminate`].
 /// - The server refused for a reason that this version does not know:
@@ -66,8 +62,6 @@ pub(super) struct LockRequest {
     keys: Result<Vec<Key>, String>,
     budget: Duration,
     wait: Duration,
-    /// True if the wait is the default of a run, and so no limit that the caller has set.
-    pub(super) has_default_wait: bool,
     /// `None` unless the caller has chosen one.
     pub(super) lease: Option<Duration>,
     await_answer: bool,
@@ -127,7 +121,6 @@ impl<Held> Acquire<Held> {
             keys,
             budget,
             wait: DEFAULT_WAIT,
-            has_default_wait: false,
             lease: None,
             await_answer: false,
             retries: false,
@@ -201,8 +194,8 @@ impl<Held> Acquire<Held> {
     }
 
     /// Waits without a time limit, through failovers and outages. This implies
-    /// [`retry`](Self::retry). Only a block or job that waits for its own key fails, after one
-    /// lease, with [`Error::Nested`].
+    /// [`retry`](Self::retry). Locks are not reentrant, so work that waits for its own key this way
+    /// never ends.
     pub fn wait_forever(mut self) -> Self {
         self.request.wait = LONG_TIME;
         self.retry()
@@ -360,13 +353,10 @@ impl Acquire {
     /// A release that fails after work within the lease is no error: the lease ends the grant.
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Ticket) -> T) -> Result<T, Error> {
         let ticket = self.scoped().request.send().await?;
-        let done = {
-            let work = pin!(work(&ticket));
-            tokio::select! {
-                biased;
-                () = ticket.lease_over() => return Err(Error::LeaseOver),
-                done = scope::poll(slice::from_ref(&ticket), work) => done,
-            }
+        let done = tokio::select! {
+            biased;
+            () = ticket.lease_over() => return Err(Error::LeaseOver),
+            done = work(&ticket) => done,
         };
         release_after_work(ticket).await.map(|()| done)
     }
@@ -390,13 +380,10 @@ impl Acquire<TicketSet> {
     /// Those of [`Acquire::run`].
     pub async fn run<T>(self, work: impl AsyncFnOnce(&TicketSet) -> T) -> Result<T, Error> {
         let tickets = self.scoped().request.send_all().await?;
-        let done = {
-            let work = pin!(work(&tickets));
-            tokio::select! {
-                biased;
-                _ = tickets.lost() => return Err(Error::LeaseOver),
-                done = scope::poll(tickets.as_slice(), work) => done,
-            }
+        let done = tokio::select! {
+            biased;
+            _ = tickets.lost() => return Err(Error::LeaseOver),
+            done = work(&tickets) => done,
         };
         release_all_after_work(tickets).await.map(|()| done)
     }
@@ -476,33 +463,12 @@ impl LockRequest {
         if cfg!(feature = "tracing") && !checked.immediate && is_nested() {
             logging::warn!(%key, "this task or thread waits for a key that it holds itself");
         }
-        let is_unlimited = self.wait >= LONG_TIME || self.has_default_wait;
-        let grant = tokio::select! {
-            biased;
-            grant = checked.grant(self.dispatcher.shared(), key) => grant,
-            () = self.until_stuck(key, checked), if is_unlimited => Err(Error::Nested.into()),
-        };
+        let grant = checked.grant(self.dispatcher.shared(), key).await;
         grant.map_err(|mut failure| {
-            failure.is_nested = match failure.error {
-                Error::Timeout => is_nested(),
-                ref error => matches!(error, Error::Nested),
-            };
+            failure.is_nested = matches!(failure.error, Error::Timeout) && is_nested();
             failure.mute_address = self.dispatcher.settings.dialer.explain(&failure.error);
             failure.with_advice(key, checked.terms.retries)
         })
-    }
-
-    /// Returns after one lease if an enclosing block holds `key` all that time, or else never.
-    async fn until_stuck(&self, key: &Key, checked: &CheckedAcquire) {
-        let is_enclosed = || scope::blocks(&self.dispatcher, key, checked.terms.limit);
-        if is_enclosed() {
-            let end = Instant::now() + Duration::from_nanos(checked.lease.nanos());
-            let slept = Box::pin(sleep_until(&self.dispatcher.settings.runtime, end)).await;
-            if slept.is_ok() && is_enclosed() {
-                return;
-            }
-        }
-        pending().await
     }
 
     /// Makes the ticket of a grant. Its maximum hold starts now, even if other keys are to follow.

@@ -366,7 +366,7 @@ impl Client {
     /// - [`Error::InvalidInput`], [`Error::UnsupportedDuration`]: an argument is invalid.
     /// - [`Error::InsufficientLease`]: the notice is not shorter than the lease.
     /// - [`Error::Forbidden`], [`Error::Auth`], [`Error::Protocol`], [`Error::UnknownReason`],
-    ///   [`Error::Unsupported`], [`Error::Closed`], [`Error::Nested`].
+    ///   [`Error::Unsupported`], [`Error::Closed`].
     ///
     /// # Examples
     ///

@@ -9,7 +9,6 @@ pub(crate) mod once;
 pub(crate) mod run;
 pub(crate) mod run_log;
 pub(crate) mod schedule;
-pub(crate) mod scope;
 pub(crate) mod sticky;
 pub(crate) mod ticket;
 pub(crate) mod ticket_set;

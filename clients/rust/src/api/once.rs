@@ -56,8 +56,6 @@ pub struct Once {
     pub(crate) retry_failed: bool,
     label: Option<String>,
     pub(super) wait: Option<Duration>,
-    /// False once the caller has set the wait.
-    pub(super) has_default_wait: bool,
     pub(super) lease: Duration,
     pub(super) work_budget: Option<Duration>,
     pub(super) max_hold: Option<Duration>,
@@ -112,11 +110,6 @@ impl Once {
     pub fn per(period: Duration) -> Self {
         Self {
             id: RunId::Period(period),
-            remember: Some(
-                period
-                    .saturating_mul(2)
-                    .clamp(REMEMBER_PERIOD_MIN, REMEMBER_MAX),
-            ),
             wait: Some(period),
             ..Self::id("")
         }
@@ -138,7 +131,6 @@ impl Once {
             retry_failed: false,
             label: None,
             wait: None,
-            has_default_wait: true,
             lease: DEFAULT_LEASE,
             work_budget: None,
             max_hold: None,
@@ -146,16 +138,17 @@ impl Once {
     }
 
     /// Takes the period or tick of `time`, and not the one in which the call begins. Pass
-    /// the time that a queued task was scheduled for, and let [`remember`](Self::remember) cover
-    /// the longest backlog. A period has no tolerance for an early `time`, and an id ignores it.
+    /// the time that a queued task was scheduled for. It needs a [`remember`](Self::remember) that
+    /// covers the longest backlog. A period has no tolerance for an early `time`, and an id ignores
+    /// it.
     pub fn at(mut self, time: SystemTime) -> Self {
         self.at = Some(time);
         self
     }
 
-    /// Sets how long the record is kept: 1 s to 366 days. An id needs it. Otherwise it is two
-    /// ticks or periods unless set, and at least five minutes. More than 250 s needs the right
-    /// `sticky`.
+    /// Sets how long the record is kept: 1 s to 366 days. An id needs it, and so does
+    /// [`at`](Self::at). Otherwise it is two ticks or periods unless set, and at least five
+    /// minutes. More than 250 s needs the right `sticky`.
     pub fn remember(mut self, remember: Duration) -> Self {
         self.remember = Some(remember);
         self
@@ -224,7 +217,7 @@ impl Once {
     /// for this long, and for at least ten minutes, until a leader answers. Once the client is
     /// closed, ten minutes are the limit.
     pub fn wait(mut self, wait: Duration) -> Self {
-        (self.wait, self.has_default_wait) = (Some(wait), false);
+        self.wait = Some(wait);
         self
     }
 
@@ -238,7 +231,7 @@ impl Once {
     /// Sets the time that the work needs to stop: the lock counts as [lost](crate::Ticket::lost)
     /// this long before it ends, as in [`Acquire::run`](crate::Acquire::run). Unless set, it is a
     /// third of the lease, and at most half of the maximum hold. A process that has stalled into
-    /// that default margin tries to renew first.
+    /// that default margin tries to renew first, unless the work [asks](crate::Ticket::is_lost).
     pub fn work_budget(mut self, budget: Duration) -> Self {
         self.work_budget = Some(budget);
         self
@@ -314,13 +307,20 @@ impl Once {
         };
         let remember = match (self.remember, &self.id) {
             (Some(remember), _) => remember,
-            (None, RunId::Schedule { .. }) => REMEMBER_PERIOD_MIN,
-            (None, _) => {
+            (None, RunId::Text(_)) => {
                 return Err(invalid(
                     "an id needs the time for which it must not run again: add for example \
                      `.remember(Duration::from_secs(30 * 86_400))`",
                 ));
             }
+            (None, _) if self.at.is_some() => {
+                return Err(invalid(
+                    "`at` needs the time for which a late duplicate must not run again: add for \
+                     example `.remember(Duration::from_secs(7 * 86_400))`",
+                ));
+            }
+            (None, RunId::Schedule { .. }) => REMEMBER_PERIOD_MIN,
+            (None, RunId::Period(period)) => (*period * 2).clamp(REMEMBER_PERIOD_MIN, REMEMBER_MAX),
         };
         let runner = self.label.clone().unwrap_or_else(host_and_process);
         Ok(CheckedRun {

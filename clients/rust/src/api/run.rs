@@ -21,7 +21,6 @@
 use std::fmt::Display;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::slice;
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
@@ -35,7 +34,6 @@ use wire::{
 use crate::api::acquire::{check_key, invalid};
 use crate::api::once::{FINISH_TIMEOUT_MIN, label, unix_seconds};
 use crate::api::run_log::{self, UnrecordedWarning};
-use crate::api::scope;
 use crate::api::sticky::ask;
 use crate::api::ticket::CheckedRun;
 use crate::call::carrier::Carrier as _;
@@ -131,14 +129,14 @@ impl Client {
         };
         let done = {
             let mut work = pin!(work(&ticket));
-            // After a stall, the work takes no step before its renewal, which wakes `lease_over`.
+            // After a stall, the work takes no step before its renewal, which wakes `lost`.
             let step = poll_fn(|context| match ticket.held.is_in_doubt() {
                 true => Poll::Pending,
-                false => scope::call(slice::from_ref(&ticket), || work.as_mut().poll(context)),
+                false => work.as_mut().poll(context),
             });
             tokio::select! {
                 biased;
-                () = ticket.lease_over() => return Err(Error::LeaseOver.into()),
+                _ = ticket.held.lost(self.0.runtime()) => return Err(Error::LeaseOver.into()),
                 done = step => done,
             }
         };
@@ -179,7 +177,7 @@ impl Client {
             RunDecision::Work => {
                 let warning = UnrecordedWarning::new(key, &once);
                 // Blocking work cannot be cancelled, so it must not start after a loss.
-                if ticket.is_lost() {
+                if ticket.held.loss().is_some() {
                     return Err(Error::LeaseOver);
                 }
                 return Ok(OnceOutcome::Ran((ticket, warning)));
@@ -196,7 +194,7 @@ impl Client {
             acquire = acquire.max_hold(max_hold);
         }
         let request = &mut acquire.request;
-        (request.is_run, request.has_default_wait) = (true, once.has_default_wait);
+        request.is_run = true;
         match once.work_budget {
             Some(_) => request.keeps_budget = true,
             None => request.loss_policy = Some(LossPolicy::DefaultNotice(once.budget())),
@@ -424,7 +422,7 @@ impl Ticket {
         &mut self,
         mut run: CheckedRun,
     ) -> Result<(Option<Label>, Option<String>), Error> {
-        if self.is_lost() {
+        if self.held.loss().is_some() {
             return Err(Error::LockLost);
         }
         // A release that is repeated could overtake the finish.

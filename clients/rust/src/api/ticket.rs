@@ -215,16 +215,20 @@ impl Ticket {
     ///
     /// With automatic renewal it ends a [notice](crate::Acquire::notice) before the lease does.
     pub fn lost(&self) -> impl Future<Output = Loss> + Send + use<> {
+        // Work that never yields can use a new future for each of its checks.
+        self.held.check();
         let (held, home) = (self.held.clone(), self.dispatcher.settings.runtime.clone());
         async move { held.lost(&home).await }
     }
 
     /// Returns why the lock was lost, or `None` while it is held.
     pub fn loss(&self) -> Option<Loss> {
-        self.held.loss()
+        self.held.check()
     }
 
     /// Returns whether the lock is lost. This reads the clock, and is cheap enough for any loop.
+    /// Within the [notice](crate::Acquire::notice) it is always true, even if a renewal that a
+    /// stall has delayed might still succeed.
     pub fn is_lost(&self) -> bool {
         self.loss().is_some()
     }

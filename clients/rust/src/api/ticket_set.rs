@@ -32,10 +32,6 @@ impl TicketSet {
         first(tickets.iter().map(Ticket::lost).map(Box::pin).collect())
     }
 
-    pub(crate) fn as_slice(&self) -> &[Ticket] {
-        &self.0
-    }
-
     /// Returns the tickets, in the order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = &Ticket> {
         self.0.iter()

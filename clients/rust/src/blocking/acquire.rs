@@ -1,13 +1,11 @@
 //! A blocking request for a lock.
 
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::runtime::SharedRuntime;
 use super::{Ticket, TicketSet};
 use crate::api::acquire::{release_after_work, release_all_after_work};
-use crate::api::scope;
 use crate::{AcquireError, Error};
 
 /// A request for a lock, see [`crate::Acquire`].
@@ -153,7 +151,7 @@ impl Acquire {
     /// Those of [`crate::Acquire::run`], except [`Error::LeaseOver`].
     pub fn run<T>(self, work: impl FnOnce(&Ticket) -> T) -> Result<T, Error> {
         let held = self.scoped().acquire()?;
-        let done = scope::call(slice::from_ref(&held.ticket), || work(&held));
+        let done = work(&held);
         held.runtime.run(release_after_work(held.ticket))?;
         Ok(done)
     }
@@ -191,7 +189,7 @@ impl Acquire<crate::TicketSet> {
     /// Those of [`Acquire::run`].
     pub fn run<T>(self, work: impl FnOnce(&TicketSet) -> T) -> Result<T, Error> {
         let held = self.scoped().acquire()?;
-        let done = scope::call(held.tickets.as_slice(), || work(&held));
+        let done = work(&held);
         held.runtime.run(release_all_after_work(held.tickets))?;
         Ok(done)
     }

@@ -1,13 +1,11 @@
 //! The blocking calls for sticky locks and runs.
 
 use std::fmt::Display;
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Acquire, Client, Ticket};
 use crate::api::acquire::check_key;
-use crate::api::scope;
 use crate::{
     AcquireError, Error, Key, Label, Once, OnceOutcome, ReleaseOutcome, StickyGrant, Token,
 };
@@ -73,7 +71,7 @@ impl Client {
             OnceOutcome::Ran((ticket, warning)) => (Ticket { ticket, runtime }, warning),
             OnceOutcome::Skipped(record) => return Ok(OnceOutcome::Skipped(record)),
         };
-        let done = scope::call(slice::from_ref(&held.ticket), || work(&held));
+        let done = work(&held);
         self.runtime
             .run(held.ticket.end_once(done.is_ok(), retry_failed, warning))?;
         done.map(OnceOutcome::Ran)

@@ -12,6 +12,10 @@
 //! Handles: a healthy holder that stalls, and loses a lock that it could still renew. A default
 //! notice is meant for an outage, so it applies only once a renewal has gone unanswered. That time
 //! is counted in ticks, so a stall counts as one. The deadline itself always applies.
+//!
+//! Handles: work that blocks the thread of its renewals, and checks the lease between its steps.
+//! No renewal is ever tried for it, so a [check](HeldLease::check) applies the default notice at
+//! once. Otherwise the work would begin a step that outlasts the lease.
 
 use std::fmt;
 use std::pin::pin;
@@ -21,7 +25,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use wire::{Key, Lease, Limit, Token};
+use wire::{Lease, Limit, Token};
 
 use crate::call::carrier::Carrier as _;
 use crate::call::request::{Grant, whole_seconds};
@@ -153,6 +157,11 @@ impl LeaseState {
         self.tried_ticks < TRY_TICKS && !self.is_final()
     }
 
+    fn is_in_doubt(&self) -> bool {
+        matches!(self.policy, LossPolicy::DefaultNotice(notice) if self.remaining() <= notice)
+            && self.may_still_try()
+    }
+
     /// Returns a time span of this `length` that begins now.
     fn starting_now(&self, length: Duration) -> LeaseValidity {
         LeaseValidity {
@@ -202,6 +211,18 @@ impl HeldLease {
         self.state().loss
     }
 
+    /// Answers the holder's own question, which does not wait for a renewal's try.
+    pub(crate) fn check(&self) -> Option<Loss> {
+        let mut state = self.state();
+        if state.loss.is_none() && state.is_in_doubt() {
+            state.tried_ticks = TRY_TICKS;
+            drop(state);
+            self.changed.notify_waiters();
+            return self.loss();
+        }
+        state.loss
+    }
+
     pub(crate) fn renewals(&self) -> u64 {
         self.state().renewals
     }
@@ -218,24 +239,13 @@ impl HeldLease {
         self.state().policy.notice()
     }
 
-    /// Returns the limit of this lease if it is one of `dispatcher` on `key`, and still held.
-    pub(crate) fn limit_on(&self, dispatcher: &Dispatcher, key: &Key) -> Option<u16> {
-        let state = self.state();
-        let (_, own_key, limit) = state.holding.as_ref()?;
-        (std::ptr::eq(&*self.dispatcher, dispatcher) && own_key == key).then_some(*limit)
-    }
-
     pub(super) fn has_default_notice(&self) -> bool {
         matches!(self.lock().policy, LossPolicy::DefaultNotice(_))
     }
 
     /// Returns whether the lease is within its default notice, and a renewal will decide its fate.
     pub(crate) fn is_in_doubt(&self) -> bool {
-        let state = self.state();
-        let LossPolicy::DefaultNotice(notice) = state.policy else {
-            return false;
-        };
-        state.remaining() <= notice && state.may_still_try()
+        self.state().is_in_doubt()
     }
 
     /// Counts the ticks in which a renewal was due, unless the ticket is gone.

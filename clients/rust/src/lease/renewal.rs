@@ -142,11 +142,13 @@ struct Tries(Arc<HeldLease>);
 impl Tries {
     /// Returns when the lease is lost. A try lasts for half an interval, and the notice begins two
     /// intervals after a renewal is due. So the count delays no signal unless the process stalls.
+    /// Then it takes at most half of the time that is left, and the holder has the rest to stop.
     async fn count(&self, dispatcher: &Dispatcher, lease: Lease, interval: Duration) {
         let rest = Duration::from_nanos(lease.nanos()).saturating_sub(interval);
         while self.0.renewal_due(rest, &dispatcher.settings.runtime).await {
             let renewed = self.0.renewed_after(self.0.renewals());
-            if timeout(interval / (2 * TRY_TICKS), renewed).await.is_err() {
+            let tick = interval.min(self.0.remaining()) / (2 * TRY_TICKS);
+            if timeout(tick, renewed).await.is_err() {
                 self.0.add_tried_ticks(1);
             }
         }

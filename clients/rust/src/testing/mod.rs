@@ -4,7 +4,8 @@
 //! renewal, shared locks, watches, sticky locks and runs work as on a real server. It has no
 //! identities, and of the limits only the default for the waiters of one key; [`Server::fail_next`]
 //! makes an acquire fail. It counts time with tokio's clock, so a test with paused time needs no
-//! real waiting.
+//! real waiting. Its tokens start at the wall clock in microseconds, so they are greater than those
+//! of an earlier server.
 //!
 //! It checks only that a [schedule](crate::Once::schedule) has five fields or is a known macro. It
 //! then treats it as `* * * * *`, ignores the zone, and does not sleep until a tick.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
@@ -24,11 +24,22 @@ const WAITERS_MAX: usize = 2048;
 /// The replies of one connection. An error means that it is closed, which needs no handling.
 type Session = UnboundedSender<Envelope<Reply>>;
 
-#[derive(Default)]
 pub(super) struct LockTable {
     locks: BTreeMap<Key, Lock>,
     jobs: BTreeMap<Key, Job>,
     last_token: u64,
+}
+
+impl Default for LockTable {
+    /// Starts the tokens at the clock, so that a store which outlives one test accepts the next.
+    fn default() -> Self {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        Self {
+            locks: BTreeMap::new(),
+            jobs: BTreeMap::new(),
+            last_token: u64::try_from(now.as_micros()).unwrap_or_default(),
+        }
+    }
 }
 
 #[derive(Default)]

@@ -127,7 +127,10 @@ async fn the_refusal_of_an_exclusive_sticky_lock_has_the_servers_message() {
 #[tokio::test(start_paused = true)]
 async fn a_failure_that_is_to_be_retried_is_reported() {
     let (_server, client, mut peer) = connected4().await;
-    let once = Once::per(ms(100_000)).at(UNIX_EPOCH).grace(ms(1500));
+    let once = Once::per(ms(100_000))
+        .at(UNIX_EPOCH)
+        .remember(ms(300_000))
+        .grace(ms(1500));
     let fail = async |_: &Ticket| Err::<(), _>(Error::Busy);
     let (failed, ()) = tokio::join!(client.once("k", once.retry_failed(), fail), async {
         peer.grant_job().await;
@@ -243,7 +246,7 @@ async fn an_early_call_sleeps_until_its_period_unless_it_has_a_time_or_is_closed
         }
     };
     let (once, started) = (Once::per(period).wait(ms(0)), Instant::now());
-    start(&client, once.clone().at(UNIX_EPOCH))
+    start(&client, once.clone().at(UNIX_EPOCH).remember(period))
         .await
         .unwrap()
         .unwrap();

@@ -57,8 +57,9 @@ async fn readers_share_a_key_but_do_not_pass_a_writer() {
     let writer = ask(&client, "k", 5000);
     sleep(ms(1)).await;
     assert_error!(reader().await.unwrap_err(), Error::Timeout);
+    let next = readers.1.token().get() + 1;
     drop(readers);
-    assert_eq!(outcome(writer).await.unwrap().token(), Token::new(3));
+    assert_eq!(outcome(writer).await.unwrap().token().get(), next);
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,14 +71,14 @@ async fn an_injected_failure_ends_one_call_and_is_outlasted_by_one_that_retries(
     assert_eq!(busy.busy_cause, Some(BusyCause::Limit));
     server.fail_next(Fault::Indeterminate);
     assert_error!(request.clone().await.unwrap_err(), Error::Indeterminate);
-    assert_eq!(server.holders("k").len(), 1, "it was granted");
+    let first = server.holders("k").pop().expect("it was granted").token;
     sleep(ms(1000)).await;
     assert_eq!(server.holders("k"), [], "and is withdrawn");
 
     server.fail_next(Fault::Indeterminate);
     server.fail_next(Fault::Busy);
     let ticket = request.retry().await.unwrap();
-    assert_eq!(ticket.token(), Token::new(3));
+    assert_eq!(ticket.token().get(), first.get() + 2);
     assert_eq!(server.holders("k").len(), 1);
 }
 
@@ -90,7 +91,9 @@ async fn a_sticky_lock_ends_with_its_lease_and_a_record_is_forgotten() {
         .acquire_sticky("endless", "me", FOREVER)
         .await
         .unwrap();
-    let once = Once::per(hour).at(UNIX_EPOCH + 7 * hour - ms(1));
+    let once = Once::per(hour)
+        .at(UNIX_EPOCH + 7 * hour - ms(1))
+        .remember(2 * hour);
     let ran = client.once("job", once, async |_| Ok::<_, Error>(())).await;
     assert_eq!(ran.unwrap(), OnceOutcome::Ran(()));
     let held = || ["k", "job@6", "endless"].map(|key| server.holders(key).len());
@@ -159,7 +162,8 @@ async fn a_release_with_another_token_neither_extends_the_lock_nor_uses_up_a_fau
 async fn a_caller_waits_for_one_period_and_long_work_keeps_its_lock() {
     let server = Server::new();
     let (client, standby) = (server.client().unwrap(), server.client().unwrap());
-    let (once, started) = (Once::per(ms(600_000)).at(UNIX_EPOCH), Instant::now());
+    let once = Once::per(ms(600_000)).at(UNIX_EPOCH);
+    let (once, started) = (once.remember(ms(1_200_000)), Instant::now());
     let work = async |_: &Ticket| {
         let other = standby.once("job", once.clone(), async |_| Ok::<_, Error>(()));
         assert_error!(other.await.unwrap_err(), Error::Timeout);
@@ -220,4 +224,16 @@ fn the_blocking_client_elects_watches_renews_and_takes_several_keys() {
     assert_error!(tickets.renewed().unwrap_err(), Error::LockLost);
     assert_eq!(tickets.release().unwrap(), ReleaseOutcome::NotCurrent);
     assert_eq!(client.holders("a").unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_server_grants_greater_tokens() {
+    let mut last = u64::from(u32::MAX);
+    for _ in 0..3 {
+        let client = Server::new().client().unwrap();
+        for _ in 0..3 {
+            let token = client.lock("k", ms(0)).await.unwrap().token().get();
+            assert!(std::mem::replace(&mut last, token) < token, "{token}");
+        }
+    }
 }

@@ -128,19 +128,20 @@ async fn a_default_margin_gives_a_stalled_holder_one_try() {
     for (stall_ms, is_answered, lost_ms) in [
         (15_000, false, 20_000),
         (19_990, false, 23_325),
-        (22_000, false, 25_335),
-        (29_000, false, 30_000),
+        (22_000, false, 25_141),
+        (29_000, false, 29_410),
         (30_000, false, 30_000),
         (22_000, true, 42_000),
     ] {
         let (_server, client, mut peer) = connected4().await;
         let (started, leadership) = (Instant::now(), lead(&client, &mut peer).await);
+        let lost = leadership.lost();
         tokio::time::advance(ms(stall_ms)).await;
         if is_answered {
             let renew = peer.renewal().await;
             peer.renewed(&renew).await;
         }
-        leadership.lost().await;
+        lost.await;
         let found = (started.elapsed(), leadership.loss());
         assert_eq!(found, (ms(lost_ms), Some(Loss::Expired)), "{stall_ms}");
     }

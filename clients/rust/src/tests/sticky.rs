@@ -417,7 +417,11 @@ async fn a_finish_outlasts_a_silent_connection_and_the_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn a_finish_is_given_up_after_ten_minutes_or_a_longer_wait() {
-    let hourly = || Once::per(ms(3_600_000)).at(std::time::UNIX_EPOCH);
+    let hourly = || {
+        Once::per(ms(3_600_000))
+            .at(std::time::UNIX_EPOCH)
+            .remember(ms(7_200_000))
+    };
     for (once, seconds) in [
         (hourly().wait(ms(1000)), 600),
         (hourly(), 3600),

@@ -5,15 +5,14 @@ mod stage;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::task::Poll;
-use std::time::{Duration, UNIX_EPOCH};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
-use client::{Error, Once, ReleaseOutcome, RunOutcome, Ticket};
-use tokio::task::{spawn_blocking, yield_now};
+use client::{Error, ReleaseOutcome, RunOutcome, Ticket};
 use tokio::time::{Instant, sleep};
 
 use self::stage::Form::{self, Block, BlockingBlock, BlockingJob, Job};
-use self::stage::{Call, LEASE, Stage, by_id, fast_forward};
+use self::stage::{Call, LEASE, Stage, fast_forward};
 use super::SECOND;
 use crate::harness::{SETTLE, eventually};
 
@@ -26,16 +25,14 @@ const NO_REFLECTION: &str = "generic code cannot tell a future or an iterator fr
 const BORROWED: &str = "the work only borrows its ticket, and a release consumes it";
 
 /// The cases that Rust cannot have.
-const IMPOSSIBLE: [(&str, &str); 9] = [
+const IMPOSSIBLE: [(&str, &str); 7] = [
     ("lazy", NO_REFLECTION),
     ("future", NO_REFLECTION),
     ("cancel-lazy", NO_REFLECTION),
     ("close-lazy", NO_REFLECTION),
-    ("release-lazy", NO_REFLECTION),
     ("loss-lazy", NO_REFLECTION),
     ("outage-lazy", NO_REFLECTION),
-    ("own-release", BORROWED),
-    ("helper-release", BORROWED),
+    ("release", BORROWED),
 ];
 
 /// Declares a test of each case for either server, and lists their names.
@@ -65,18 +62,16 @@ endings!(
     cancel_raises: cancelled(Ending::Raises),
     close_returns: closed(Ending::Returns),
     close_raises: closed(Ending::Raises),
-    release_returns: released(Ending::Returns),
-    release_raises: released(Ending::Raises),
     resign: resigned(),
     loss_returns: lost(Ending::Returns),
     loss_raises: lost(Ending::Raises),
     stall: stalled(),
+    stall_check: checked_after_a_stall(),
     first_budget: stalled_within_the_budget(),
     outage_returns: in_an_outage(Ending::Returns),
     outage_raises: in_an_outage(Ending::Raises),
     outage_cancel: cancelled_in_an_outage(),
     outage_close: closed_in_an_outage(),
-    nested: waiting_for_itself(),
 );
 
 #[test]
@@ -181,15 +176,6 @@ async fn release_by_token(stage: &Stage, call: &Call) {
     assert_eq!(released.expect("an answer"), ReleaseOutcome::Released);
 }
 
-async fn released(stage: &Stage, ending: Ending) {
-    for form in ALL {
-        let mut call = stage.start(form, None).await;
-        release_by_token(stage, &call).await;
-        call.end(move |_| ending.result());
-        assert_lost(stage, &mut call).await;
-    }
-}
-
 async fn resigned(stage: &Stage) {
     let client = stage.client();
     for is_dropped in [false, true] {
@@ -223,6 +209,12 @@ async fn lost(stage: &Stage, ending: Ending) {
             });
         }
         assert_lost(stage, &mut call).await;
+
+        // Work that has not noticed the loss fails too.
+        let mut call = stage.start(form, None).await;
+        release_by_token(stage, &call).await;
+        call.end(move |_| ending.result());
+        assert_lost(stage, &mut call).await;
     }
 }
 
@@ -248,11 +240,17 @@ async fn stalled(stage: &Stage) {
         .assert_passed_on(stage, &mut call, Some(RunOutcome::Ok))
         .await;
 
-    let leadership = stage.client().elect("k", "me", LEASE, Duration::ZERO).await;
-    let leadership = leadership.expect("it wins");
-    stage::stall(170 * SECOND);
-    assert!(!leadership.is_lost());
-    drop(leadership);
+    // A holder that is cut off keeps half of the remaining 20 s to stop.
+    let mut call = stage.start(Job, None).await;
+    call.set_down(true);
+    let waited = fast_forward(async {
+        tokio::time::advance(230 * SECOND).await;
+        let resumed = Instant::now();
+        assert!(call.result().await.is_err_and(|error| error.is_lock_lost()));
+        resumed.elapsed()
+    });
+    let waited = waited.await;
+    assert!(!waited.is_zero() && waited <= 10 * SECOND, "{waited:?}");
 
     // A margin that the caller chose keeps its meaning, and so does the deadline.
     for (form, budget, seconds) in [
@@ -265,6 +263,30 @@ async fn stalled(stage: &Stage) {
         call.end(|_| Ok(7));
         assert_lost(stage, &mut call).await;
     }
+}
+
+/// Work that keeps the thread checks between its steps. The margin begins after 167 s.
+async fn checked_after_a_stall(stage: &Stage) {
+    let by_future = |ticket: &Ticket| {
+        let mut context = Context::from_waker(Waker::noop());
+        pin!(ticket.lost()).poll(&mut context).is_ready()
+    };
+    for is_lost in [Ticket::is_lost, by_future] {
+        let mut call = stage.start(Job, None).await;
+        call.end(move |ticket| {
+            stage::stall(100 * SECOND);
+            assert!(!is_lost(ticket));
+            stage::stall(70 * SECOND);
+            assert!(is_lost(ticket));
+            Ok(7)
+        });
+        assert_lost(stage, &mut call).await;
+    }
+
+    let leadership = stage.client().elect("k", "me", LEASE, Duration::ZERO).await;
+    let leadership = leadership.expect("it wins");
+    stage::stall(170 * SECOND);
+    assert!(leadership.is_lost());
 }
 
 /// The margin begins after 125 s.
@@ -350,114 +372,4 @@ async fn closed_in_an_outage(stage: &Stage) {
     .await;
     assert!(matches!(result, Err(Error::NotRecorded(_))), "{result:?}");
     assert_eq!(waited.as_secs(), 600);
-}
-
-fn assert_nested<T: std::fmt::Debug>(result: Result<T, Error>) {
-    let error = result.expect_err("it cannot get the key");
-    assert!(
-        error.to_string().contains("its own block or job"),
-        "{error}"
-    );
-}
-
-async fn waiting_for_itself(stage: &Stage) {
-    let client = stage.client();
-    let outer = || client.lock("k", Duration::ZERO).lease(LEASE).renew();
-    let inner = || client.lock("k", Duration::ZERO).lease(SECOND);
-    let job = async |once: Once| client.once("k", once.lease(SECOND), async |_| Ok(())).await;
-    let work = async |_: &Ticket| {
-        let started = Instant::now();
-        let (lock, by_id, by_period, limited, limited_job) = tokio::join!(
-            inner().wait_forever(),
-            job(by_id()),
-            job(Once::per(100 * LEASE).at(UNIX_EPOCH)),
-            inner().wait(2 * SECOND).retry().await_answer(),
-            job(by_id().wait(2 * SECOND)),
-        );
-        assert_nested(lock);
-        assert_nested(by_id);
-        assert_nested(by_period);
-        // A wait with a limit lasts that long.
-        assert!(
-            !matches!(limited, Ok(_) | Err(Error::Nested)),
-            "{limited:?}"
-        );
-        assert!(
-            !matches!(limited_job, Ok(_) | Err(Error::Nested)),
-            "{limited_job:?}"
-        );
-        assert!(started.elapsed() > SECOND * 3 / 2);
-        Ok::<_, Error>(())
-    };
-    outer()
-        .run(work)
-        .await
-        .expect("it is held")
-        .expect("it returns");
-    client.once("k", by_id(), work).await.expect("it returns");
-
-    let blocking = stage.blocking_client();
-    let blocked = spawn_blocking(move || {
-        let inner = || {
-            blocking
-                .lock("b", Duration::ZERO)
-                .lease(SECOND)
-                .wait_forever()
-                .acquire()
-        };
-        let keys = blocking.lock_all(["a", "b"], Duration::ZERO);
-        assert_nested(keys.run(|_| inner()).expect("it is held"));
-        assert_nested(blocking.once("b", by_id(), |_| inner()));
-    });
-    blocked.await.expect("no panic");
-
-    // A call beside the block, and a task that it spawns, wait for longer than their leases.
-    let waiter = || {
-        client
-            .lock("k", Duration::ZERO)
-            .wait_forever()
-            .into_future()
-    };
-    let (began, is_working) = tokio::sync::oneshot::channel();
-    let block = outer().run(async |_| {
-        began
-            .send(tokio::spawn(take_and_release(waiter())))
-            .expect("the case waits");
-        // Each turn lets the waiters run.
-        for _ in 0..10 {
-            yield_now().await;
-            stage::stall(10 * SECOND);
-        }
-    });
-    let (block, (beside, spawned)) = tokio::join!(block, async {
-        let spawned = is_working.await.expect("the work begins");
-        tokio::join!(take_and_release(waiter()), spawned)
-    });
-    block
-        .and(beside)
-        .and(spawned.expect("no panic"))
-        .expect("all get the key");
-
-    // So does one that waits for another holder's permit.
-    let other = stage
-        .observer
-        .lock("k", Duration::ZERO)
-        .permits(2)
-        .lease(LEASE)
-        .wait(SETTLE);
-    let other = other.retry().await.expect("a permit");
-    let block = outer().permits(2).run(async |_| {
-        let inner = client.lock("k", Duration::ZERO).permits(2).wait_forever();
-        let (inner, ()) = tokio::join!(biased; inner, async {
-            stage::stall(40 * SECOND);
-            yield_now().await;
-            drop(other);
-        });
-        inner
-    });
-    drop(block.await.expect("it is held").expect("the other permit"));
-}
-
-async fn take_and_release(call: impl Future<Output = Result<Ticket, Error>>) -> Result<(), Error> {
-    call.await.map(drop)
 }

@@ -133,7 +133,7 @@ pub(super) struct Call {
     caller: Caller,
 }
 
-pub(super) fn by_id() -> Once {
+fn by_id() -> Once {
     Once::id("1").remember(100 * LEASE).lease(LEASE)
 }
 
@@ -149,7 +149,7 @@ impl Stage {
         connect(&self.upstream).0
     }
 
-    pub(super) fn blocking_client(&self) -> blocking::Client {
+    fn blocking_client(&self) -> blocking::Client {
         let client = match &self.upstream {
             Upstream::InMemory(server) => server.blocking_client(),
             Upstream::Real(address) => builder(address).build_blocking(),
