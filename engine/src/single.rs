@@ -14,7 +14,7 @@ use crate::consensus::Consensus;
 use crate::feed::{Activation, Feed, LeaderEpoch, Leadership, Status};
 use crate::history::{AppliedBatch, Recorder, Timing};
 use crate::lock_table::{
-    ACTIVE_KEYS_MAX, Batch, Census, JobListing, Listing, LockTable, Stamp, Summary,
+    ACTIVE_KEYS_MAX, Batch, Census, JobListing, Listing, LockTable, Stamp, Summary, TokenFloor,
 };
 
 /// The only epoch.
@@ -65,6 +65,14 @@ impl SingleNode {
             status: Some(status),
             history: None,
         }
+    }
+
+    /// Makes every token greater than `token`. Call it before the first batch.
+    pub fn start_tokens_above(&mut self, token: u64) {
+        self.table.raise(TokenFloor {
+            token,
+            quarantine_seconds: 0,
+        });
     }
 
     /// Passes every batch to `history`.

@@ -203,6 +203,7 @@ pub async fn serve(
         Some((node, replica)) => (Server::start(listener, server_config, replica), Some(node)),
         None => {
             let mut single = SingleNode::new(clock.now());
+            single.start_tokens_above(config.single_token_floor);
             if let Some(history) = history {
                 single.record_to(history);
             }

@@ -91,7 +91,7 @@ pub struct NodeStatus {
     pub records: u64,
     /// Number of acquires that queue on this node.
     pub waiters: u64,
-    /// Number of grants that were ever made: the newest token.
+    /// The last token. It counts the grants, but need not have started at 0.
     pub tokens_granted: u64,
     /// Open client connections of this node.
     pub connections: u64,

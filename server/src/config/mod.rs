@@ -55,7 +55,7 @@ use crate::reload::WatchedFiles;
 use reader::{Reader, SECRET_BYTES_MIN, shortest};
 use settings::{
     ALLOW_NO_AUTH, ALLOW_VOLATILE_STATE, AUTH_TOKEN, AUTH_TOKEN_FILE, BIND, IDENTITIES_FILE,
-    LOG_FORMAT, MAX_CONNECTIONS, MAX_TOTAL_WAITERS, MAX_WAITERS,
+    LOG_FORMAT, MAX_CONNECTIONS, MAX_TOTAL_WAITERS, MAX_WAITERS, SINGLE_TOKEN_FLOOR,
 };
 
 /// A checked configuration.
@@ -73,6 +73,8 @@ pub struct Config {
     pub cluster: Option<Cluster>,
     /// Single mode accepts runs and sticky locks, although a restart forgets them.
     pub allows_volatile_state: bool,
+    /// The tokens of single mode are greater than this.
+    pub single_token_floor: u64,
     /// Limits of the lock service.
     pub limits: Limits,
     /// The HTTP API; `None` when it is off.
@@ -145,6 +147,10 @@ impl Config {
             http::check_plain(&reader)?;
         }
         let cluster = cluster::cluster(&reader, bind)?;
+        let single_token_floor = reader.number(SINGLE_TOKEN_FLOOR)?;
+        if cluster.is_some() && single_token_floor > 0 {
+            return Err(reader.refuse(SINGLE_TOKEN_FLOOR, "a cluster takes --cluster-token-floor"));
+        }
         if cluster.as_ref().is_some_and(|cluster| cluster.starts_over) {
             warnings.push(AUTO_BOOTSTRAP.to_owned());
         }
@@ -155,6 +161,7 @@ impl Config {
             tls,
             cluster,
             allows_volatile_state: reader.switch(ALLOW_VOLATILE_STATE)?,
+            single_token_floor,
             limits: Limits {
                 waiters_per_key: reader.number(MAX_WAITERS)?,
                 waiters: reader.number(MAX_TOTAL_WAITERS)?,

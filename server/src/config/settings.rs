@@ -93,6 +93,9 @@ settings! {
         "Serve the HTTP API beyond loopback without TLS, as behind a mesh that encrypts its tokens";
     ALLOW_VOLATILE_STATE = "allow-volatile-state", "ALLOW_VOLATILE_STATE", Switch, "false",
         "Accept runs and sticky locks in single mode, where a restart forgets them; for tests";
+    SINGLE_TOKEN_FLOOR = "single-token-floor", "SINGLE_TOKEN_FLOOR",
+        Number("TOKEN", 0..=TOKEN_FLOOR_MAX), "0",
+        "In single mode, every token is greater than this; for tests with a lasting database";
     TLS_CERT = "tls-cert", "TLS_CERT", Text("FILE"), "",
         "Certificate chain (PEM) for clients; needs --tls-key";
     TLS_KEY = "tls-key", "TLS_KEY", Text("FILE"), "",

@@ -17,6 +17,17 @@ pub(super) fn refused(given: &[(&str, &str)], line: &str) {
 }
 
 #[test]
+fn a_cluster_refuses_the_token_floor_of_single_mode() {
+    let floor = ("SINGLE_TOKEN_FLOOR", "7");
+    assert_eq!(resolve(&[floor]).unwrap().single_token_floor, 7);
+    let (node, dir) = ("127.0.0.1:1", ("DATA_DIR", "data"));
+    refused(
+        &[floor, dir, ("CLUSTER_PEERS", node), ("CLUSTER_SELF", node)],
+        "SINGLE_TOKEN_FLOOR is \"7\": a cluster takes --cluster-token-floor",
+    );
+}
+
+#[test]
 fn defaults_are_single_mode_on_loopback() {
     let config = resolve(&[]).expect("the defaults are valid");
     assert_eq!(

@@ -40,7 +40,7 @@ fn a_cluster_is_one_picture_and_a_node_that_is_gone_is_seen() {
     let marked = text.lines().filter(|line| line.starts_with("* "));
     assert_eq!(marked.count(), 1, "{text}");
     assert_eq!(text.matches(" follower ").count(), 2, "{text}");
-    assert!(text.contains("tokens granted 2"), "{text}");
+    assert!(text.contains("last token 2,"), "{text}");
     assert!(text.contains("protocol level 4"), "{text}");
     assert!(
         !text.contains("DIVERGED") && !text.contains('\u{1b}'),

@@ -1,6 +1,7 @@
 //! `ticketing dev`: three nodes in one command, and nothing left of them afterwards.
 
 use std::net::TcpListener;
+use std::time::UNIX_EPOCH;
 
 use rustix::fs::statvfs;
 use rustix::process::{Pid, Signal, kill_process};
@@ -37,22 +38,16 @@ struct Dev {
 impl Dev {
     /// Starts it and waits until it has introduced itself.
     fn start() -> Self {
-        Self::start_with(&[])
+        Self::start_with(&[], &[])
     }
 
-    fn start_with(environment: &[(&str, &str)]) -> Self {
+    fn start_with(environment: &[(&str, &str)], flags: &[&str]) -> Self {
         let mut ports = Ports::with_default_offsets(3);
         let port = ports.next();
         let gate = gate::shared();
         let dir = steady_directory();
-        let mut command = detached();
-        command
-            .args(["dev", "--port", &port.to_string()])
-            .envs(environment.iter().copied())
-            .env("TMPDIR", dir.path());
-        let process = Process::spawn("dev", command, &dir.path().join("log"));
         let mut dev = Self {
-            process,
+            process: spawn(port, &dir, environment, flags),
             port,
             _dir: dir,
             _ports: ports,
@@ -90,6 +85,17 @@ impl Dev {
     }
 }
 
+fn spawn(port: u16, dir: &TempDir, environment: &[(&str, &str)], flags: &[&str]) -> Process {
+    let mut command = detached();
+    command
+        .args(["dev", "--port", &port.to_string()])
+        .args(flags)
+        .envs(environment.iter().copied())
+        .env("TMPDIR", dir.path())
+        .current_dir(dir);
+    Process::spawn("dev", command, &dir.path().join("log"))
+}
+
 impl Drop for Dev {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -112,7 +118,7 @@ fn all_gone(nodes: &[u32]) {
 
 #[test]
 fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
-    let mut dev = Dev::start_with(&[("TEST_SMALL_FILES", "0")]);
+    let mut dev = Dev::start_with(&[("TEST_SMALL_FILES", "0")], &[]);
     let nodes = dev.nodes();
     assert_eq!(nodes.len(), 3);
     dev.until(&format!("  http://127.0.0.1:{}/", dev.port + 2000));
@@ -125,7 +131,7 @@ fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
     let shell = detached_shell(&shown.replacen("ticketing", "\"$0\"", 1));
     let said = output(shell, SETTLE);
     assert!(said.status.success(), "{said:?}");
-    assert_eq!(String::from_utf8_lossy(&said.stdout), "token 1\n");
+    assert!(said.stdout.starts_with(b"token "), "{said:?}");
 
     let victim = i32::try_from(nodes[1])
         .ok()
@@ -139,6 +145,29 @@ fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
     assert_eq!(dev.process.wait(2 * PATIENCE).code(), Some(0));
     all_gone(&nodes);
     assert_eq!(dev.leftovers(), Vec::<String>::new());
+}
+
+#[test]
+fn new_tokens_start_at_the_clock_and_a_data_directory_keeps_its_counter() {
+    let token = |dev: &Dev| {
+        let lock = format!("\"$0\" lock --addrs 127.0.0.1:{} --wait 1m k", dev.port);
+        let script = format!("{lock} -- printenv TICKETING_TOKEN");
+        let said = output(detached_shell(&script), SETTLE);
+        let token = String::from_utf8_lossy(&said.stdout).trim().parse::<u128>();
+        token.unwrap_or_else(|_| panic!("{said:?}"))
+    };
+    let clock = || UNIX_EPOCH.elapsed().unwrap().as_micros();
+    let (flags, before) = (["--nodes=1", "--data-dir=data"], clock());
+    let mut dev = Dev::start_with(&[], &flags);
+    let first = token(&dev);
+    assert!((before..clock()).contains(&first), "{first}");
+
+    dev.process.signal(Signal::INT);
+    assert_eq!(dev.process.wait(2 * PATIENCE).code(), Some(0));
+    std::fs::remove_file(dev._dir.path().join("log")).unwrap();
+    dev.process = spawn(dev.port, &dev._dir, &[], &flags);
+    dev.until(" leads");
+    assert_eq!(token(&dev), first + 1);
 }
 
 #[test]
@@ -186,7 +215,7 @@ fn administer(dev: &mut Dev, setup: &str) {
 #[test]
 fn admin_commands_work_with_the_token_that_it_makes_or_is_given() {
     administer(&mut Dev::start(), "");
-    let mut dev = Dev::start_with(&[("ADMIN_TOKEN", "given")]);
+    let mut dev = Dev::start_with(&[("ADMIN_TOKEN", "given")], &[]);
     administer(&mut dev, "export TICKETING_ADMIN_TOKEN=given");
 }
 

@@ -6,6 +6,7 @@ import secrets
 import shutil
 import socket
 import subprocess
+import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -31,7 +32,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.fixture
 def ticketing_server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """A new single server on loopback, in which no lock is held."""
+    """A new single server on loopback, in which no lock is held.
+
+    Its tokens start at the clock, so a database that outlives a test accepts those of the next.
+    """
     name = request.config.getoption("--ticketing-binary")
     binary = shutil.which(name)
     if binary is None:
@@ -43,7 +47,11 @@ def ticketing_server(request: pytest.FixtureRequest, tmp_path_factory: pytest.Te
     log = tmp_path_factory.mktemp("ticketing") / "server.log"
     command = [binary, "serve", "--port", str(port), "--admin-bind", "off"]
     # No other variable is passed, because the server reads its settings from the environment.
-    environment = {"AUTH_TOKEN": server.auth_token, "ALLOW_VOLATILE_STATE": "true"}
+    environment = {
+        "AUTH_TOKEN": server.auth_token,
+        "ALLOW_VOLATILE_STATE": "true",
+        "SINGLE_TOKEN_FLOOR": str(time.time_ns() // 1000),
+    }
     with log.open("wb") as output:
         process = subprocess.Popen(command, env=environment, stdout=output, stderr=output)
     try:

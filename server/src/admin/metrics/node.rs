@@ -39,7 +39,7 @@ pub(super) fn add_locks(page: &mut Page, table: &Summary) {
     );
     page.counter(
         "ticketing_tokens_granted_total",
-        "The token counter: grants ever made, as of the newest applied entry.",
+        "The last token, as of the newest applied entry. It grows by one with each grant.",
         table.tokens_granted,
     );
 }

@@ -2,6 +2,10 @@
 //!
 //! The nodes are real: separate processes with data directories of their own, so that killing one
 //! by hand shows how a cluster goes on. They end with this process, whatever way it ends.
+//!
+//! Handles: a developer's database, which outlives the cluster and refuses tokens that start over.
+//! A new cluster starts its tokens at the clock, as a restore does. That also exposes a column of
+//! 32 bits on the first day. A cluster with data keeps its counter.
 
 mod admin_token;
 mod leader;
@@ -14,6 +18,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
+use jiff::Timestamp;
 use support::task::boxed;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
@@ -108,6 +113,10 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
         .collect();
     check_ports(args)?;
     let admin_token = AdminToken::given_or_new(dir)?;
+    let token_floor = match data_dir(dir, 0).exists() {
+        true => 0,
+        false => Timestamp::now().as_microsecond().max(0),
+    };
     let (ends_in, mut ends) = mpsc::channel(16);
     let (leaders_in, mut leaders) = mpsc::channel(16);
     let mut stops = Vec::new();
@@ -118,7 +127,7 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
         dir.display()
     );
     for (number, (port, address)) in (args.port..).zip(&addresses).enumerate() {
-        let child = start_node(port, &addresses, number, dir, &admin_token)?;
+        let child = start_node(port, &addresses, number, dir, &admin_token, token_floor)?;
         let process = child.id().unwrap_or(0);
         let admin = admin_address(port).expect("that there is one was checked first");
         say!(
@@ -231,8 +240,9 @@ fn start_node(
     number: usize,
     dir: &Path,
     admin_token: &AdminToken,
+    token_floor: i64,
 ) -> io::Result<Child> {
-    let data = dir.join(format!("node-{}", number + 1));
+    let data = data_dir(dir, number);
     std::fs::create_dir_all(&data)?;
     let log = std::fs::OpenOptions::new()
         .create(true)
@@ -253,7 +263,8 @@ fn start_node(
             "--cluster-self",
             &addresses[number],
         ])
-        .arg("--cluster-bootstrap=auto")
+        .args(["--cluster-bootstrap=auto", "--cluster-quarantine-seconds=0"])
+        .arg(format!("--cluster-token-floor={token_floor}"))
         .arg(format!("--http-bind={}", http_address(port)))
         .arg("--data-dir")
         .arg(data)
@@ -265,6 +276,10 @@ fn start_node(
         .stderr(log)
         .kill_on_drop(true)
         .spawn()
+}
+
+fn data_dir(dir: &Path, number: usize) -> PathBuf {
+    dir.join(format!("node-{}", number + 1))
 }
 
 fn log_file(dir: &Path, number: usize) -> PathBuf {

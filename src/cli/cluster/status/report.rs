@@ -250,10 +250,10 @@ fn totals(known: &[&NodeStatus], leader: Option<&NodeStatus>) -> Vec<Line> {
         return Vec::new();
     };
     let mut text = format!(
-        "locks held {}, waiters {}, tokens granted {}, state {}",
+        "locks held {}, waiters {}, last token {}, state {}",
         grouped(best.active_keys.saturating_sub(best.records)),
         grouped(best.waiters),
-        grouped(best.tokens_granted),
+        best.tokens_granted,
         best.state_hash,
     );
     if let Some(hash) = &best.identities_hash {

@@ -100,7 +100,7 @@ the leader cannot reach 127.0.0.1:5227 at its peer address 127.0.0.1:6227:
   start the node, or if it is running, open that port in the firewall
   if it is far away, raise CLUSTER_HEARTBEAT_MS to twice the round trip
 
-locks held 12, waiters 3, tokens granted 98,765, state 00f00d0000f00d00
+locks held 12, waiters 3, last token 98765, state 00f00d0000f00d00
 protocol level 3";
     assert_eq!(shown(&asked), expected);
 }
