@@ -4,7 +4,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -26,22 +25,8 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// blockOptions has no lease, unless the library requires one, as that of the last release does.
-func blockOptions(client *ticketing.Client, key string) ticketing.Options {
-	options := ticketing.Options{Wait: wait}
-	nothing := func(context.Context, *ticketing.Ticket) error { return nil }
-	if errors.Is(client.WithLock(context.Background(), key, options, nothing), ticketing.ErrInvalidInput) {
-		options.Lease = wait
-	}
-	return options
-}
-
 func work(client *ticketing.Client, key string) (acquires []int64) {
-	var options ticketing.Options
-	isBlock := os.Args[1] == "block"
-	if isBlock {
-		options = blockOptions(client, key)
-	}
+	options, isBlock := ticketing.Options{Wait: wait}, os.Args[1] == "block"
 	for began := time.Now(); time.Since(began) < run; {
 		asked := time.Now()
 		if isBlock {

@@ -8,7 +8,7 @@ import image
 import page
 from shell import run, write
 
-RELEASE = "b11b5691"
+RELEASE = "1ba05607"
 UPDATE = 'deploy/kubernetes/update.sh "$namespace"'
 
 
@@ -32,9 +32,7 @@ def apply(sources: str, tag: str) -> str:
 
 
 def update(command: str) -> None:
-    """The release's `CLUSTER_BOOTSTRAP=auto` must not stay behind."""
     first_month.replace_all_pods(f"{UPDATE} {command}")
-    assert "CLUSTER_BOOTSTRAP" not in run("kubectl", "get", "statefulset/ticketing", "--output=jsonpath={.spec}")
 
 
 def from_the_manifests() -> None:

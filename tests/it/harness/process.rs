@@ -37,7 +37,7 @@ pub(crate) fn next_version() -> PathBuf {
 
 /// The path of the server of the last release.
 pub(crate) fn released_version() -> PathBuf {
-    let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name("ticketing-b11b5691");
+    let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name("ticketing-1ba05607");
     assert!(path.exists(), "run tests/it/released_version/build first");
     path
 }

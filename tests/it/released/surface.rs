@@ -25,11 +25,7 @@ pub(super) type Facts = BTreeSet<String>;
 const FILE: &str = "surface.txt";
 
 /// The beginnings of the facts that were changed on purpose. The changelog has a step for each.
-const DIFFERENCES: &[&str] = &[
-    // An acquire needs a lease.
-    "ticketing acquire unleased:",
-    r#"api POST /v1/acquire {"key":"unleased"}:"#,
-];
+const DIFFERENCES: &[&str] = &[];
 
 /// Probes before a fact counts as missing: on a busy machine a command may meet an election.
 const ATTEMPTS_MAX: usize = 3;
