@@ -54,7 +54,7 @@ class Runs(unittest.IsolatedAsyncioTestCase):
                 server.replies = replies
                 await client.wait_ready(60)
                 with self.assertRaises(error):
-                    await client.once("job", **options)(fail)()
+                    await client.once("job", **{"remember": 300, **options})(fail)()
                 sent = "".join(op for op in server.ops if op in "auw")
                 self.assertEqual((sent, server.attributes), (ops, attributes))
 
@@ -63,7 +63,7 @@ class Runs(unittest.IsolatedAsyncioTestCase):
         async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
             server.replies = [DONE]
             with self.assertRaises(ticketing.LockTimeout):
-                await client.once("job", per=60, at=0, grace=1, at_most_once=True)(fail)()
+                await client.once("job", per=60, at=0, remember=3600, grace=1, at_most_once=True)(fail)()
             self.assertEqual(server.attributes, ["peek"])
 
     async def test_a_warning_is_not_repeated_for_the_last_64_runs(self):

@@ -12,7 +12,7 @@ import ticketing.blocking
 from ticketing.testing import MemoryClient
 
 from .server import Server, until
-from .test_renewal import clock_at, unanswered
+from .test_renewal import clock_at
 from .test_runtime import PATIENCE, in_thread
 
 
@@ -51,7 +51,6 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
     async def assert_lost_at(self, seconds: float, client: ticketing.Client, **options: object) -> None:
         with clock_at(0.0) as now, self.assertRaises(ticketing.LockLost):
             async with client.lock("a", wait=60, **options) as ticket:
-                unanswered(ticket)
                 now.return_value = seconds - 0.01
                 self.assertIsNone(ticket.loss)
                 now.return_value = seconds

@@ -15,7 +15,6 @@ import itertools
 import multiprocessing.pool
 import os
 import re
-import signal
 import sqlite3
 import sys
 import threading
@@ -47,6 +46,10 @@ FORMS = (*BLOCKS, "once")
 OUTAGES = ("outage-returns", "outage-raises", "outage-lazy", "outage-cancel", "outage-close")
 IN_MEMORY = dict.fromkeys(OUTAGES, "a table in memory has no connection that could fail")
 BLOCKING = dict.fromkeys(("cancel-returns", "cancel-lazy"), "only the work sees an interrupt that it catches")
+
+REFUSAL = "belongs to a block or a job, and ends with it: leave the block, cancel it, or use a bare acquire"
+
+COUNTS_CANCELLATIONS = unittest.skipIf(sys.version_info < (3, 11), "tasks do not count their cancellations")
 
 KEYS = (f"key-{number}" for number in itertools.count())
 
@@ -86,6 +89,11 @@ class Stage(unittest.IsolatedAsyncioTestCase):
         self.now = self.stack.enter_context(clock_at(0.0))
         self.patch(asyncio.BaseEventLoop, "time", lambda _: time.monotonic() + self.skipped)
         self.pool = self.stack.enter_context(concurrent.futures.ThreadPoolExecutor())
+
+    @property
+    def hold(self) -> Any:
+        """The asyncio client's ticket, whose private methods read the lease without counting as a check."""
+        return self.ticket._ticket if self.is_blocking else self.ticket
 
     def patch(self, owner: object, name: str, value: object) -> None:
         self.stack.enter_context(mock.patch.object(owner, name, value, create=True))
@@ -133,6 +141,8 @@ class Stage(unittest.IsolatedAsyncioTestCase):
         client, key, module = self.client, self.key, ticketing.blocking if self.is_blocking else ticketing
 
         def enter() -> Any:
+            if self.form == "lock_all":
+                return client.lock_all([key, f"{key}-second"], **options)
             return client.elect(key, "me", lease=30) if self.form == "elect" else client.lock(key, **options)
 
         def in_block() -> Any:
@@ -150,7 +160,7 @@ class Stage(unittest.IsolatedAsyncioTestCase):
         async def async_decorated() -> Any:
             return await decorated()
 
-        if self.form in ("with", "elect"):
+        if self.form in ("with", "lock_all", "elect"):
             return in_block if self.is_blocking else in_async_block
         if self.form == "once":
             options = {"id": "1", "remember": 3600, "label": "me", **options}
@@ -191,11 +201,15 @@ class Stage(unittest.IsolatedAsyncioTestCase):
                 call.result()
         else:
             self.assertEqual(call.result(), result, self.form)
-        # After these two, a release or a withdrawal continues in the background.
-        while result in (ticketing.LockLost, ticketing.LockTimeout) and await self.labels(self.key):
-            await asyncio.sleep(0.01)
+        if result is ticketing.LockLost:
+            # The release continues in the background.
+            await self.until_free()
         records = [f"me {record}"] if record and self.form == "once" else []
         self.assertEqual([await self.labels(key) for key in (f"{self.key}@1", self.key)], [records, []], self.form)
+
+    async def until_free(self) -> None:
+        while await self.labels(self.key):
+            await asyncio.sleep(0.01)
 
     async def labels(self, key: str) -> list[str]:
         raise NotImplementedError
@@ -275,12 +289,13 @@ class Cases:
                 await self.complete_last(call, futures, futures[0].set_result)
                 await self.expect(call, value, "ok")
 
-    async def test_future__fails_only_when_all_are_done(self) -> None:
-        for _ in self.each(DECORATORS):
+    async def test_future__that_fails_is_left_to_the_caller_but_fails_a_job(self) -> None:
+        for form in self.each(DECORATORS):
             futures = [concurrent.futures.Future() for _ in range(2)]
             call = await self.start(lambda futures=futures: futures)
             await self.complete_last(call, futures, futures[0].set_exception)
-            await self.expect(call, KeyError, "failed")
+            await self.expect(call, KeyError if form == "once" else futures, "failed")
+            self.assertRaises(KeyError, futures[0].result)
 
     async def test_future__that_the_work_has_cancelled_is_no_failure(self) -> None:
         for _ in self.each(DECORATORS):
@@ -290,20 +305,21 @@ class Cases:
             await self.complete_last(call, futures, lambda _: None)
             await self.expect(call, futures, "ok")
 
-    async def test_future__that_is_cancelled_later_is_a_failure(self) -> None:
-        for _ in self.each(DECORATORS):
+    async def test_future__that_is_cancelled_later_fails_a_job(self) -> None:
+        for form in self.each(DECORATORS):
             futures = [concurrent.futures.Future() for _ in range(2)]
             call = await self.start(lambda futures=futures: futures)
             self.gate.set()
             await until(lambda first=futures[0]: first._done_callbacks or first._condition._waiters)
             futures[0].cancel()
             futures[1].set_result(None)
-            await self.expect(call, RuntimeError, "failed", "was cancelled")
+            await self.expect(call, RuntimeError if form == "once" else futures, "failed", "was cancelled")
 
-    async def test_future__that_is_cancelled_and_the_whole_result_is_a_failure(self) -> None:
+    async def test_future__that_is_cancelled_and_the_whole_result_fails_a_job(self) -> None:
         (future := concurrent.futures.Future()).cancel()
-        for _ in self.each(DECORATORS):
-            await self.expect(await self.start(lambda: future), RuntimeError, "failed", "was cancelled")
+        for form in self.each(DECORATORS):
+            call = await self.start(lambda: future)
+            await self.expect(call, RuntimeError if form == "once" else future, "failed", "was cancelled")
 
     async def complete_last(self, call: asyncio.Future[Any], futures: list[Any], first: Callable[..., Any]) -> None:
         first(KeyError())
@@ -332,24 +348,39 @@ class Cases:
     async def test_close_lazy(self) -> None:
         await self.close(lazy, TypeError, "failed")
 
-    async def release(self, forms: tuple[str, ...], end: Any, result: Any, words: str = "") -> None:
-        for _ in self.each(forms):
+    async def test_release(self) -> None:
+        for _ in self.each((*FORMS, "lock_all", "elect")):
+            call = await self.start(returns)
+            with self.assertRaisesRegex(RuntimeError, REFUSAL):
+                await self.do(self.ticket.release)
+            self.assertEqual((self.ticket.loss, self.was_stopped, len(await self.labels(self.key))), (None, False, 1))
+            await self.expect(call, "done", "ok")
+
+    async def test_release__by_the_work_itself(self) -> None:
+        for _ in self.each((*FORMS, "lock_all", "elect")):
+            await self.expect(self.launch(lambda ticket: ticket.release()), RuntimeError, "failed", REFUSAL)
+
+    async def test_release__after_the_end_is_harmless(self) -> None:
+        for end, result, record in ((returns, "done", "ok"), (raises, KeyError, "failed")):
+            for _ in self.each((*FORMS, "lock_all", "elect")):
+                await self.expect(await self.start(end), result, record)
+                successor = await self.do(self.client.acquire, self.key, wait=60, lease=30)
+                self.assertIs(await self.do(self.ticket.release), ticketing.ReleaseOutcome.NOT_CURRENT)
+                self.assertIs(await self.do(successor.release), ticketing.ReleaseOutcome.RELEASED)
+
+    async def resign(self, end: Any, result: Any) -> None:
+        for _ in self.each(("elect",)):
             call = await self.start(end)
-            self.assertIs(await self.do(self.ticket.release), ticketing.ReleaseOutcome.RELEASED)
+            self.assertIs(await self.do(self.ticket.resign), ticketing.ReleaseOutcome.RELEASED)
             self.assertEqual((self.ticket.loss, self.was_stopped), (ticketing.Loss.RELEASED, not self.is_blocking))
-            await self.expect(call, result, None, words)
-
-    async def test_release_returns(self) -> None:
-        await self.release(FORMS, returns, ticketing.LockLost, "another task or thread released")
-
-    async def test_release_raises(self) -> None:
-        await self.release(FORMS, raises, KeyError)
-
-    async def test_release_lazy(self) -> None:
-        await self.release(("locked", "once"), lazy, TypeError if self.is_blocking else ticketing.LockLost)
+            await self.expect(call, result, None)
 
     async def test_resign(self) -> None:
-        await self.release(("elect",), returns, "done")
+        await self.resign(returns, "done")
+
+    async def test_resign__by_the_block_itself(self) -> None:
+        for _ in self.each(("elect",)):
+            await self.expect(self.launch(lambda ticket: ticket.resign()), ticketing.ReleaseOutcome.RELEASED, None)
 
     async def lose(self, forms: tuple[str, ...], end: Any, result: Any) -> None:
         for _ in self.each(forms):
@@ -367,18 +398,59 @@ class Cases:
         await self.lose(FORMS, raises, KeyError)
 
     async def test_loss_lazy(self) -> None:
-        await self.lose(("locked", "once"), lazy, TypeError if self.is_blocking else ticketing.LockLost)
+        await self.lose(("locked",), lazy, TypeError)
+        await self.lose(("once",), lazy, TypeError if self.is_blocking else ticketing.LockLost)
 
     async def test_stall(self) -> None:
         # A slow machine must not make the renewal count as unanswered.
         self.patch(renewal, "TICK_SHARE", 10)
         for _ in self.each((*FORMS, "elect")):
             call = await self.start(returns)
-            self.now.return_value += 22
+            await self.pass_time(22)
+            await until(lambda: self.hold._lease_left() == 30)
             self.assertIsNone(self.ticket.loss)
-            await self.pass_time(22, for_leases=False)
-            await until(lambda: self.ticket.remaining() == 30)
             await self.expect(call, "done", "ok")
+
+    async def test_stall__after_which_the_work_ends(self) -> None:
+        self.patch(renewal, "TICK_SHARE", 10)
+
+        def end() -> str:
+            self.now.return_value += 22
+            # Printing a ticket is no check.
+            repr(self.ticket)
+            return "done"
+
+        for _ in self.each((*FORMS, "elect")):
+            await self.expect(await self.start(end), "done", "ok")
+
+    async def test_stall_check(self) -> None:
+        # No renewal may come between the stall and the check.
+        self.patch(renewal.Renewal, "_start_renewal", lambda _: None)
+        checks = [lambda: self.ticket.loss, lambda: self.ticket.remaining() == 0]
+        if self.is_blocking:
+            checks += [lambda: self.ticket.wait_lost(0), lambda: self.ticket.wait_lease_over(0)]
+        for check in checks:
+            for _ in self.each((*FORMS, "lock_all", "elect")):
+                call = await self.start(returns)
+                self.now.return_value += 19
+                self.assertFalse(check())
+                self.now.return_value += 2
+                self.assertTrue(check())
+                # As if the answer to a renewal arrived now.
+                self.hold._grants[0].extend((self.now.return_value,) * 2, 30, 30)
+                self.assertIs(self.ticket.loss, ticketing.Loss.EXPIRED)
+                await until(lambda: self.is_blocking or self.was_stopped)
+                await self.expect(call, ticketing.LockLost, None)
+
+    async def test_stall__leaves_half_of_the_time_whenever_the_renewal_comes(self) -> None:
+        # The loop's timers stand still while a machine sleeps.
+        self.patch(renewal.Renewal, "_start_renewal", lambda _: None)
+        for _ in self.each(FORMS):
+            call = await self.start(returns)
+            for seconds, left in ((24, 6), (2.75, 3.25), (0.25, 0)):
+                self.now.return_value += seconds
+                self.assertEqual(self.hold._lease_left(), left)
+            await self.expect(call, ticketing.LockLost, None)
 
     async def test_stall__is_a_loss_at_the_deadline_or_at_a_chosen_margin(self) -> None:
         for options, seconds in (({}, 30), ({"work_budget": 10}, 20)):
@@ -409,42 +481,6 @@ class Cases:
             await self.pass_time(25)
             await self.expect(call, ticketing.LockLost, None)
 
-    async def nest(self, inner: Callable[[], Any], **options: Any) -> asyncio.Future[Any]:
-        """Returns one lease after work has begun to wait for its own key."""
-        with self.assertLogs("ticketing", "WARNING") as log:
-            call = self.launch(lambda _: inner(), **options)
-            await until(lambda: any("nested acquire waits" in line for line in log.output))
-        await self.do(self.client.holders, self.key, timeout=60)
-        await self.pass_time(30, for_leases=False)
-        return call
-
-    async def test_nested(self) -> None:
-        for inner in (
-            lambda: self.client.acquire(self.key, wait=None, retry=True, renew=True),
-            lambda: self.client.acquire_sticky(self.key, "me", 60, wait=None),
-            lambda: self.client.elect(self.key, "me"),
-            lambda: self.job(id="2", remember=3600)(),
-            lambda: self.job(per=86_400, at=0)(),
-        ):
-            for _ in self.each(FORMS):
-                call = await self.nest(inner)
-                await self.expect(call, ticketing.LockTimeout, "failed", "holds 'key-.*' itself.*one lease")
-
-    async def test_nested__keeps_a_wait_that_the_caller_chose(self) -> None:
-        for _ in self.each(BLOCKS):
-            call = await self.nest(lambda: self.client.acquire(self.key, wait=200, lease=250))
-            self.assertFalse(call.done())
-            await self.do(self.client.close)
-            with self.assertRaises(ticketing.Error) as caught:
-                await call
-            self.assertNotIn("one lease", str(caught.exception))
-
-    def job(self, **options: Any) -> Callable[[], Any]:
-        async def async_returns() -> str:
-            return "done"
-
-        return self.client.once(self.key, **options)(returns if self.is_blocking else async_returns)
-
 
 class Asyncio(Cases):
     async def cancel(self, forms: tuple[str, ...], end: Any, result: Any) -> None:
@@ -454,14 +490,91 @@ class Asyncio(Cases):
             await self.expect(call, result, None)
 
     async def test_cancel_returns(self) -> None:
-        await self.cancel(DECORATORS, returns, asyncio.CancelledError)
+        await self.cancel((*BLOCKS, "lock"), returns, "done")
+        await self.cancel(("once",), returns, asyncio.CancelledError)
+
+    async def test_cancel_returns__a_job_says_that_it_may_run_again(self) -> None:
+        async def work(message: Any, waits: bool, _: Any) -> None:
+            asyncio.current_task().cancel(message)
+            if waits:
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.Event().wait()
+
+        async def call(*arguments: Any) -> Any:
+            try:
+                await self.wrap(functools.partial(work, *arguments))()
+            except asyncio.CancelledError as error:
+                return error
+
+        words = "may be complete, and may run again"
+        for message, waits in itertools.product((None, "the caller's words"), (False, True)):
+            for _ in self.each(("once",)):
+                error = await asyncio.ensure_future(call(message, waits))
+                self.assertIs(type(error), asyncio.CancelledError)
+                self.assertIn(message or words, str(error))
+                self.assertIn(words, str(error.__cause__))
+                self.assertFalse(error.__cause__.is_definitive)
+                self.assertEqual(await self.labels(f"{self.key}@1"), [])
+
+    @COUNTS_CANCELLATIONS
+    async def test_cancel_returns__after_the_last_wait_it_stays_pending(self) -> None:
+        async def work(cancel: Callable[[Any], Any], _: Any) -> str:
+            cancel(asyncio.current_task())
+            return "done"
+
+        async def caller(cancel: Callable[[Any], Any]) -> Any:
+            async with self.client.lock(f"{self.key}-outer"):
+                value = await self.wrap(functools.partial(work, cancel))()
+            try:
+                await asyncio.sleep(60)
+            except asyncio.CancelledError as error:
+                return value, error.args, asyncio.current_task().cancelling()
+
+        # During the work's last step, and during the release.
+        for cancel in (lambda task: task.cancel("why"), lambda task: task.get_loop().call_soon(task.cancel, "why")):
+            for _ in self.each((*BLOCKS, "lock")):
+                self.assertEqual(await asyncio.ensure_future(caller(cancel)), ("done", ("why",), 1))
+                await self.until_free()
+
+    @COUNTS_CANCELLATIONS
+    async def test_cancel_returns__a_deadline_that_passes_as_the_work_ends_leaves_no_trace(self) -> None:
+        async def caller() -> str:
+            async def work(_: Any) -> str:
+                timeout.reschedule(0)
+                return "done"
+
+            async with asyncio.timeout(None) as timeout:
+                value = await self.wrap(work)()
+            await self.until_free()
+            await asyncio.sleep(0)
+            return value
+
+        for _ in self.each((*BLOCKS, "lock")):
+            await self.expect(asyncio.ensure_future(caller()), "done", None)
+
+    async def test_cancel_returns__a_loop_of_blocks_ends(self) -> None:
+        async def work(_: Any) -> None:
+            self.ticket = True
+
+        async def caller() -> None:
+            while True:
+                await self.wrap(work)()
+
+        for _ in self.each(BLOCKS):
+            call = asyncio.ensure_future(caller())
+            await until(lambda: self.ticket)
+            call.cancel()
+            await until(call.done)
+            self.assertTrue(call.cancelled())
+            await self.until_free()
 
     async def test_cancel_raises(self) -> None:
         await self.cancel(FORMS, raises, KeyError)
         await self.cancel(FORMS, None, asyncio.CancelledError)
 
     async def test_cancel_lazy(self) -> None:
-        await self.cancel(DECORATORS, lazy, asyncio.CancelledError)
+        await self.cancel(("locked", "lock"), lazy, TypeError)
+        await self.cancel(("once",), lazy, asyncio.CancelledError)
 
     async def test_future__of_asyncio(self) -> None:
         for _ in self.each(DECORATORS):
@@ -495,7 +608,7 @@ class Asyncio(Cases):
             await self.expect(self.launch(work), tasks, "ok")
             self.assertEqual(holders, [1] * len(waits))
 
-    async def test_future__that_fails_while_it_is_cancelled_is_a_failure(self) -> None:
+    async def test_future__that_fails_while_it_is_cancelled_fails_a_job(self) -> None:
         async def loser() -> None:
             try:
                 await asyncio.Event().wait()
@@ -508,26 +621,11 @@ class Asyncio(Cases):
             task.cancel()
             return [task]
 
-        for _ in self.each(DECORATORS):
+        for _ in self.each(("once",)):
             await self.expect(self.launch(work), KeyError, "failed")
 
-    async def test_release_returns__the_block_is_stopped(self) -> None:
-        await self.release(FORMS, None, ticketing.LockLost)
-
-    async def test_release_returns__by_a_handler_that_the_block_installed(self) -> None:
-        loop, tasks = asyncio.get_running_loop(), []
-        self.addCleanup(loop.remove_signal_handler, signal.SIGUSR1)
-
-        async def work(ticket: Any) -> None:
-            loop.add_signal_handler(signal.SIGUSR1, lambda: tasks.append(asyncio.ensure_future(helper(ticket))))
-            os.kill(os.getpid(), signal.SIGUSR1)
-            await asyncio.Event().wait()
-
-        for _ in self.each(FORMS):
-            await self.expect(self.launch(work), ticketing.LockLost, None)
-
     async def test_resign__the_block_is_stopped(self) -> None:
-        await self.release(("elect",), None, None)
+        await self.resign(None, None)
 
     async def test_resign__hides_no_other_cancellation(self) -> None:
         for _ in self.each(("elect",)):
@@ -536,95 +634,10 @@ class Asyncio(Cases):
             await self.ticket.resign()
             await self.expect(call, asyncio.CancelledError, None)
 
-    async def test_own_release(self) -> None:
-        for wait in WAITS:
-            for _ in self.each(BLOCKS):
-                await self.expect(self.launch(functools.partial(continues, wait, own)), "done", None)
-
-    async def test_helper_release(self) -> None:
-        for wait in WAITS:
-            for _ in self.each(BLOCKS):
-                await self.expect(self.launch(functools.partial(continues, wait, helper)), "done", None)
-
-    async def test_helper_release__fails_if_other_work_runs_beside_it(self) -> None:
-        async def beside(release: Any) -> None:
-            task = asyncio.ensure_future(release)
-            await asyncio.Event().wait()
-            await task
-
-        waits = [
-            beside,
-            lambda release: asyncio.gather(release, asyncio.Event().wait()),
-            lambda release: asyncio.wait([asyncio.ensure_future(release), asyncio.Future()]),
-        ]
-        if sys.version_info >= (3, 11):
-            waits.append(lambda release: in_group(release, asyncio.Event().wait()))
-        for wait in waits:
-            for _ in self.each(BLOCKS):
-                await self.expect(self.launch(functools.partial(continues, wait, helper)), ticketing.LockLost, None)
-
-    async def test_nested__a_detached_task_may_outlive_the_block(self) -> None:
-        async def work(_: Any) -> None:
-            # The second waits for more than a lease, behind the first.
-            for _ in range(2):
-                tasks.append(asyncio.ensure_future(self.client.acquire(self.key, wait=None, retry=True, lease=250)))
-            await self.pass_time(0)
-
-        for _ in self.each(FORMS):
-            tasks: list[asyncio.Future[Any]] = []
-            await self.launch(work)
-            first = await tasks[0]
-            await self.pass_time(30, for_leases=False)
-            await first.release()
-            self.assertIs(await (await tasks[1]).release(), ticketing.ReleaseOutcome.RELEASED)
-
-    async def test_nested__a_permit_that_another_holder_can_free_is_waited_for(self) -> None:
-        async def work(_: Any) -> str:
-            self.ticket = True
-            await (await self.client.acquire(self.key, wait=None, retry=True, lease=30, permits=2)).release()
-            return "done"
-
-        for _ in self.each(BLOCKS):
-            other = await self.client.acquire(self.key, lease=250, permits=2)
-            call = self.launch(work, permits=2)
-            await until(lambda: self.ticket)
-            await self.pass_time(30, for_leases=False)
-            await other.release()
-            await self.expect(call, "done", None)
-
-
-def own(ticket: Any) -> Any:
-    return ticket.release()
-
-
-async def helper(ticket: Any) -> None:
-    await asyncio.sleep(0)
-    await ticket.release()
-
-
-async def continues(wait: Callable[[Any], Any], release: Callable[[Any], Any], ticket: Any) -> Any:
-    await wait(release(ticket))
-    await asyncio.sleep(0)
-    return ticket.loss or "done"
-
-
-async def in_group(*coroutines: Any) -> None:
-    async with asyncio.TaskGroup() as group:
-        for coroutine in coroutines:
-            group.create_task(coroutine)
-
-
-#: The ways in which a task waits for one coroutine.
-WAITS: list[Callable[[Any], Any]] = [
-    lambda coroutine: coroutine,
-    asyncio.ensure_future,
-    asyncio.gather,
-    asyncio.shield,
-    lambda coroutine: asyncio.wait([asyncio.ensure_future(coroutine)]),
-    lambda coroutine: asyncio.wait_for(coroutine, 60),
-    lambda coroutine: asyncio.wait_for(asyncio.shield(coroutine), 60),
-    *[in_group] * (sys.version_info >= (3, 11)),
-]
+    async def test_resign__by_the_block_itself_with_a_timeout(self) -> None:
+        for _ in self.each(("elect",)):
+            call = self.launch(lambda ticket: asyncio.wait_for(ticket.resign(), 60))
+            await self.expect(call, ticketing.ReleaseOutcome.RELEASED, None)
 
 
 class Blocking(Cases):
@@ -640,15 +653,6 @@ class Blocking(Cases):
         for _ in self.each(DECORATORS):
             call = await self.start(asyncio.get_running_loop().create_future)
             await self.expect(call, TypeError, "failed", "asyncio client")
-
-    async def test_own_release(self) -> None:
-        for _ in self.each(BLOCKS):
-            await self.expect(self.launch(lambda ticket: ticket.release() and (ticket.loss or "done")), "done", None)
-
-    async def test_helper_release(self) -> None:
-        for _ in self.each(BLOCKS):
-            call = self.launch(lambda ticket: self.pool.submit(ticket.release).result())
-            await self.expect(call, ticketing.LockLost, None, "another task or thread released")
 
 
 class InMemory(Stage):
@@ -702,6 +706,14 @@ class Outages:
 
     async def test_outage_returns(self) -> None:
         await self.outage(FORMS, returns, "done", "ok")
+
+    async def test_release__while_the_record_is_resent(self) -> None:
+        for _ in self.each(("once",)):
+            call = await self.end_in_outage(returns)
+            with self.assertRaisesRegex(RuntimeError, REFUSAL):
+                await self.do(self.ticket.release)
+            self.proxy.restore()
+            await self.expect(call, "done", "ok")
 
     async def test_outage_raises(self) -> None:
         await self.outage(FORMS, raises, KeyError, "failed")
@@ -788,19 +800,19 @@ class Outages:
             for _ in range(80):
                 self.assertIsNone(self.ticket.loss)
                 await self.pass_time(0.25)
-            self.assertIs(self.ticket.loss, ticketing.Loss.EXPIRED)
+            self.assertIs(self.hold._lapse(), ticketing.Loss.EXPIRED)
             self.proxy.restore()
             await self.expect(call, ticketing.LockLost, None)
 
-    async def test_stall__is_a_loss_before_the_deadline_if_the_renewal_fails(self) -> None:
+    async def test_stall__is_a_loss_within_half_of_the_time_if_the_renewal_fails(self) -> None:
         for _ in self.each(FORMS):
             call = await self.start(returns)
             self.proxy.cut()
             await self.pass_time(22)
-            self.assertIsNone(self.ticket.loss)
-            for _ in range(24):
+            self.assertIsNone(self.hold._lapse())
+            for _ in range(16):
                 await self.pass_time(0.25)
-            self.assertIs(self.ticket.loss, ticketing.Loss.EXPIRED)
+            self.assertIs(self.hold._lapse(), ticketing.Loss.EXPIRED)
             self.proxy.restore()
             await self.expect(call, ticketing.LockLost, None)
 
@@ -812,7 +824,7 @@ class Outages:
             for seconds in (1, 6, 15):
                 await self.pass_time(seconds)
             self.proxy.restore()
-            await until(lambda: self.ticket.remaining() != 8)
+            await until(lambda: self.hold._lease_left() != 8)
             await self.expect(call, "done", "ok")
 
 

@@ -18,6 +18,7 @@ from .test_renewal import clock_at
 from .test_runtime import PATIENCE, in_thread
 
 RUN = {"id": "1", "remember": 3600, "label": "me"}
+TIMED = {"per": 60, "remember": 3600}
 SLOW_CLOCK = b"+cause slow_clock\n+message the clock is behind\nb", b"\4"
 
 
@@ -64,7 +65,7 @@ class Outages(unittest.IsolatedAsyncioTestCase):
         async with ScriptedServer(level=4) as server, ticketing.Client([server.address]) as client:
             server.replies = [SLOW_CLOCK]
             with self.assertRaisesRegex(ticketing.Error, "the clock is behind"):
-                await client.once("job", per=60, at=0, wait=60)(fail)()
+                await client.once("job", per=60, at=0, remember=3600, wait=60)(fail)()
             self.assertEqual(server.released, ["job"])
 
 
@@ -136,11 +137,19 @@ class Functions(unittest.TestCase):
     def test_an_id_needs_remember(self) -> None:
         self.assertRaisesRegex(ValueError, "remember=", self.client.once, "job", id="1")
 
+    def test_at_needs_remember(self) -> None:
+        for options in ({"per": 60}, {"schedule": "@daily", "tz": "UTC"}):
+            for at in (0, lambda: 0):
+                with self.assertRaisesRegex(ValueError, "at needs remember.*remember=86_400"):
+                    self.client.once("job", at=at, **options)
+            self.assertEqual(self.client.once("job", at=0, remember=3600, **options)(lambda: 1)(), 1)
+            self.client.once("job", at=None, **options)
+
     def test_a_time_in_milliseconds_is_refused(self) -> None:
-        self.assertRaisesRegex(ValueError, "in seconds", self.client.once("job", per=60, at=1.8e12)(lambda: None))
+        self.assertRaisesRegex(ValueError, "in seconds", self.client.once("job", per=60, at=1.8e12, remember=60)(dict))
 
     def test_parameters_must_take_part_in_naming_the_run(self) -> None:
-        for options in ({"per": 60}, {"per": 60, "at": 0}, RUN, {**RUN, "at": lambda tenant: 0}):
+        for options in ({"per": 60}, {**TIMED, "at": 0}, RUN, {**RUN, "at": lambda tenant: 0}):
             for function in (lambda tenant: None, lambda self, *, tenant="all": None):
                 self.assertRaisesRegex(TypeError, "only in tenant ", self.client.once("sync", **options), function)
 
@@ -152,16 +161,16 @@ class Functions(unittest.TestCase):
         def sync(tenant: str, sent_at: float) -> str:
             return tenant
 
-        options = {"per": 60, "at": lambda tenant, sent_at: sent_at}
+        options = {**TIMED, "at": lambda tenant, sent_at: sent_at}
         self.assertRaisesRegex(TypeError, "differ in tenant or sent_at ", self.client.once("sync", **options), sync)
         job = self.client.once(lambda tenant, _: f"sync/{tenant}", **options)(sync)
         self.assertEqual([job(tenant, 0) for tenant in "aba"], ["a", "b", None])
-        self.client.once("bound", per=60, at=lambda task, sent_at: sent_at)(lambda self, sent_at: None)
+        self.client.once("bound", at=lambda task, sent_at: sent_at, **TIMED)(lambda self, sent_at: None)
 
     def test_self_and_star_args_pass_and_so_does_a_function_for_the_key_the_id_or_at(self) -> None:
         for function in (lambda self, *args, **options: 0, lambda cls: 0, functools.partial(lambda x: 0, x=1), dict):
             self.client.once("job", per=60)(function)
-        for key, options in ((str, {"per": 60}), ("a", {**RUN, "id": str}), ("b", {"per": 60, "at": lambda n: n * 60})):
+        for key, options in ((str, {"per": 60}), ("a", {**RUN, "id": str}), ("b", {**TIMED, "at": lambda n: n * 60})):
             job = self.client.once(key, **options)(lambda tenant: tenant)
             self.assertEqual([job(1), job(2)], [1, 2])
 

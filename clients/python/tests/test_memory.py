@@ -15,10 +15,12 @@ from datetime import datetime, timezone
 
 import ticketing
 import ticketing.blocking
+from ticketing._call import holdings
 from ticketing.testing import BlockingMemoryClient, MemoryClient
 
 from .proxy import DelayingProxy
 from .server import start_server, until
+from .test_renewal import clock_at
 
 RELEASED = ticketing.ReleaseOutcome.RELEASED
 
@@ -29,8 +31,8 @@ class Cases:
     async def test_a_held_lock_is_no_error_for_a_try(self):
         async with await self.client() as client:
             async with client.lock("a", wait=0) as first:
-                self.assertEqual((first.token, await client.try_acquire("a", lease=30)), (1, None))
-            self.assertEqual((await client.try_acquire("a", lease=30)).token, 2)
+                self.assertIsNone(await client.try_acquire("a", lease=30))
+            self.assertEqual((await client.try_acquire("a", lease=30)).token, first.token + 1)
 
     async def test_waiters_are_served_in_order_and_a_cancelled_one_is_skipped(self):
         async with await self.client() as client:
@@ -41,9 +43,9 @@ class Cases:
             await asyncio.wait([first])
             await client.holders("a")
             await holder.release()
-            self.assertEqual((await second).token, 2)
-            await client.release("a", 2)
-            self.assertEqual((await third).token, 3)
+            self.assertEqual((await second).token, holder.token + 1)
+            await client.release("a", holder.token + 1)
+            self.assertEqual((await third).token, holder.token + 2)
             self.assertIs(await second.result().release(), ticketing.ReleaseOutcome.NOT_CURRENT)
 
     async def test_the_decorator_holds_the_lock_that_the_arguments_name(self):
@@ -61,13 +63,13 @@ class Cases:
     async def test_readers_share_permits_are_counted_and_a_waiting_writer_is_not_overtaken(self):
         async with await self.client() as client:
             readers = [await client.acquire("a", shared=True, label=name, lease=30) for name in ("one", "two")]
-            self.assertEqual(await client.holders("a"), [(1, "one"), (2, "two")])
+            self.assertEqual(await client.holders("a"), [(readers[0].token, "one"), (readers[1].token, "two")])
             writer = asyncio.ensure_future(client.acquire("a", wait=None, retry=True, lease=30))
             await asyncio.sleep(0)
             self.assertIsNone(await client.try_acquire("a", shared=True, lease=30))
             for reader in readers:
                 await reader.release()
-            self.assertEqual((await writer).token, 3)
+            self.assertEqual((await writer).token, readers[0].token + 2)
             permits = [await client.try_acquire("b", permits=2, lease=30) for _ in range(3)]
             self.assertEqual([permit is not None for permit in permits], [True, True, False])
 
@@ -77,12 +79,12 @@ class Cases:
             self.assertIsNone(await leaders.__anext__())
             first = await client.elect("e", "first")
             second = asyncio.ensure_future(client.elect("e", "second"))
-            self.assertEqual(await leaders.__anext__(), (1, "first"))
+            self.assertEqual(await leaders.__anext__(), (first.token, "first"))
             await client.holders("e")
             await first.resign()
             with self.assertRaisesRegex(ticketing.LockLost, "refused"):
                 async with await second:
-                    self.assertEqual(await leaders.__anext__() or await leaders.__anext__(), (2, "second"))
+                    self.assertEqual(await leaders.__anext__() or await leaders.__anext__(), (first.token + 1, "second"))
                     await self.force_release(client, "e")
                     await asyncio.Event().wait()
             self.assertIsNone(await client.leader("e"))
@@ -120,19 +122,31 @@ class Cases:
         async with await self.client() as client:
             ticket = await client.acquire("a", lease=250, renew=True, max_hold=0.01)
             self.assertIs(await ticket.lost(), ticketing.Loss.MAX_HOLD)
-            self.assertEqual(await client.holders("a"), [(1, "")])
+            self.assertEqual(await client.holders("a"), [(ticket.token, "")])
             self.assertIs(await ticket.release(), ticketing.ReleaseOutcome.NOT_CURRENT)
             self.assertEqual(await client.holders("a"), [])
 
-    async def test_a_nested_acquire_is_named_and_another_task_is_not_blamed(self):
+    async def test_a_wait_for_a_key_of_this_client_is_named_in_any_task_and_logged_once(self):
         async with await self.client() as client, client.lock("a", lease=250):
-            with self.assertRaisesRegex(ticketing.LockTimeout, "others"):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "this client itself holds 'a'.*not reentrant"):
                 await asyncio.ensure_future(client.acquire("a", wait=0, lease=30))
-            with self.assertRaisesRegex(ticketing.LockTimeout, "holds 'a' itself"):
+            with self.assertLogs("ticketing", "WARNING") as log:
+                calls = (client.acquire("a", wait=2, lease=30) for _ in range(3))
+                errors = await asyncio.gather(*calls, return_exceptions=True)
+            self.assertEqual(["this client itself holds 'a'" in str(each) for each in errors + log.output], [True] * 4)
+
+    async def test_tasks_that_take_turns_are_not_logged_and_a_released_key_is_not_named(self):
+        async def take_turn():
+            async with client.lock("a", wait=60):
+                await asyncio.sleep(0)
+
+        async with await self.client() as client:
+            with unittest.mock.patch.object(holdings, "WARNING_AFTER", 60), self.assertNoWarning("itself"):
+                await asyncio.gather(*(take_turn() for _ in range(200)))
+            self.assertLessEqual(len(client._binding.holdings._held[b"a"]), holdings.SWEEP_MIN + 1)
+            await client.acquire_sticky("a", "me", 60)
+            with self.assertRaisesRegex(ticketing.LockTimeout, "others"):
                 await client.acquire("a", wait=0, lease=30)
-            with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.Error):
-                await client.acquire("a", wait=1, lease=30)
-            self.assertIn("holds 'a' itself", log.output[0])
 
     async def test_a_nested_read_lock_behind_a_writer_is_named(self):
         async with await self.client() as client, client.lock("a", lease=250, shared=True):
@@ -140,21 +154,19 @@ class Cases:
             await (await client.acquire("a", shared=True, lease=30)).release()
             writer = asyncio.ensure_future(client.acquire("a", wait=None, retry=True, lease=30))
             await self.settle(client)
-            with self.assertRaisesRegex(ticketing.LockTimeout, "others"):
-                await asyncio.ensure_future(client.acquire("a", wait=0, shared=True, lease=30))
-            with self.assertRaisesRegex(ticketing.LockTimeout, "holds 'a' itself.*behind any writer"):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "itself holds 'a'.*behind any writer"):
                 await client.acquire("a", wait=0, shared=True, lease=30)
             with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.Error):
                 await client.acquire("a", wait=2, shared=True, lease=30)
-            self.assertRegex(log.output[0], "nested acquire waits.*behind any writer")
+            self.assertRegex(log.output[0], "itself holds 'a'")
             writer.cancel()
 
     async def test_a_caller_that_holds_the_key_is_named_in_every_kind_of_timeout(self):
         permit = {"lease": 250, "permits": 2}
         async with await self.client() as client, client.lock("a", **permit), client.lock("a", **permit):
-            with self.assertRaisesRegex(ticketing.LockTimeout, "holds 'a' itself.*further permit"):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "itself holds 'a'.*further permit"):
                 await client.acquire("a", wait=0, **permit)
-            with self.assertRaisesRegex(ticketing.LockTimeout, "holds 'a' itself"):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "itself holds 'a'"):
                 await client.acquire_sticky("a", "me", 60, wait=0)
 
     async def test_a_ticket_that_is_collected_without_a_release_is_logged(self):
@@ -259,7 +271,7 @@ class Cases:
             await asyncio.wait([call])
             await self.settle(client)
             await blocker.release()
-            self.assertEqual((await client.acquire("a", wait=0, lease=30)).token, 2)
+            self.assertEqual((await client.acquire("a", wait=0, lease=30)).token, blocker.token + 1)
 
     async def test_one_caller_runs_a_job_for_each_id_and_the_others_get_its_label(self):
         async with await self.client() as client:
@@ -269,7 +281,7 @@ class Cases:
                 await self.settle(client)
                 return ticketing.current_ticket().key
 
-            with self.assertNoLosses():
+            with self.assertNoWarning("lost"):
                 results = await asyncio.gather(*map(deploy, ["v1", "v1", "v2", "v1"]))
             self.assertEqual(sorted(results), 2 * ["job"] + 2 * ["é" * 62 + " ok"])
             self.assertEqual(await client.holders("job"), [])
@@ -313,8 +325,8 @@ class Cases:
                 (3644, minutely, False, run(one, 2, None, 3660)),
                 (3600, minutely, False, []),
                 (3659.9, {**minutely, "grace": 0, "wait": 0}, True, run(two, 1, one, 3720)),
-                (7200, {**minutely, "at": 3660}, False, run(two, 2, one, 7260)),
-                (7200, {"per": 100, "at": 7100}, False, run("71", 1, two, 7400)),
+                (7200, {**minutely, "at": 3660, "remember": 300}, False, run(two, 2, one, 7260)),
+                (7200, {"per": 100, "at": 7100, "remember": 300}, False, run("71", 1, two, 7400)),
                 (7200, {"id": "x", "remember": 60}, True, run("x", 1, "71", None)),
             ):
                 runs = []
@@ -326,10 +338,10 @@ class Cases:
     async def test_a_schedule_is_five_fields_or_a_macro(self):
         async with await self.client() as client:
             for schedule in (" @DAILY ", " 0  0\t* *\u00a0* "):
-                await client.once("job", schedule=schedule, tz="UTC", at=0)(succeed)()
+                await client.once("job", schedule=schedule, tz="UTC", at=0, remember=3600)(succeed)()
             for schedule in ("0 0 0 * * *", "0 0 * *", "@reboot", "@daily @daily", " "):
                 with self.assertRaisesRegex(ValueError, "five fields"):
-                    await client.once("job", schedule=schedule, tz="UTC", at=0)(succeed)()
+                    await client.once("job", schedule=schedule, tz="UTC", at=0, remember=3600)(succeed)()
 
     async def test_a_waiter_takes_over_from_a_lost_or_cancelled_runner_unless_at_most_once(self):
         async with await self.client() as client:
@@ -408,7 +420,7 @@ class Cases:
                 with self.assertRaisesRegex((ValueError, TypeError), words):
                     await client.once("job", **{"remember": 60, **options})(succeed)()
             self.assertEqual(await client.once("job", id="é" * 62, remember=3600)(succeed)(), "done")
-            self.assertEqual(await client.once("yearly", per=366 * 86_400, at=0)(succeed)(), "done")
+            self.assertEqual(await client.once("yearly", per=366 * 86_400, at=0, remember=60)(succeed)(), "done")
             for holder, lease in (("", 1), ("a b", 1), ("é" * 33, 1), ("me", 0), ("me", None), ("me", 367 * 86_400)):
                 with self.assertRaisesRegex(ValueError, "lease" if holder == "me" else "a holder"):
                     await client.acquire_sticky("a", holder, lease)
@@ -422,11 +434,11 @@ class Cases:
             await client.holders("other")
 
     @contextlib.contextmanager
-    def assertNoLosses(self):
+    def assertNoWarning(self, word):
         with self.assertLogs("ticketing", "WARNING") as log:
             logging.getLogger("ticketing").warning("the log is not empty")
             yield
-        self.assertEqual([line for line in log.output if "lost" in line], [])
+        self.assertEqual([line for line in log.output if word in line], [])
 
 
 async def succeed():
@@ -465,7 +477,7 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
         calls = (period, 120), (period, 60), (minutely, 240), (minutely, 180), (period, 1.8e11), (period, 1.8e11)
         async with await self.client() as client:
             with self.assertLogs("ticketing", "WARNING") as log:
-                seen = [await client.once("job", at=at, **options)(last_success)() for options, at in calls]
+                seen = [await client.once("job", at=at, remember=300, **each)(last_success)() for each, at in calls]
         self.assertEqual(seen, [None, "2", "2", "1970-01-01T00:04Z", "1970-01-01T00:04Z", None])
         [warning] = [line for line in log.output if "what was meant" in line]
         self.assertRegex(warning, "'job@3000000000'.*this run's tick")
@@ -532,19 +544,27 @@ class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
         client.fail_next("indeterminate")
         await client.acquire(key, lease=30)
 
+    async def test_a_nested_wait_without_a_limit_outlasts_the_lease(self):
+        async with MemoryClient() as client:
+            with clock_at(0.0):
+                async with client.lock("a", lease=1, renew=True):
+                    inner = asyncio.ensure_future(client.acquire("a", wait=None, retry=True, lease=30))
+                    await asyncio.wait([inner], timeout=1.5)
+                self.assertIs(await (await inner).release(), RELEASED)
+
     async def test_a_conversion_is_refused_if_the_name_has_got_a_less_strict_grant(self):
         async with MemoryClient() as client:
-            stick = client._table.stick
+            stick, first = client._table.stick, client._table._token + 1
 
             async def convert_late(command, deadline):
-                if command.token == 1:
+                if command.token == first:
                     await client.acquire_sticky("a", "me", 600, shared=True)
                 return await stick(command, deadline)
 
             client._table.stick = convert_late
             with self.assertRaisesRegex(ticketing.Forbidden, "less strict"):
                 await client.acquire_sticky("a", "me", 600, permits=2)
-            self.assertEqual(await client.holders("a"), [(2, "")])
+            self.assertEqual(await client.holders("a"), [(first + 1, "")])
 
     async def test_the_lost_signal_says_why_and_a_loss_is_final(self):
         async with MemoryClient() as client:
@@ -563,7 +583,7 @@ class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
         async with MemoryClient() as client:
             with self.assertRaises(ticketing.LockLost):
                 async with client.lock_all(["é", "z", "é"]) as tickets:
-                    self.assertEqual(tickets.tokens, {"z": 1, "é": 2})
+                    self.assertEqual(tickets.tokens, {"z": tickets.tokens["z"], "é": tickets.tokens["z"] + 1})
                     client.expire("é")
                     await asyncio.Event().wait()
             self.assertEqual(await client.holders("z"), [])
@@ -584,8 +604,20 @@ class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
 
 class Blocking(unittest.TestCase):
     def test_a_held_lock_is_no_error_for_a_try(self):
-        with BlockingMemoryClient() as client, client.lock("a", wait=0) as first:
-            self.assertEqual((first.token, client.try_acquire("a", lease=30)), (1, None))
+        with BlockingMemoryClient() as client, client.lock("a", wait=0):
+            self.assertIsNone(client.try_acquire("a", lease=30))
+
+    def test_tokens_start_at_the_clock_and_grow_from_one_client_to_the_next(self):
+        def tokens():
+            with BlockingMemoryClient() as client:
+                return [client.acquire("a", lease=30, shared=True).token for _ in range(3)]
+
+        before = time.time_ns() // 1000
+        seen = tokens() + tokens()
+        self.assertTrue(before < seen[0] <= time.time_ns() // 1000, seen)
+        with unittest.mock.patch("time.time_ns", return_value=0):
+            seen += tokens()
+        self.assertEqual(seen, sorted(set(seen)))
 
     def test_an_expired_lease_is_a_lost_lock(self):
         with BlockingMemoryClient() as client:
@@ -598,16 +630,16 @@ class Blocking(unittest.TestCase):
             self.assertRaises(ticketing.LockLost, work)
             self.assertRaises(TypeError, client.locked("a"), asyncio.sleep)
 
-    def test_a_nested_acquire_is_named_in_the_thread_that_holds_the_key(self):
+    def test_a_wait_for_a_key_of_this_client_is_named_in_any_thread(self):
         with BlockingMemoryClient() as client, client.lock("a"), ThreadPoolExecutor() as pool:
             self.assertRaisesRegex(ticketing.LockTimeout, "itself", client.acquire, "a", wait=0, lease=30)
-            self.assertIn("others", str(pool.submit(client.acquire, "a", wait=0, lease=30).exception()))
+            self.assertIn("itself", str(pool.submit(client.acquire, "a", wait=0, lease=30).exception()))
 
     def test_an_election_is_observed_and_its_loss_is_reported(self):
         with BlockingMemoryClient() as client:
             leaders = client.watch_leader("e")
             with self.assertRaisesRegex(ticketing.LockLost, "refused"), client.elect("e", "me") as leadership:
-                self.assertEqual((next(leaders), leadership.wait_lost(0)), ((1, "me"), None))
+                self.assertEqual((next(leaders), leadership.wait_lost(0)), ((leadership.token, "me"), None))
                 client.force_release("e")
                 self.assertIs(leadership.wait_lost(), ticketing.Loss.REFUSED)
             self.assertIsNone(next(leaders))
@@ -617,7 +649,8 @@ class Blocking(unittest.TestCase):
         with BlockingMemoryClient() as client:
             with client.lock_all(iter("ba"), label="both") as tickets:
                 tickets.renew()
-                self.assertEqual((tickets.tokens, client.holders("b")), ({"a": 1, "b": 2}, [(2, "both")]))
+                last = tickets.tokens["b"]
+                self.assertEqual((tickets.tokens, client.holders("b")), ({"a": last - 1, "b": last}, [(last, "both")]))
             self.assertIs(client.acquire_all(["a", "b"], wait=0, lease=30).release(), RELEASED)
 
     def test_a_ticket_has_its_slot_and_its_run(self):
@@ -628,5 +661,5 @@ class Blocking(unittest.TestCase):
     def test_a_sticky_lock_is_held_by_its_name(self):
         with BlockingMemoryClient() as client:
             grant = client.acquire_sticky("a", "me", math.inf, label="why", permits=2)
-            self.assertEqual((client.renew_sticky("a", "me"), client.holders("a")), (grant, [(1, "why")]))
+            self.assertEqual((client.renew_sticky("a", "me"), client.holders("a")), (grant, [(grant.token, "why")]))
             self.assertIs(client.release_sticky("a", "me", grant.token), RELEASED)

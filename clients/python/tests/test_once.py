@@ -57,7 +57,7 @@ class Runs(InMemory):
             (0, {"id": "6", "remember": 60, "at": 0}, 6),
         ):
             with mock.patch("time.time", return_value=now):
-                await self.client.once("job", **options)(succeed)(14_400)
+                await self.client.once("job", **{"remember": 300, **options})(succeed)(14_400)
             self.assertTrue(await self.client.holders(f"job@{run}"), options)
 
     async def test_an_early_call_sleeps_until_its_period_and_then_begins_to_wait(self):
@@ -68,7 +68,7 @@ class Runs(InMemory):
         with mock.patch("time.time", return_value=18):
             self.assertGreater(await self.client.once("job", per=20, wait=0, remember=2)(work)(), 1.99)
         with mock.patch("time.time", return_value=3300), mock.patch("ticketing._call.job.EARLY_MAX", 300):
-            await asyncio.wait_for(self.client.once("other", per=3600, at=3600)(succeed)(), 60)
+            await asyncio.wait_for(self.client.once("other", per=3600, at=3600, remember=7200)(succeed)(), 60)
 
     async def test_closing_the_client_ends_the_sleep_of_an_early_call(self):
         with mock.patch("time.time", return_value=3300), mock.patch("ticketing._call.job.EARLY_MAX", 300):

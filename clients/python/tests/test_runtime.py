@@ -255,18 +255,6 @@ class Causes(unittest.IsolatedAsyncioTestCase):
                 await client.acquire("a", wait=2, lease=30)
             self.assertRegex("".join(log.output), words)
 
-    async def test_a_block_may_release_its_ticket(self):
-        def block(address):
-            with ticketing.blocking.Client([address]) as client, client.lock("b", wait=60) as ticket:
-                ticket.release()
-                return ticket.remaining()
-
-        async with Server() as server, ticketing.Client([server.address]) as client:
-            async with client.lock("a", wait=60) as ticket:
-                await ticket.release()
-                self.assertEqual(ticket.remaining(), 0)
-            self.assertEqual(await in_thread(lambda: block(server.address)), 0)
-
     def test_errors_survive_pickling(self):
         error = pickle.loads(pickle.dumps(ticketing.UnknownReason("new", sent=True)))
         self.assertEqual((error.reason, error.is_definitive), ("new", False))

@@ -20,7 +20,6 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
-import contextvars
 import sys
 import weakref
 from _thread import RLock
@@ -32,9 +31,6 @@ from ._errors import Closed, Indeterminate
 from ._loop import Loop
 
 Result = TypeVar("Result")
-
-#: The thread or greenlet for which a call in a runner works.
-CALLER: contextvars.ContextVar[weakref.ref[Any]] = contextvars.ContextVar("ticketing.caller")
 
 #: The state that a forked child inherited. It is never collected: its finalizers would unregister the parent's
 #: sockets from the epoll instance that both processes share.
@@ -195,7 +191,6 @@ class Call(Generic[Result]):
 
     def submit(self) -> Callable[..., bool]:
         """Starts the call. Returns a function that waits for its end."""
-        self._caller = weakref.ref(_threads.caller())
         wait, self._runner._waiting[self] = _threads.latch()
         try:
             self._runner.submit(self._begin)
@@ -210,7 +205,6 @@ class Call(Generic[Result]):
         return self._flow.result()
 
     def _begin(self) -> None:
-        CALLER.set(self._caller)
         flow = self._flow = _eager.Flow(self._start(), asyncio.get_running_loop())
         self._runner._flows.add(flow)
         _eager.when_done(flow, self._end)

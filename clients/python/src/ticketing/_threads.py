@@ -52,11 +52,6 @@ def ident() -> int:
     return int(original("_thread", "get_ident")())
 
 
-def caller() -> object:
-    """Returns the current thread, or the current greenlet if gevent runs others in this thread while it waits."""
-    return sys.modules["greenlet"].getcurrent() if is_patched() else threading.current_thread()
-
-
 def latch() -> tuple[Callable[..., bool], Callable[[], object]]:
     """Returns a function that blocks this thread or greenlet, and one with which any thread unblocks it, once. The
     first takes an optional ``timeout`` in seconds, and returns False if that has expired."""

@@ -8,7 +8,19 @@
 
 A client has one thread, in which an event loop runs the asyncio client. That thread renews leases while the caller
 works. All methods can be called from any thread, and in a forked child, which makes its own connections and renews
-none of its parent's locks.
+none of its parent's locks. Only code that keeps the GIL can delay a renewal.
+
+gevent and eventlet may patch all or part of the standard library, before or after this import, but before the first
+call. If eventlet patches threads, the client runs in a green thread. The work must then yield, or renewals stop, and a
+process can have only one open client.
+
+uWSGI can hang a worker that it forks while any thread is busy: https://github.com/unbit/uwsgi/issues/2387. So if you
+call the client at import, add ``--lazy-apps`` or ``--py-call-uwsgi-fork-hooks``.
+
+Release and close explicitly, not in ``__del__``. If the garbage collector runs a release in the client's own thread, it
+continues in the background and raises :class:`ticketing.Indeterminate`. Calls other than releases and ``close`` raise
+``RuntimeError`` there. Once the interpreter shuts down, ``close`` does nothing, other calls raise
+:class:`ticketing.Closed`, and locks end with their leases.
 """
 
 from __future__ import annotations
@@ -23,7 +35,6 @@ import ssl
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from . import _threads
 from ._api import client as _client
 from ._api import settings as _settings
 from ._api import ticket as _ticket
@@ -116,9 +127,9 @@ class Client:
     ) -> contextlib._GeneratorContextManager[Ticket]:
         """Holds a lock while a block runs, and renews it by default, see :meth:`ticketing.Client.lock`.
 
-        :class:`ticketing.LockLost` is raised at its end if another client may have held the lock before, or another
-        thread has released it. Nothing ends the block earlier: see :attr:`Ticket.loss`. The block may release the
-        ticket early. A child that is forked in the block leaves the release to its parent."""
+        :class:`ticketing.LockLost` is raised at its end if another client may have held the lock before. Nothing
+        ends the block earlier: see :attr:`Ticket.loss`. A child that is forked in the block leaves the release to its
+        parent."""
         start = self._client._acquire_for_block
 
         async def acquire() -> _ticket.Ticket:
@@ -259,7 +270,8 @@ class Client:
         return self._hold(TicketSet, acquire)
 
     def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
-        """Waits until this caller leads, see :meth:`ticketing.Client.elect`."""
+        """Waits until this caller leads, see :meth:`ticketing.Client.elect`. This client cannot tell that its caller
+        hangs, and keeps leading."""
         return self._take(Leadership, lambda: self._client.elect(key, label, lease=lease, work_budget=work_budget))
 
     def holders(self, key: str, *, timeout: float = 5.0) -> list[Holder]:
@@ -327,11 +339,12 @@ class Client:
         ticket = None
         try:
             ticket = wrap(self._runner, call.run())
-            ticket._ticket._worker = _threads.caller()
-            ticket._enter_block()
+            ticket._ticket._enter_block()
             yield ticket
             was_held = os.getpid() != process or ticket._finish()
         except BaseException as error:
+            if ticket is not None:
+                ticket._ticket._is_in_block = False
             if os.getpid() == process:
                 call.undo(_give_back)
                 # The garbage collector raises GeneratorExit in any thread, also in the one that must answer.
@@ -381,26 +394,23 @@ class _Hold:
     def wait_lease_over(self, timeout: float) -> bool:
         """Waits until the lease is over, for at most ``timeout`` seconds. Returns whether it is."""
         self._runner.run(lambda: _wait(self._ticket.lease_over, timeout))
-        return self._ticket._lease_left() == 0
+        return self._ticket._lease_left(True) == 0
 
     def release(self) -> ReleaseOutcome:
-        """Releases the lock, see :meth:`ticketing.Ticket.release`. If the ticket's block runs in another thread, that
-        block first gets the lost signal, and raises :class:`ticketing.LockLost` at its end."""
-        self._ticket._check_process("release")
-        caller = _threads.caller()
-        return self._runner.clean_up(lambda: self._ticket._release_for(caller))
+        """Releases the lock, see :meth:`ticketing.Ticket.release`. While a block or a job runs under the ticket, this
+        raises ``RuntimeError``, and the lock stays held."""
+        self._ticket._check_release()
+        return self._runner.clean_up(self._ticket._end)
 
     def __repr__(self) -> str:
         return repr(self._ticket)
 
     def _finish(self) -> bool:
+        self._ticket._is_in_block = False
         try:
             return self._runner.clean_up(self._ticket._finish)
         except (Closed, Indeterminate):
-            return self._ticket._was_held()
-
-    def _enter_block(self) -> None:
-        self._ticket._binding.nesting.enter_block(self._ticket._grants)
+            return not self._ticket._lapse()
 
 
 class Ticket(_Hold):
@@ -434,16 +444,18 @@ class Leadership(Ticket):
 
     def resign(self) -> ReleaseOutcome:
         """Gives the lost signal, and then lets the next candidate lead. A block raises no error for that."""
-        return self.release()
+        self._ticket._check_process("release")
+        return self._runner.clean_up(self._ticket._end)
 
     def __enter__(self) -> Self:
-        self._enter_block()
+        self._ticket._enter_block()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if os.getpid() != self._ticket._process:
             return
         if kind is GeneratorExit:
+            self._ticket._is_in_block = False
             # The garbage collector raises this in any thread, also in the one that must answer.
             with contextlib.suppress(Closed):
                 self._runner.submit(self._ticket._release_in_background)

@@ -2,6 +2,7 @@
 
 They are real clients in everything but the network: the same checks, blocks, errors, renewals, shared locks,
 watches and growing tokens. Leases expire in real time, or when the test calls ``expire`` or ``force_release``.
+Tokens start at the microseconds since 1970, so a database that outlives one client accepts those of the next.
 Like a server, the table keeps its own leases, and does not tell a ticket what it could not know.
 Only servers parse schedules. Here one must have five fields or be a known macro, and then counts as ``* * * * *``.
 That tick is made up, so no call sleeps until it. Runs are ordered by arrival, not by their ticks.
@@ -104,6 +105,9 @@ class _Entry(NamedTuple):
 class _Table:
     """The backend. The first waiter of a key waits for its holders, the others for their turn."""
 
+    #: The latest token of any table, because the clock may be coarse, or frozen by a test.
+    _latest_token = 0
+
     def __init__(self) -> None:
         # The table stands in for the watches of tickets.
         self.spare_watches = 0
@@ -114,7 +118,7 @@ class _Table:
         #: For each job, the id and the attempts of its latest run if that has no record, and its last success.
         self._attempts: dict[bytes, tuple[bytes, int]] = {}
         self._successes: dict[bytes, Attributes] = {}
-        self._token = 0
+        self._token = max(time.time_ns() // 1000, _Table._latest_token)
         self._is_closing = False
 
     def acquiring(self) -> contextlib.AbstractContextManager[None]:
@@ -146,6 +150,7 @@ class _Table:
 
     def _grant(self, key: bytes, request: Request) -> Grant:
         self._token += 1
+        _Table._latest_token = max(self._token, _Table._latest_token)
         token, now = self._token, clock.now()
         claim = Claim(key, lambda _: self._free(key, token) if self._find(key, b"", token) else None)
         claim.open_attempts = 1

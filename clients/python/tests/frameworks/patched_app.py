@@ -52,7 +52,7 @@ def check_threads(client):
 
 
 def check_greenlets(client, library):
-    """A waiter that blocked the whole thread would keep the holder from releasing. Nor is its acquire a nested one."""
+    """A waiter that blocked the whole thread would keep the holder from releasing."""
     with client.lock("turn", wait=PATIENCE):
         greenlets = [library.spawn(take_turns, client, library.sleep) for _ in range(3)]
         library.sleep(0.05)

@@ -10,7 +10,7 @@ from typing import Protocol
 
 from .. import _forks
 from .._backend import Backend
-from .._call.nesting import Nesting
+from .._call.holdings import Holdings
 from .._connection.timers import Timer, Timers
 from .._errors import Closed
 from .._lease.standby import Standby
@@ -40,7 +40,7 @@ class Binding:
         self._bound: tuple[asyncio.AbstractEventLoop, Backend] | None = None
         #: None if the event loop is the client's own, which the application cannot block.
         self.standby: Standby | None = Standby(create_backend)
-        self.nesting = Nesting()
+        self.holdings = Holdings()
         self._timers: Timers | None = None
         #: The record keys of the last runs that got a warning from the server.
         self.warned_runs: deque[str] = deque(maxlen=WARNED_RUNS_MAX)
@@ -108,6 +108,7 @@ def _unbind_in_child() -> None:
     for binding in _BINDINGS:
         INHERITED.append((binding._bound, binding.standby))
         binding._bound, binding.jobs, binding.is_closed = None, set(), binding.is_closing
+        binding.holdings = Holdings()
         binding.standby = binding.standby and Standby(binding._create_backend)
 
 

@@ -17,7 +17,7 @@ from .._backend import WATCH_WAIT, Holder, ReleaseOutcome, StickyGrant
 from .._call import acquiring as _acquiring
 from .._call import request as _request
 from .._call import sticky as _sticky
-from .._call.cancellation import Cancellation, settled
+from .._call.cancellation import Cancellation
 from .._call.deferred import awaited
 from .._call.job import Job, OnceOptions
 from .._call.once import OnceCall, Recorded
@@ -58,6 +58,9 @@ class Client:
 
     It connects at its first use, and belongs to that event loop until the loop is closed. A forked child makes its
     own connections. Close it, or use it with ``async with``.
+
+    It renews leases in that loop, and in a standby thread once half of the time until the loss has passed. So a program
+    whose loop hangs keeps its locks: bound that with ``max_hold``.
     """
 
     def __init__(
@@ -139,9 +142,12 @@ class Client:
         Without a ``lease``, the lock is renewed for as long as the block runs, unless ``renew`` is False or the server
         cannot renew. A given ``lease`` limits the block, unless ``renew`` is True. See :meth:`acquire` for the rest.
 
-        The block is cancelled when the lock is lost, or another task releases it. :class:`LockLost` is raised then, and
-        also if the block was done but another client may have held the lock before its end. The block may release the
-        ticket early. If it waits for its own key without a limit, that wait fails after one lease.
+        The block is cancelled when the lock is lost. :class:`LockLost` is raised then, and also if the block was done
+        but another client may have held the lock before its end. Otherwise it ends as it would without the lock.
+        A cancellation during the release reaches the caller at its next ``await``, or before Python 3.11 at once.
+
+        Only the end of the block releases its ticket. Locks are not reentrant: a block that waits for its own key logs
+        a warning, and without a limit it waits for ever.
         """
         start = self._acquire_for_block
         return _block(lambda: start(Ticket, [_request.check_key(key)], wait, lease, work_budget, options))
@@ -170,9 +176,9 @@ class Client:
         """Returns a decorator that runs a coroutine function under :meth:`lock`. ``key`` may be a function of the
         same arguments. :func:`current_ticket` returns the ticket.
 
-        If the function returns a future, or a collection of futures, all are waited for under the lock. A lazy value,
-        such as a generator or a ``map``, raises ``TypeError``. Once the caller has cancelled the task, a function that
-        returns ends in ``CancelledError``."""
+        If the function returns a future or a task, or a list, tuple, set or dict of them, all are waited for under the
+        lock, and their errors are left to the caller. A coroutine, a generator, a ``map`` or a ``filter`` would run
+        after the release, so it raises ``TypeError``. A generator expression is allowed."""
 
         def decorate(function: AsyncFunction) -> AsyncFunction:
             _check_decorated(function)
@@ -183,7 +189,7 @@ class Client:
                 async with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
-                        return await Cancellation().watch(_complete(function, args, kwargs))
+                        return await _complete(function, args, kwargs)
                     finally:
                         _CURRENT_TICKET.reset(outer)
 
@@ -203,8 +209,16 @@ class Client:
         A run that raises an ``Exception`` is recorded too, unless ``retry_failed`` is set or the client is closing. In
         an outage, the record is tried for ten minutes, or for the wait if that is longer and the client is open.
         :class:`NotRecorded` means that the work was done and may run again, as it may if the runner dies just before
-        the record is written. Work that the caller cancels gets no record. If it has already ended, its record is tried
-        for another 5 s.
+        the record is written.
+
+        Work that the caller cancels gets no record, even if it swallows that and returns. The ``CancelledError`` then
+        has :class:`Indeterminate` as its cause, because the work may be complete and may run again. Timeouts and
+        callbacks that the job has set up do not count as its caller, so install signal handlers outside it. If the work
+        has already ended, its record is tried for another 5 s.
+
+        A job fails if it returns a generator expression, or a future that fails. A cancelled future raises
+        ``RuntimeError``, unless the job has cancelled it and returns it in a collection. Before Python 3.11, wait for
+        such a task first if it may already be handling its cancellation.
         """
         job = Job(key, options)
 
@@ -250,9 +264,8 @@ class Client:
         options = Options(label=label or "", shared=shared, permits=permits, retry=True)
         request = _request.check(asyncio.get_running_loop().time(), wait, _sticky.SHORT_LEASE, 0, options)
         command = _sticky.by_name("s", key, holder, lease)._replace(label=None if label is None else request.label)
-        with self._binding.nesting.waiting(command.key, request):
-            call = _sticky.acquire(self._binding.backend(), command, request)
-            return await self._binding.nesting.limited(command.key, request, call, lambda _: None)
+        with self._binding.holdings.waiting(command.key, request):
+            return await _sticky.acquire(self._binding.backend(), command, request)
 
     async def renew_sticky(self, key: str, holder: str, lease: float | None = None) -> StickyGrant:
         """Extends the lock of the name ``holder`` to ``lease`` from now, or to its own lease. It never shortens it.
@@ -307,7 +320,8 @@ class Client:
         """Waits, without a limit and across failovers, until this caller leads. ``label`` tells the others who that
         is, for example by an address. If the leader dies, the next candidate takes over within ``lease``.
         Leadership counts as lost ``work_budget`` before the lease ends: a third of the lease unless set.
-        It is also lost once the event loop has not run for three leases, so that a leader that hangs is replaced."""
+        It is also lost once the event loop has not run for three leases, so that a leader that hangs is replaced.
+        Its last lease then runs out, so the next candidate leads at most one lease later."""
         name = _request.check_key(key)
         options = Options(label=label, renew=True, retry=True)
         request = _request.check(asyncio.get_running_loop().time(), None, lease, work_budget, options)
@@ -401,7 +415,7 @@ class _Block(contextlib._AsyncGeneratorContextManager[_acquiring.AnyHold]):
         @functools.wraps(function)
         async def run_locked(*args: Any, **kwargs: Any) -> Any:
             async with _block(start):
-                return await Cancellation().watch(_complete(function, args, kwargs))
+                return await _complete(function, args, kwargs)
 
         (start,) = self.args
         return cast(AsyncFunction, run_locked)
@@ -439,9 +453,9 @@ async def _run_job(job: Job, run: OnceCall, work: Callable[[], Awaitable[Any]]) 
     async with Holding(ticket):
         outer, cancellation = _CURRENT_TICKET.set(ticket), Cancellation()
         try:
-            value = await cancellation.watch(settled(work()))
+            value = await cancellation.watch(work())
         except Exception as error:
-            if cancellation.error is None:
+            if not cancellation.is_requested:
                 await run.finish(ticket, error)
             raise
         finally:

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _eager
 from .._backend import ReleaseOutcome
-from .._call.helpers import is_helper
 from .._call.job import Run
 from .._call.request import Request
 from .._connection.timers import Timer
@@ -37,14 +36,8 @@ _log = logging.getLogger("ticketing")
 class Hold:
     """One or more locks that are held until :meth:`remaining` is 0."""
 
-    #: The task, thread or greenlet of the block that runs under it.
-    _worker: object = None
-    #: Interrupts that block, if anything can.
-    _cancel_block: Callable[[], None] | None = None
-    #: True if the release gave the lost signal, because work may still have been running.
-    _is_given_up = False
-    #: True if that is a normal end for its block.
-    _may_be_given_up = False
+    #: True while a block or a job runs under it.
+    _is_in_block = False
     _is_renewing = False
     #: Starts the renewals of a block that did not ask for them.
     _renewal_delay: Timer | None = None
@@ -71,19 +64,21 @@ class Hold:
             grant.report("its ticket was garbage collected without a release, so it ends with its lease")
 
     def remaining(self) -> float:
-        """Returns the seconds for which the lock is surely still held: 0 once it is lost or a release has started."""
-        return self._lease_left() if self._release is None else 0.0
+        """Returns the seconds for which the lock is surely still held: 0 once it is lost or a release has started.
+        This is a check, like :attr:`loss`."""
+        return self._lease_left(True) if self._release is None else 0.0
 
     @property
     def loss(self) -> Loss | None:
         """The reason why the lock was lost; None while it is held, and after a release in time. A loss is final.
-        This reads the clock, and is cheap enough for every turn of a loop."""
-        return Loss.RELEASED if self._is_given_up else self._lapse()
+        This reads the clock, and is cheap enough for every turn of a loop. A renewed lock is lost if less than its
+        margin is left at this check, even if the next renewal would succeed."""
+        return self._lapse(True)
 
     async def lost(self) -> Loss | None:
         """Waits until the lock is lost or released, and returns :attr:`loss`. A renewed lock is lost one work budget
         before its lease ends. A block, or a maximum hold, first leaves the work one whole budget. With the default
-        budget, a process that has stalled past that moment first tries to renew."""
+        budget, a process that has stalled past that moment first tries to renew, for at most half of the time left."""
         await self._wait_while(self._until_lost_or_released)
         return self.loss
 
@@ -96,30 +91,35 @@ class Hold:
         """Starts a new lease under the same token. It is tried for 5 s. :class:`LockLost` is raised if the lock is no
         longer held. After any other error the current lease still counts."""
         self._check_process("renew")
-        if self.remaining() > 0:
+        if self._time_left() > 0:
             backend = self._binding.backend()
-            deadline = asyncio.get_running_loop().time() + min(RENEW_TIMEOUT, self.remaining())
+            deadline = asyncio.get_running_loop().time() + min(RENEW_TIMEOUT, self._time_left())
             renewals = (backend.renew(grant, deadline) for grant in self._grants)
             for error in await asyncio.gather(*renewals, return_exceptions=True):
-                if error is not None and self.remaining() > 0:
+                if error is not None and self._time_left() > 0:
                     raise error
-        if self.remaining() == 0:
+        if self._time_left() == 0:
             raise LockLost(self._explain("the lock is no longer held", ": it was released"))
 
-    def release(self) -> Coroutine[Any, Any, ReleaseOutcome]:
+    async def release(self) -> ReleaseOutcome:
         """Releases the lock. It is tried for 5 s, even if the caller is cancelled. After an error the lock ends
         with its lease, or with ``retry`` the release continues in the background. A lock that was already lost is
-        ``NOT_CURRENT``, whatever the server replies. A forked child gets :class:`Closed`.
+        ``NOT_CURRENT``, whatever the server replies. A forked child gets :class:`Closed`: to hand a lock over to it,
+        let it release by key and token.
 
-        If the ticket's block runs in another task, that block is cancelled first, and raises :class:`LockLost`. It
-        continues if it is waiting for the releasing task and for nothing else."""
-        # Not a coroutine function, because `wait_for` and `gather` would run that in another task than the caller's.
-        return self._release_for(_current_task())
+        While a block or a job runs under the ticket, this raises ``RuntimeError``, and the lock stays held."""
+        self._check_release()
+        return await self._end()
 
-    async def _release_for(self, caller: object) -> ReleaseOutcome:
+    def _check_release(self) -> None:
         self._check_process("release")
-        if self._worker is not None and not is_helper(caller, self._worker):
-            self._give_up(self._cancel_block)
+        if self._is_in_block:
+            raise RuntimeError(
+                "this lock belongs to a block or a job, and ends with it: "
+                "leave the block, cancel it, or use a bare acquire"
+            )
+
+    async def _end(self) -> ReleaseOutcome:
         try:
             outcome = await (self._release_now() if self._release is None else asyncio.shield(self._release_all()))
         except Error:
@@ -127,30 +127,32 @@ class Hold:
                 raise
         return ReleaseOutcome.NOT_CURRENT if self._lapse() else outcome
 
-    def _give_up(self, cancel: Callable[[], None] | None = None) -> None:
-        """Gives the lost signal just before a release, so that no work continues beside the next holder."""
-        if self._release is None and not self._lapse():
-            self._is_given_up = True
-            if cancel is not None:
-                cancel()
+    def _enter_block(self) -> None:
+        self._is_in_block = True
+        for grant in self._grants:
+            grant.has_block = True
 
     def _check_process(self, verb: str) -> None:
         # A server's workers inherit their master's tickets, and its exit handlers.
         if os.getpid() != self._process:
             raise Closed(f"the ticket belongs to the parent process, which alone may {verb} it")
 
-    def _lapse(self) -> Loss | None:
+    def _lapse(self, is_asked: bool = False) -> Loss | None:
         """Returns the loss that came before any release."""
         if self._release is None and self._lost is None:
             for grant in self._grants:
-                if grant.loss():
+                if grant.remaining(is_asked) == 0:
                     self._lost = grant
                     break
         return None if self._lost is None else self._lost.loss()
 
-    def _lease_left(self) -> float:
+    def _lease_left(self, is_asked: bool = False) -> float:
         grants = self._grants
-        return grants[0].remaining() if len(grants) == 1 else min(map(Grant.remaining, grants))
+        return grants[0].remaining(is_asked) if len(grants) == 1 else min(each.remaining(is_asked) for each in grants)
+
+    def _time_left(self) -> float:
+        """Like :meth:`remaining`, but it is no check."""
+        return self._lease_left() if self._release is None else 0.0
 
     def _until_lost(self) -> float:
         grants = self._grants
@@ -259,19 +261,15 @@ class Hold:
             self._release_once()
 
     async def _finish(self) -> bool:
-        """Releases the lock unless the work did. Returns whether it was held for as long as the work needed it."""
+        """Releases the lock. Returns whether it was held for as long as the work needed it."""
         try:
             outcome = await self._release_now()
         except Error:
             outcome = ReleaseOutcome.OVER
-        return self._was_held() and outcome is not ReleaseOutcome.NOT_CURRENT
-
-    def _was_held(self) -> bool:
-        return not self._lapse() and (self._may_be_given_up or not self._is_given_up)
+        return not self._lapse() and outcome is not ReleaseOutcome.NOT_CURRENT
 
     def _lock_lost(self) -> LockLost:
-        outsider = ": another task or thread released its ticket" if self._is_given_up else ""
-        return LockLost(self._explain("the lock was lost before the work was done", outsider))
+        return LockLost(self._explain("the lock was lost before the work was done"))
 
     def _explain(self, message: str, otherwise: str = "") -> str:
         return f"{message}: {self._lost.explanation}" if self._lapse() and self._lost else message + otherwise
@@ -301,7 +299,7 @@ class Ticket(Hold):
         return self._grants[0].slot
 
     def __repr__(self) -> str:
-        return f"{type(self).__name__}(key={self.key!r}, token={self.token}, remaining={self.remaining():.3f})"
+        return f"{type(self).__name__}(key={self.key!r}, token={self.token}, remaining={self._time_left():.3f})"
 
 
 class TicketSet(Hold):
@@ -318,18 +316,31 @@ class TicketSet(Hold):
         return {grant.key.decode(): grant.slot for grant in self._grants if grant.slot is not None}
 
     def __repr__(self) -> str:
-        return f"TicketSet(tokens={self.tokens}, remaining={self.remaining():.3f})"
+        return f"TicketSet(tokens={self.tokens}, remaining={self._time_left():.3f})"
 
 
 class Leadership(Ticket):
     """A won election, which renews itself. ``async with`` runs a block like :meth:`Client.lock`, and then resigns."""
 
-    _may_be_given_up = True
+    _has_resigned = False
+    _holding: Holding | None = None
+
+    @property
+    def loss(self) -> Loss | None:
+        """Like :attr:`Ticket.loss`, and ``RELEASED`` once the leader has resigned."""
+        return Loss.RELEASED if self._has_resigned else super().loss
 
     def resign(self) -> Coroutine[Any, Any, ReleaseOutcome]:
         """Gives the lost signal, and then lets the next candidate lead. A block in another task is cancelled, and ends
         without an error."""
-        return self.release()
+        # Not a coroutine function, because `wait_for` and `gather` would run that in another task than the caller's.
+        return self._resign(_current_task())
+
+    async def _resign(self, caller: object) -> ReleaseOutcome:
+        self._check_process("release")
+        if self._holding is not None:
+            self._holding.stop_for(caller)
+        return await self._end()
 
     async def __aenter__(self) -> Self:
         self._holding = Holding(self)
@@ -339,13 +350,16 @@ class Leadership(Ticket):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> bool | None:
-        return await self._holding.__aexit__(kind, error, traceback)
+        holding, self._holding = self._holding, None
+        assert holding is not None
+        return await holding.__aexit__(kind, error, traceback)
 
     def _release_once(
         self, release: Callable[[], asyncio.Future[ReleaseOutcome]] | None = None
     ) -> asyncio.Future[ReleaseOutcome]:
         # A leader's work may be in any thread or task, so every release gives the signal.
-        self._give_up()
+        if self._release is None and not self._lapse():
+            self._has_resigned = True
         return super()._release_once(release)
 
     @staticmethod
@@ -379,19 +393,19 @@ class Holding:
         assert task is not None
         self._ticket, self._task, self._process = ticket, task, os.getpid()
         self._is_cancelled = False
+        self._earlier_cancellations = _cancellations(task)
         # An enclosing `once` tells its work's own cancellations from the caller's by their context.
         self._context = contextvars.copy_context()
 
     async def __aenter__(self) -> None:
         ticket = self._ticket
-        ticket._worker, ticket._cancel_block = self._task, self._cancel
-        ticket._binding.nesting.enter_block(ticket._grants)
+        ticket._enter_block()
         self._alarm = Alarm(ticket._binding.call_later, ticket._grants, ticket._until_lost_or_released, self._cancel)
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
         """Returns True if the block has ended well, or by the cancellation that came with a resignation."""
         ticket = self._ticket
-        ticket._worker = ticket._cancel_block = None
+        ticket._is_in_block = False
         self._alarm.cancel()
         # It refers to this object.
         del self._alarm
@@ -400,22 +414,38 @@ class Holding:
             return False
         if error is not None:
             ticket._release_in_background()
-            if self._is_cancelled and not ticket._is_given_up:
+            if self._is_cancelled and ticket._lapse():
                 if is_interrupted:
                     raise LockLost(ticket._explain("the lease ended before the work did")) from None
                 return False
             if not is_interrupted:
                 if not isinstance(error, GeneratorExit):
                     # The exception may end the program, and with it a release in the background.
-                    await ticket._finish()
+                    await self._finish()
                 return False
-        if not await ticket._finish():
+        if not await self._finish():
             raise ticket._lock_lost() from None
         return True
 
+    async def _finish(self) -> bool:
+        """Like :meth:`Hold._finish`. The work has ended, so a cancellation must not replace its result."""
+        before = _cancellations(self._task)
+        try:
+            return await self._ticket._finish()
+        except asyncio.CancelledError as error:
+            # One that is older than the block has been put off once. A loop of blocks must not do that for ever.
+            if (count := _cancellations(self._task)) <= self._earlier_cancellations:
+                raise
+            asyncio.get_running_loop().call_soon(_cancel_again, self._task, min(before, count - 1), *error.args[:1])
+            return not self._ticket._lapse()
+
+    def stop_for(self, caller: object) -> None:
+        """Cancels the block for a resignation, unless the block itself is resigning."""
+        if caller is not self._task and not _would_merge_cancellations(self._task):
+            self._cancel()
+
     def _cancel(self) -> None:
-        ticket = self._ticket
-        if ticket._release is None and not (ticket._is_given_up and _would_merge_cancellations(self._task)):
+        if self._ticket._release is None and not self._is_cancelled:
             self._is_cancelled = True
             self._context.run(self._task.cancel)
 
@@ -433,6 +463,17 @@ def _would_merge_cancellations(task: Any) -> bool:
     if hasattr(task, "uncancel"):
         return False
     return bool(task._must_cancel or (task._fut_waiter is not None and task._fut_waiter.cancelled()))
+
+
+def _cancellations(task: Any) -> int:
+    """Returns the number of cancellations that are not withdrawn. Before Python 3.11 it is unknown, and 0."""
+    return int(task.cancelling()) if hasattr(task, "cancelling") else 0
+
+
+def _cancel_again(task: asyncio.Task[Any], older: int, message: object = None) -> None:
+    """Repeats a cancellation, unless only ``older`` ones are left: a timeout withdraws its own when it ends."""
+    if _cancellations(task) > older and task.cancel(message):
+        _uncancel(task)
 
 
 def _uncancel(task: asyncio.Task[Any]) -> bool:

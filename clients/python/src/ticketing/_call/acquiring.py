@@ -15,7 +15,6 @@ from .._api.binding import Binding
 from .._api.ticket import Hold
 from .._errors import Error, InsufficientLease, LockLost, LockTimeout
 from .._lease.grant import Grant, Loss
-from .nesting import abandon
 from .request import TRY_TIMEOUT, Request
 
 AnyHold = TypeVar("AnyHold", bound=Hold)
@@ -43,9 +42,9 @@ async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], req
             for key in keys:
                 # The earlier keys need a leader that can renew them.
                 each = request if key == keys[-1] else request._replace(renew=True, plain_budget=None)
-                with binding.nesting.waiting(key, request):
+                with binding.holdings.waiting(key, request):
                     call = _acquire_next(binding, grants, key, each) if grants else source.acquire(key, each)
-                    grant = await binding.nesting.limited(key, request, call, _give_back)
+                    grant = await call
                 grant.limit = request.limit
                 grants.append(grant)
             if request.plain_budget is not None and not grants[-1].claim.is_stored:
@@ -61,7 +60,7 @@ async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], req
                 hold._start_renewing(request)
             for grant in grants:
                 grant.is_renewed = request.renew
-                binding.nesting.add(grant)
+                binding.holdings.add(grant)
             return hold
         except (Exception, asyncio.CancelledError):
             for grant in grants:
@@ -86,6 +85,19 @@ def _give_back(grant: Grant) -> None:
     grant.claim.grant_unused(grant.token)
 
 
+def _abandon(acquiring: asyncio.Future[Grant]) -> None:
+    """Cancels an acquire that runs in a task of its own. If it succeeds all the same, its grant is given back."""
+
+    def ended(_: object) -> None:
+        if not acquiring.cancelled() and acquiring.exception() is None:
+            _give_back(acquiring.result())
+
+    if acquiring.cancel():
+        acquiring.add_done_callback(ended)
+    else:
+        ended(acquiring)
+
+
 async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, request: Request) -> Grant:
     """Acquires one more key while it renews the earlier ones. It gives up as soon as one of those is lost."""
     now = asyncio.get_running_loop().time()
@@ -105,7 +117,7 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
             raise LockLost(earlier._explain("an earlier key was lost while waiting for the next one"))
         return acquiring.result()
     except (Exception, asyncio.CancelledError):
-        abandon(acquiring, _give_back)
+        _abandon(acquiring)
         raise
     finally:
         lost.cancel()

@@ -1,4 +1,4 @@
-"""Notices that a caller has cancelled its task, even if the work swallows the ``CancelledError``.
+"""Notices that the caller of a job has cancelled its task, even if the work swallows the ``CancelledError``.
 
 The work's own timeouts and task groups cancel the same task, and must not count. ``Task.cancelling`` cannot tell them
 apart: it is missing before Python 3.11, and a task group whose child fails leaves it raised before 3.13. Running the
@@ -18,7 +18,10 @@ import types
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any
 
+from .._errors import Indeterminate
 from .deferred import LazyResult
+
+_UNRECORDED = "the job was cancelled, so it has no record: its work may be complete, and may run again"
 
 #: Has an item for each piece of work that the running code belongs to.
 _INSIDE: contextvars.ContextVar[tuple[Cancellation, ...]] = contextvars.ContextVar("ticketing.inside", default=())
@@ -31,22 +34,39 @@ class Cancellation:
         self._task = asyncio.current_task()
         self._loop = asyncio.get_running_loop()
         #: Set once the caller has cancelled.
-        self.error: asyncio.CancelledError | None = None
+        self.is_requested = False
+        self._message: object = None
+        self._has_returned = False
 
     async def watch(self, work: Awaitable[Any]) -> Any:
         """Awaits the work. If it returns although the caller has cancelled, this raises ``CancelledError``."""
         outer = _INSIDE.set((*_INSIDE.get(), self))
         try:
-            value = await self._drive(work.__await__())
+            value = await self._drive(self._settled(work).__await__())
         except LazyResult:
-            if self.error is None:
+            if not self.is_requested:
+                raise
+        except asyncio.CancelledError:
+            if not (self.is_requested and self._has_returned):
                 raise
         finally:
             # The garbage collector ends abandoned work in another context. That must not look like a failed run.
             with contextlib.suppress(ValueError):
                 _INSIDE.reset(outer)
-        if self.error is not None:
-            raise self.error
+        if self.is_requested:
+            # No subclass, and the caller's own message: timeouts and cancel scopes know their cancellations by these.
+            raise asyncio.CancelledError(self._message or _UNRECORDED) from Indeterminate(_UNRECORDED)
+        return value
+
+    async def _settled(self, work: Awaitable[Any]) -> Any:
+        """Awaits the work, and then receives a cancellation that came after its last wait."""
+        try:
+            value = await work
+        except Exception:
+            await asyncio.sleep(0)
+            raise
+        self._has_returned = True
+        await asyncio.sleep(0)
         return value
 
     @types.coroutine
@@ -71,18 +91,7 @@ class Cancellation:
     def _notice(self, message: object) -> None:
         # The task itself passes on a cancellation that came while it was running, as one from a signal handler can.
         if self not in _INSIDE.get() or asyncio.current_task(self._loop) is self._task:
-            self.error = asyncio.CancelledError() if message is None else asyncio.CancelledError(message)
-
-
-async def settled(work: Awaitable[Any]) -> Any:
-    """Awaits the work, and then receives a cancellation that came after its last wait."""
-    try:
-        value = await work
-    except Exception:
-        await asyncio.sleep(0)
-        raise
-    await asyncio.sleep(0)
-    return value
+            self.is_requested, self._message = True, message
 
 
 class _StandIn(asyncio.Future[Any]):

@@ -2,7 +2,8 @@
 
 Calling a coroutine function or a generator function runs none of its body. Another decorator can hide what kind of
 function it is, and may or may not run the body, so only the result shows it. A function that returns futures has only
-started its work, so it keeps its lock until they are done.
+started its work, so it keeps its lock until they are done. Their errors are left to the caller, except that they fail
+a job, whose record must not claim a success.
 
 Only types that are known to run code later count as lazy. Files, cursors and the results of an ORM are iterable or
 awaitable too, and are neither refused nor touched.
@@ -38,26 +39,26 @@ class LazyResult(TypeError):
 
 
 def completed(value: Value, *, is_job: bool = False) -> Value:
-    """Returns ``value`` once all its futures are done, or raises the error of one, or :class:`LazyResult`."""
+    """Returns ``value`` once all its futures are done, or raises :class:`LazyResult`. A job raises their errors."""
     futures, refusal = _unfinished(value, is_job)
-    abandoned = _abandoned(value, futures)
+    abandoned = _abandoned(value, futures) if is_job else set()
     for future in futures:
         if isinstance(future, concurrent.futures.Future):
             with contextlib.suppress(concurrent.futures.CancelledError):
                 future.exception()
         elif not future.done():
             refusal = "the function returned a future of asyncio, for which only the asyncio client can wait"
-    _conclude(futures, abandoned, refusal)
+    _conclude(futures if is_job else [], abandoned, refusal)
     return value
 
 
 async def awaited(value: Value, *, is_job: bool = False) -> Value:
     """Like :func:`completed`, in an event loop."""
     futures, refusal = _unfinished(value, is_job)
-    abandoned = _abandoned(value, futures)
+    abandoned = _abandoned(value, futures) if is_job else set()
     if futures := [future for future in futures if future is not asyncio.current_task()]:
         await asyncio.gather(*map(asyncio.wrap_future, futures), return_exceptions=True)
-    _conclude(futures, abandoned, refusal)
+    _conclude(futures if is_job else [], abandoned, refusal)
     return value
 
 
@@ -90,7 +91,7 @@ def _is_cancelling(future: Any) -> bool:
         return bool(future.cancelling())
     # Before Python 3.11, a request shows only until the task receives it: as a flag, or in the future that it awaits.
     waiter = getattr(future, "_fut_waiter", None)
-    # A task that is under a lock itself awaits a `_StandIn`.
+    # A task that runs a job awaits a `_StandIn`.
     waiter = getattr(waiter, "_future", waiter)
     return getattr(future, "_must_cancel", False) or (waiter is not None and _is_cancelling(waiter))
 

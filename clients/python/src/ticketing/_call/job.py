@@ -60,12 +60,12 @@ class OnceOptions(TypedDict, total=False):
     #: 5 s early, and at most a tenth of the period, belongs to the next one, and sleeps until that begins.
     per: int
     #: The time that the task was scheduled for, as Unix seconds or a ``datetime`` with a zone, or a function of the
-    #: call's arguments. It chooses the tick or the period. Make ``remember`` cover the longest backlog.
+    #: call's arguments. It chooses the tick or the period, and needs a ``remember`` that covers the longest backlog.
     #: It has no effect with ``id``.
     at: float | datetime | Callable[..., float | datetime | None] | None
     #: Names the run, such as a release. It may be a function of the call's arguments.
     id: str | Callable[..., str]
-    #: Seconds for which the record lasts: two ticks or periods, and at least five minutes. ``id`` needs it.
+    #: Seconds for which the record lasts: two ticks or periods, and at least five minutes. ``id`` and ``at`` need it.
     #: A call that has waited this long and finds no record raises ``LockTimeout``.
     remember: float
     #: Records the run before it starts, so nobody takes over from a runner that dies.
@@ -130,6 +130,9 @@ class Job:
         if options.get("id") is not None and "remember" not in options:
             example = "remember=30 * 86_400, or up to 366 days"
             raise ValueError(f"id needs remember, because the job runs again once its record has expired: {example}")
+        if options.get("at") is not None and "remember" not in options:
+            example = "cover the longest backlog, such as remember=86_400"
+            raise ValueError(f"at needs remember, because a task runs again once its record has expired: {example}")
         # With a schedule, the server's value replaces this.
         default = min(max(2 * (per or 0), REMEMBER_PERIOD_MIN), wire.STICKY_SECONDS_MAX)
         self._remember = options.get("remember", default)
@@ -141,9 +144,8 @@ class Job:
         held = _request.Options(label=options.get("label", ""), renew=True, retry=True)
         held["max_hold"] = options.get("max_hold")
         wait = options.get("wait", NAMING_WAIT if schedule else per)
-        request = _request.check(0, wait, lease, budget, held)
         #: Its deadline counts from 0.
-        self.request = request._replace(is_run=True, has_chosen_wait=request.has_chosen_wait and "wait" in options)
+        self.request = _request.check(0, wait, lease, budget, held)._replace(is_run=True)
         self._key, self._options = key, options
         self.on_skip = options.get("on_skip")
 

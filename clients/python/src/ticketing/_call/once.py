@@ -128,7 +128,7 @@ class OnceCall:
                     f"may have run {self._record_key!r}: make remember longer than the wait"
                 )
             self._is_open = True
-            if ticket.loss:
+            if ticket._lapse():
                 raise LockLost(ticket._explain("the lock was lost before the work began"))
             if self._binding.is_closing:
                 raise Closed("the client is closed")
@@ -157,16 +157,11 @@ class OnceCall:
         """Records work that ended by itself, with ``error`` or without. The record takes the place of the release."""
         # The next caller would only be refused too, after repeating whatever the work has done.
         has_raised = error is not None and not isinstance(error, LazyResult)
-        if not ticket._was_held() or os.getpid() != ticket._process or (has_raised and self._binding.is_closing):
+        if ticket._lapse() or os.getpid() != ticket._process or (has_raised and self._binding.is_closing):
             return
-        is_retried = has_raised and self._job.retry_failed
-        if ticket._release is not None:
-            if is_retried:
-                return
-            raise NotRecorded("its ticket was released")
         outcome = "ok" if error is None else "failed"
         command = self._command(ticket, wire.Step.FINISH, outcome, {"outcome": outcome})
-        if is_retried:
+        if has_raised and self._job.retry_failed:
             await asyncio.shield(ticket._release_once(lambda: asyncio.ensure_future(_report_retry(ticket, command))))
             return
         loop = asyncio.get_running_loop()

@@ -27,7 +27,7 @@ class Options(TypedDict, total=False):
     #: Shown to everyone who lists or watches the holders: up to 128 bytes without a newline.
     label: str
     #: Renews the lease in the background until the ticket is released or the client is closed. That is the default
-    #: for a block or a decorator without a ``lease``.
+    #: for a block or a decorator without a ``lease``. Dropping the ticket does not stop it.
     renew: bool
     #: Seconds after which a renewed lock is lost, to bound a holder that hangs. The signal comes up to one work budget
     #: earlier, but not before the work has had one whole budget.
@@ -58,8 +58,6 @@ class Request(NamedTuple):
     plain_budget: float | None
     #: False if the work budget is the default.
     has_chosen_budget: bool
-    #: False if the caller has set no limit on the wait.
-    has_chosen_wait: bool
     #: The name for which a sticky grant is to follow.
     holder: bytes = b""
     #: True for the lock of a job.
@@ -125,11 +123,11 @@ def check(
     # A maximum hold asks for renewal.
     plain_budget = (work_budget or 0.0) if implies_renewal and max_hold is None else None
     max_hold = max_hold or math.inf
-    chosen = work_budget is not None, wait_s < math.inf
+    is_chosen = work_budget is not None
     if work_budget is None:
         work_budget = min(lease_s / 3, max_hold / 2) if renew else 0.0
     return Request(
-        deadline, is_immediate, lease_s, work_budget, label, limit, renew, max_hold, retry, plain_budget, *chosen
+        deadline, is_immediate, lease_s, work_budget, label, limit, renew, max_hold, retry, plain_budget, is_chosen
     )
 
 

@@ -4,8 +4,9 @@ A lease ends for the client no later than for the server: each term is counted f
 only an answer extends it. A loss is final, because the holder may already have acted on it.
 
 The default margin is for an outage. A process that has stalled past it has seen none, so its signal waits until a
-renewal has gone unanswered, or until the deadline. That is safe, because nobody else has the lock before the deadline.
-A margin that the caller chose never waits, because the next step of the work may need that time.
+renewal has gone unanswered, for at most half of the time that is left. That is safe, because nobody else has the lock
+before the deadline. Work that asks is told at once that the lock is lost, and a margin that the caller chose never
+waits, because the next step of the work may need the whole margin.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ class Loss(enum.Enum):
     REFUSED = "the server refused to renew the lease"
     #: The caller's or the identity's maximum hold is reached.
     MAX_HOLD = "the maximum hold was reached"
-    #: The leader resigned, or another thread or task released the ticket of a block.
+    #: The leader resigned.
     RELEASED = "the lock was given up"
 
 
@@ -55,6 +56,8 @@ class Grant:
         self.is_unanswered = False
         #: True once a block or a job runs under it.
         self.has_block = False
+        #: True once a wait of the same client behind it is logged.
+        self.has_warned = False
         #: False once its caller has got it without automatic renewal.
         self.is_renewed = True
         #: Returns what keeps renewals from a leader, if anything does.
@@ -71,14 +74,17 @@ class Grant:
         self._hold = since, math.inf
         #: The work's first budget, in the same form.
         self._first_budget = since, 0.0
+        #: Seconds before the deadline at which the signal stops waiting for a renewal; None outside the margin.
+        self._try_until: float | None = None
         #: True once the server has cut a renewal short at the identity's maximum hold.
         self._is_last_term = False
         self._loss: Loss | None = None
 
-    def remaining(self) -> float:
-        """Returns the seconds that are surely left of the lease, within the maximum hold; 0 once it is lost."""
+    def remaining(self, is_asked: bool = False) -> float:
+        """Returns the seconds that are surely left of the lease, within the maximum hold; 0 once it is lost.
+        ``is_asked`` is for a check by the work, which waits for no renewal."""
         left = _left(self._term) if self._hold[1] == math.inf else min(_left(self._term), _left(self._hold))
-        if left <= self.margin and self._until_signal(left) <= 0:
+        if left <= self.margin and self._until_signal(left, is_asked) <= 0:
             self._lose(Loss.EXPIRED if self.is_extendable() else Loss.MAX_HOLD)
         return left if self._loss is None else 0.0
 
@@ -116,12 +122,11 @@ class Grant:
         if self.remaining() > 0:
             self._is_last_term |= granted < requested_s
             self._term = max(self._term, (since, min(granted, requested_s)), key=_left)
-            self.is_unanswered = False
+            self.is_unanswered, self._try_until = False, None
 
     def end(self, loss: Loss, explanation: str = "") -> None:
         """Ends the lease now. ``explanation`` replaces the usual description of the loss."""
         self._lose(self.loss() or loss, explanation)
-        self.wake()
 
     def wake(self) -> None:
         for listener in tuple(self.listeners):
@@ -135,11 +140,12 @@ class Grant:
             self.in_use.pop()
             _log.warning("lost %r with token %d: %s", self.key.decode(), self.token, text)
 
-    def _until_signal(self, left: float) -> float:
+    def _until_signal(self, left: float, is_asked: bool = False) -> float:
         """Returns the seconds until the lost signal, when ``left`` remain until the deadline, within the margin."""
         is_extendable, will_renew = self.is_extendable(), self.will_renew
-        if is_extendable and not self.is_unanswered and will_renew is not None and will_renew():
-            return left
+        if is_extendable and not (is_asked or self.is_unanswered) and will_renew is not None and will_renew():
+            try_until = self._try_until = self._try_until or max(left, 0) / 2
+            return left - try_until
         # A block that fits into the budget that it chose must be able to finish. So must any work under a maximum hold.
         has_budget = not is_extendable or (self.has_block and will_renew is None)
         return min(left, _left(self._first_budget)) if has_budget else 0.0
@@ -151,6 +157,7 @@ class Grant:
             self.explanation = explanation or (f"{loss.value}: {detail}" if detail else loss.value)
             self._loss = loss
             self.report(self.explanation)
+            self.wake()
 
 
 def _left(term: tuple[clock.Reading, float]) -> float:

@@ -1,0 +1,89 @@
+"""Reports a wait for a key that the same client holds.
+
+Handles: a block that waits for its own key. Locks are not reentrant, so it waits until its timeout, or for ever. Even a
+nested read lock can: it queues behind a writer, which waits for the outer read lock.
+
+Such a wait is not refused, because the threads and tasks that share a client also wait for each other. So that they do
+not fill the log, a grant gets one warning at most, and only if it has kept a call waiting for a while.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import weakref
+from collections.abc import Iterator
+
+from .._connection import wire
+from .._errors import LockTimeout
+from .._lease.grant import Grant
+from .request import Request
+
+#: Seconds for which a call waits behind a grant of its own client before that is logged.
+WARNING_AFTER = 1.0
+
+#: The least number of new grants between two sweeps of those that have ended.
+SWEEP_MIN = 64
+
+_NOT_HELD = contextlib.nullcontext()
+
+_log = logging.getLogger("ticketing")
+
+
+class Holdings:
+    """The grants of one client, by key. Some may have ended."""
+
+    def __init__(self) -> None:
+        self._held: dict[bytes, list[weakref.ref[Grant]]] = {}
+        self._until_sweep = SWEEP_MIN
+
+    def add(self, grant: Grant) -> None:
+        self._until_sweep -= 1
+        if self._until_sweep == 0:
+            held = ((key, list(filter(_in_use, grants))) for key, grants in self._held.items())
+            self._held = {key: grants for key, grants in held if grants}
+            self._until_sweep = SWEEP_MIN + sum(map(len, self._held.values()))
+        self._held.setdefault(grant.key, []).append(weakref.ref(grant))
+
+    def waiting(self, key: bytes, request: Request) -> contextlib.AbstractContextManager[None]:
+        """Surrounds an acquire. If the client holds the key, the wait is logged and a timeout names that cause."""
+        grants = self._held.get(key)
+        while grants and not _in_use(grants[-1]):
+            grants.pop()
+        return _behind(grants.copy(), request) if grants else _NOT_HELD
+
+
+def _in_use(reference: weakref.ref[Grant]) -> Grant | None:
+    grant = reference()
+    return grant if grant is not None and grant.in_use else None
+
+
+@contextlib.contextmanager
+def _behind(grants: list[weakref.ref[Grant]], request: Request) -> Iterator[None]:
+    def oldest() -> Grant | None:
+        return next((grant for grant in map(_in_use, grants) if grant and not grant.loss()), None)
+
+    def warn() -> None:
+        grant = oldest()
+        # Permits get no warning: one task often takes them for its workers, and waits until one is done.
+        if grant and not grant.has_warned and min(grant.limit, request.limit) in (1, wire.HOLDERS_MAX):
+            grant.has_warned = True
+            _log.warning("an acquire is waiting: %s", _cause(grant, request))
+
+    timer = asyncio.get_running_loop().call_later(WARNING_AFTER, warn)
+    try:
+        yield
+    except LockTimeout:
+        if grant := oldest():
+            raise LockTimeout(f"the wait is over: {_cause(grant, request)}") from None
+        raise
+    finally:
+        timer.cancel()
+
+
+def _cause(grant: Grant, request: Request) -> str:
+    itself, limit = f"this client itself holds {grant.key.decode()!r}", min(grant.limit, request.limit)
+    if limit == wire.HOLDERS_MAX:
+        return f"{itself}, and a further read lock queues behind any writer that waits for the first"
+    return f"{itself}, and locks are not reentrant" if limit == 1 else f"{itself}, and needs a further permit"
