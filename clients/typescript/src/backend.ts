@@ -2,6 +2,7 @@
 
 import { TicketingError, forCaller } from "./errors.js";
 import type { Grant } from "./lease/grant.js";
+import type { HeldGrants } from "./lease/held.js";
 import type { Logger } from "./logger.js";
 
 /** One holder of a lock. */
@@ -58,8 +59,6 @@ export interface AcquireRequest {
   readonly isImmediate: boolean;
   /** The end of the call in ms, by the clock that ends calls. It may be infinite. */
   readonly deadline: number;
-  /** True if the caller has set no limit on the wait. */
-  readonly isUnlimited: boolean;
   /** True if another attempt follows an unknown outcome or a busy server. */
   readonly retries: boolean;
   readonly label: string;
@@ -129,8 +128,7 @@ export interface Backend {
   /** The number of tickets that may still start to watch their key. */
   spareWatches: number;
   readonly logger?: Logger | undefined;
-  /** The grants of the tickets that are neither released nor collected. */
-  readonly held: Set<Grant>;
+  readonly held: HeldGrants;
   /** True once {@link close} has been called. */
   readonly isClosing: boolean;
   /** A grant that arrives after the call was cancelled is released. */

@@ -10,7 +10,7 @@ const MEANINGS = {
   busy: { definitive: true, message: "the server is busy" },
   /**
    * The request may have reached a server, and its outcome is unknown. An acquire may have been
-   * granted; the lease ends the grant then. A release may have been done.
+   * granted; the lease ends the grant then. A release may have been done. A job that was aborted may be complete.
    */
   indeterminate: { definitive: false, message: "the outcome is unknown" },
   /** Less than the work budget was left of the lease when the grant came. It is given back. */
@@ -48,7 +48,7 @@ export type ErrorCode = keyof typeof MEANINGS;
 
 /** A call did not do what was asked. */
 export class TicketingError extends Error {
-  override readonly name = "TicketingError";
+  override readonly name: string = "TicketingError";
   readonly code: ErrorCode;
 
   /**

@@ -125,7 +125,6 @@ for (const [title, fromMs, untilMs] of [
 
 for (const [options, untilMs, lostAt] of [
   [{}, 22_000, 24_000],
-  [{}, 29_000, 30_000],
   [{}, 31_000, 31_000],
   [{ workBudgetMs: 10_000 }, 22_000, 22_000],
   [{ workBudgetMs: 25_000 }, 26_000, 26_000],
@@ -136,6 +135,40 @@ for (const [options, untilMs, lostAt] of [
     assert.deepEqual(seen, { lostAt });
   });
 }
+
+for (const [fromMs, untilMs] of [[0, 24_000], [0, 28_000], [0, 29_000], [6700, 28_000]] as const) {
+  test(`without answers, a stall from ${fromMs} to ${untilMs} ms leaves half of the rest to stop`, async () => {
+    const { cluster, seen } = await stalled({}, fromMs, untilMs);
+    cluster.time.pass(60_000);
+    const { lostAt = Infinity } = seen;
+    assert(lostAt > untilMs && lostAt <= (untilMs + 30_000) / 2, String(lostAt));
+  });
+}
+
+/** Returns a client that holds "k", and a function that starts another wait for it. */
+async function holdingK(held: AcquireOptions = {}) {
+  const { cluster } = await enter({ leaseMs: 250_000, ...held });
+  const wait = (options: AcquireOptions = {}) => {
+    void cluster.client.acquire("k", { ...LEASE, waitMs: Infinity, retry: true, ...options });
+  };
+  return { cluster, wait };
+}
+
+test("a long wait for the client's own key is logged once for each grant", async () => {
+  const { cluster, wait } = await holdingK();
+  for (const _ of [1, 2]) wait();
+  cluster.time.pass(499);
+  assert.equal(cluster.warnings.length, 0);
+  cluster.time.pass(1);
+  assert.deepEqual(cluster.warnings.map((line) => /this client itself holds "k"/.test(line)), [true]);
+});
+
+test("readers that share a key are not logged", async () => {
+  const { cluster, wait } = await holdingK({ shared: true });
+  wait({ shared: true });
+  cluster.time.pass(1000);
+  assert.deepEqual(cluster.warnings, []);
+});
 
 test("a block keeps its margin after the close, and after a renewal that was answered late", async () => {
   const closed = await enter({});

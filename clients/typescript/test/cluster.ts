@@ -234,7 +234,7 @@ export interface Asked<T> {
 /** Returns the request for an exclusive lock of 30 s. */
 export function requestOf(key: string, deadline: number): AcquireRequest {
   const fixed = { leaseSeconds: 30, isImmediate: false, retries: false, label: "", limit: 1, renews: false };
-  return { key, deadline, isUnlimited: false, ...fixed };
+  return { key, deadline, ...fixed };
 }
 
 class ScriptedClient extends BaseClient {

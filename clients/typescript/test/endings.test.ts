@@ -1,13 +1,15 @@
 /** Every case of "How work ends" in docs/reference/PROTOCOL.md, by its name. */
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
+import { createReadStream, createWriteStream, readFileSync } from "node:fs";
 import { IncomingMessage, ServerResponse } from "node:http";
 import * as net from "node:net";
 import { PassThrough, Readable, Writable } from "node:stream";
 import test from "node:test";
+import { inspect } from "node:util";
 
 import type { BaseClient } from "../src/api/client.js";
+import { grantsOf } from "../src/api/ticket.js";
 import { type OnceOptions, type Ticket, TicketingError } from "../src/index.js";
 import { type Timer, systemTime } from "../src/lease/time.js";
 import { until } from "./loopback.js";
@@ -21,6 +23,7 @@ type Work = (ticket: Ticket) => unknown;
 const LEASE_MS = 240_000;
 const RUN = { id: "1", rememberMs: 86_400_000 };
 const BROKEN = new Error("the work failed");
+const BELONGS_TO_WORK = { name: "RangeError", message: /belongs to a block or a job.*bare acquire/ };
 
 /** The ways for work to end, and what the call and the record are if nothing else happens. */
 const ENDS: Record<string, { readonly work: () => unknown; readonly call: string; readonly record: string }> = {
@@ -31,7 +34,6 @@ const ENDS: Record<string, { readonly work: () => unknown; readonly call: string
 
 /** The cases that run only for some forms or only at a server, and why. */
 const LIMITS = {
-  cancel: { forms: ["job"], reason: "the option signal of a block only withdraws its wait" },
   close: { forms: ["job"], reason: "the table has them only for jobs" },
   block: { forms: ["block"], reason: "the table has them only for blocks" },
   outage: { needsServer: true, reason: "the table in memory has no connection to lose" },
@@ -166,16 +168,15 @@ async function withOutage(subject: Subject, body: (client: BaseClient, setCut: (
   }
 }
 
-/** Skips time in steps until the call has ended, and returns the time skipped. */
-async function skipUntilEnd(result: Promise<unknown>, stepMs: number, step: (ms: number) => unknown): Promise<number> {
-  let [hasEnded, skippedMs] = [false, 0];
+/** Skips time in steps until the call has ended. */
+async function skipUntilEnd(result: Promise<unknown>, stepMs: number, skip: (ms: number) => void): Promise<void> {
+  let hasEnded = false;
   void result.finally(() => (hasEnded = true));
-  for (await turn(); !hasEnded; await turn()) {
-    assert(skippedMs < 100 * stepMs, "the call does not end");
-    skippedMs += stepMs;
-    await step(stepMs);
+  for (let steps = 0; !hasEnded; steps += 1) {
+    assert(steps < 100, "the call does not end");
+    skip(stepMs);
+    await turn();
   }
-  return skippedMs;
 }
 
 for (const [name, { work, call, record }] of Object.entries(ENDS)) {
@@ -184,17 +185,13 @@ for (const [name, { work, call, record }] of Object.entries(ENDS)) {
 
   ending(name, (subject, form) => expect(subject, form, resultOf(perform(subject.client, form, work)), call, record));
 
-  ending(
-    `cancel-${name}`,
-    async (subject, form) => {
-      const cancelling = new AbortController();
-      const { ticket, end } = await begin(subject.client, form, { signal: cancelling.signal });
-      cancelling.abort();
-      assert.deepEqual([ticket.signal.aborted, ticket.loss], [true, undefined]);
-      await expect(subject, form, end(work), failure("AbortError"), "none");
-    },
-    LIMITS.cancel,
-  );
+  ending(`cancel-${name}`, async (subject, form) => {
+    const cancelling = new AbortController();
+    const { ticket, end } = await begin(subject.client, form, { signal: cancelling.signal });
+    cancelling.abort();
+    assert.deepEqual([ticket.signal.aborted, ticket.loss], [form === "job", undefined]);
+    await expect(subject, form, end(work), form === "job" ? failure("indeterminate") : call, "none");
+  });
 
   ending(
     `close-${name}`,
@@ -208,11 +205,11 @@ for (const [name, { work, call, record }] of Object.entries(ENDS)) {
     LIMITS.close,
   );
 
-  ending(`release-${name}`, async (subject, form) => {
+  ending(`release, before the ending ${name}`, async (subject, form) => {
     const { ticket, end } = await begin(subject.client, form);
-    const released = ticket.release();
-    assert.deepEqual([ticket.signal.aborted, await released], [true, "released"]);
-    await expect(subject, form, end(work), failure("lock_lost"), "none");
+    await assert.rejects(ticket.release(), BELONGS_TO_WORK);
+    assert.deepEqual([ticket.signal.aborted, (await subject.client.leader("k"))?.token], [false, ticket.token]);
+    await expect(subject, form, end(work), call, record);
   });
 
   ending(`loss-${name}`, async (subject, form) => {
@@ -257,6 +254,60 @@ ending("lazy, of every kind", async ({ client }, form) => {
     assert.equal(await resultOf(perform(client, form, work, { id: String(id) })), "refused", String(work));
   }
 });
+
+ending("lazy, and the file of a stream is closed", async ({ client }, form) => {
+  const uses: ((file: Readable) => unknown)[] = [
+    (file) => file,
+    (file) => file.pipe(new PassThrough()).pipe(new PassThrough()),
+    (file) => Readable.toWeb(file),
+  ];
+  for (const [id, use] of uses.entries()) {
+    // No buffer has room for this file.
+    const file = createReadStream(process.execPath);
+    assert.equal(await resultOf(perform(client, form, () => use(file), { id: String(id) })), "refused");
+    await until(() => file.closed);
+  }
+  const output = createWriteStream("/dev/null");
+  const write = () => {
+    output.write("unwritten");
+    return output;
+  };
+  assert.equal(await resultOf(perform(client, form, write, { id: "output" })), "refused");
+  await until(() => output.closed && output.writableFinished);
+});
+
+ending("lazy, and a copy or a connection is not cut off", async ({ client }, form) => {
+  const copy = createWriteStream("/dev/null");
+  const connection = Object.assign(new PassThrough(), { remoteAddress: "127.0.0.1" });
+  const buffered = new PassThrough();
+  buffered.write("unread");
+  const works = [
+    () => Readable.from(["a"]).pipe(copy),
+    () => Readable.from(["a"]).pipe(connection),
+    () => Readable.toWeb(buffered),
+  ];
+  for (const [id, work] of works.entries()) {
+    assert.equal(await resultOf(perform(client, form, work, { id: String(id) })), "refused");
+  }
+  await until(() => copy.writableFinished && connection.writableFinished);
+  assert(!connection.destroyed);
+});
+
+ending(
+  "cancel-returns, with an error that is an abort but not definitive",
+  async ({ client }) => {
+    for (const [reason, name] of [
+      [new Error("shutdown"), "AbortError"],
+      [new DOMException("too slow", "TimeoutError"), "TimeoutError"],
+    ] as const) {
+      const cancelling = new AbortController();
+      const call = perform(client, "job", () => cancelling.abort(reason), { signal: cancelling.signal });
+      const message = /may be complete, and may run again/;
+      await assert.rejects(call, { name, message, cause: reason, definitive: false });
+    }
+  },
+  { forms: ["job"] },
+);
 
 ending(
   "lazy, with retryFailed",
@@ -308,33 +359,46 @@ ending(
   LIMITS.close,
 );
 
-ending("release-raises, with an abort", async (subject, form) => {
-  const { ticket, end } = await begin(subject.client, form);
-  await ticket.release();
-  await expect(subject, form, end(() => Promise.reject(new DOMException("", "AbortError"))), "lock_lost", "none");
-});
-
-const HANDLERS: Record<string, Work> = {
-  "at once": (ticket) => ticket.release(),
-  "after an await": async (ticket) => {
-    await new Promise<void>((resolve) => systemTime.after(1, resolve));
-    await ticket.release();
-  },
+const RELEASES: Record<string, Work> = {
+  "by the work": (ticket) => ticket.release(),
+  "by a timer of the work": (ticket) => turn().then(() => ticket.release()),
+  "by finish": (ticket) => ticket.finish(),
+  "by await using": (ticket) => ticket[Symbol.asyncDispose](),
 };
 
-for (const [when, handler] of Object.entries(HANDLERS)) {
-  ending(`release-returns, from a signal handler that the work has installed, ${when}`, async (subject, form) => {
-    let wasAborted = false;
+for (const [name, release] of Object.entries(RELEASES)) {
+  ending(`release, ${name}`, async (subject, form) => {
     const work = async (ticket: Ticket) => {
-      process.once("SIGHUP", () => handler(ticket));
-      process.kill(process.pid, "SIGHUP");
-      await until(() => ticket.remainingMs() === 0);
-      wasAborted = ticket.signal.aborted;
+      await assert.rejects(release(ticket) as Promise<unknown>, BELONGS_TO_WORK);
+      return subject.another().tryAcquire("k", { leaseMs: LEASE_MS });
     };
-    await expect(subject, form, resultOf(perform(subject.client, form, work)), "lock_lost", "none");
-    assert(wasAborted);
+    await expect(subject, form, perform(subject.client, form, work), undefined, "ok");
   });
 }
+
+ending(
+  "release, of a set",
+  ({ client }) =>
+    client.withLocks(["j", "k"], {}, async (tickets) => {
+      await assert.rejects(tickets.release(), BELONGS_TO_WORK);
+      assert((await client.leader("j")) && (await client.leader("k")));
+    }),
+  LIMITS.block,
+);
+
+ending("release, after the end", async ({ client }, form) => {
+  const ticket = (await perform(client, form, (own) => own)) as Ticket;
+  const next = await client.acquire("k", { leaseMs: LEASE_MS });
+  await ticket.finish();
+  assert.deepEqual([await ticket.release(), await next.release()], ["released", "released"]);
+});
+
+ending("loss-returns, after a release by token", async (subject, form) => {
+  const work = ({ key, token }: Ticket) => subject.client.release(key, token).then(() => "value");
+  // A job at a server learns of it only when its record is refused.
+  const call = form === "job" && subject.address ? "not_recorded" : "lock_lost";
+  await expect(subject, form, resultOf(perform(subject.client, form, work)), call, "none");
+});
 
 ending(
   "resign",
@@ -347,27 +411,6 @@ ending(
   LIMITS.block,
 );
 
-const RELEASES: Record<string, Work> = {
-  "own-release": (ticket: Ticket) => ticket.release(),
-  "helper-release": (ticket: Ticket) => new Promise((resolve) => systemTime.after(1, () => resolve(ticket.release()))),
-  "own-release, after waiting for a signal": async (ticket: Ticket) => {
-    const signalled = new Promise<void>((resolve) => process.once("SIGHUP", resolve));
-    process.kill(process.pid, "SIGHUP");
-    // The timer keeps the process running, which a signal handler does not.
-    await Promise.all([signalled, new Promise<void>((resolve) => systemTime.after(1, resolve))]);
-    return ticket.release();
-  },
-};
-
-for (const [name, release] of Object.entries(RELEASES)) {
-  const work = async (ticket: Ticket) => [await release(ticket), ticket.signal.aborted, ticket.remainingMs()];
-  ending(
-    name,
-    (subject, form) => expect(subject, form, perform(subject.client, form, work), ["released", false, 0], "none"),
-    LIMITS.block,
-  );
-}
-
 for (const [name, options, stallMs] of [
   ["stall", {}, 176_000],
   ["first-budget", { workBudgetMs: 200_000 }, 136_000],
@@ -375,10 +418,51 @@ for (const [name, options, stallMs] of [
   ending(name, async (subject, form, skip) => {
     const { ticket, end } = await begin(subject.client, form, options);
     skip(stallMs);
-    await until(() => ticket.signal.aborted || ticket.remainingMs() > LEASE_MS - 60_000);
+    // The grant is read, because a question to the ticket would not wait for the renewal.
+    await until(() => ticket[grantsOf].every((grant) => grant.loss || grant.remainingMs() > LEASE_MS - 60_000));
     await expect(subject, form, end(({ signal }) => signal.aborted), false, "ok");
   });
 }
+
+/** The ways to ask whether the lock is lost. */
+const CHECKS: Record<string, (ticket: Ticket) => boolean> = {
+  aborted: ({ signal }) => signal.aborted,
+  loss: ({ loss }) => loss !== undefined,
+  remainingMs: (ticket) => ticket.remainingMs() === 0,
+  throwIfAborted({ signal }) {
+    try {
+      signal.throwIfAborted();
+      return false;
+    } catch {
+      return true;
+    }
+  },
+};
+
+for (const [name, isLost] of Object.entries(CHECKS)) {
+  ending(`stall-check, by ${name}`, async (subject, form, skip) => {
+    let [steps, signals] = [0, 0];
+    const work = async (ticket: Ticket) => {
+      ticket.signal.addEventListener("abort", () => (signals += 1));
+      // Steps of 7 s under a lease of 30 s, to scale.
+      for (; !isLost(ticket); steps += 1) skip((LEASE_MS * 7) / 30);
+      assert.equal(signals, 1);
+      await assert.rejects(ticket.renew(), { code: "lock_lost", message: /event loop was blocked/ });
+    };
+    await expect(subject, form, resultOf(perform(subject.client, form, work)), "lock_lost", "none");
+    assert.equal(steps, 3);
+  });
+}
+
+ending("stall, and the work renews or logs its ticket", async (subject, form, skip) => {
+  const work = async (ticket: Ticket) => {
+    skip(176_000);
+    inspect(ticket);
+    await ticket.renew();
+    return ticket.signal.aborted;
+  };
+  await expect(subject, form, perform(subject.client, form, work), false, "ok");
+});
 
 for (const [name, options] of [["stall", {}], ["stall, with a chosen margin", { workBudgetMs: 80_000 }]] as const) {
   ending(`${name}, until the work returns`, async (subject, form, skip) => {
@@ -408,52 +492,24 @@ for (const event of ["cancel", "close"]) {
           if (isAnswered) return expect(subject, form, result, "value", "ok");
           // once.test.ts has the exact times.
           await skipUntilEnd(result, event === "cancel" ? 1000 : 60_000, skip);
-          assert.equal(await result, event === "cancel" ? "AbortError" : "not_recorded");
+          assert.equal(await result, event === "cancel" ? "indeterminate" : "not_recorded");
         }),
       LIMITS.finish,
     );
   }
 }
 
-/** The calls that wait for the key "k" without a limit that the caller has set. */
-const UNLIMITED: Record<string, (client: BaseClient) => Promise<unknown>> = {
-  block: (client) => client.withLock("k", { waitMs: Infinity, retry: true }, turn),
-  "job with an id": (client) => client.once("k", { ...RUN, id: "2" }, turn),
-  "job with a period": (client) => client.once("k", { perMs: 86_400_000, at: Date.now() }, turn),
-  "sticky lock": (client) => client.acquireSticky("k", "me", 60_000, { waitMs: Infinity }),
-};
-
-/** Lets time pass for a holder that renews. */
-function renewing(ticket: Ticket, skip: (ms: number) => void): (ms: number) => Promise<void> {
-  return async (ms) => {
-    skip(ms);
-    await turn();
-    await ticket.renew();
-  };
-}
-
-for (const [kind, wait] of Object.entries(UNLIMITED)) {
-  ending(`nested, in a ${kind}`, async (subject, form, skip) => {
-    const work = async (ticket: Ticket) => {
-      const refused = assert.rejects(wait(subject.client), { code: "timeout", message: /holds "k" itself/ });
-      await until(() => subject.warnings.some((line) => line.includes("nested")));
-      const skippedMs = await skipUntilEnd(refused, LEASE_MS / 8, renewing(ticket, skip));
-      await refused;
-      return skippedMs > LEASE_MS / 2 && skippedMs <= LEASE_MS;
-    };
-    await expect(subject, form, perform(subject.client, form, work), true, "ok");
-  });
-}
-
-ending("nested, but with a limit or after the work's end", async ({ client }, form, skip) => {
+ending("returns, after a task that it started has waited for its key for over a lease", async (subject, form, skip) => {
   const waits: Promise<Ticket>[] = [];
-  const wait = (waitMs: number) => waits.push(client.acquire("k", { waitMs, retry: true, renew: true, shared: true }));
-  await perform(client, form, async (ticket) => {
-    wait(10 * LEASE_MS);
-    for (let step = 0; step < 9; step += 1) await renewing(ticket, skip)(LEASE_MS / 8);
-    wait(Infinity);
+  await perform(subject.client, form, async (ticket) => {
+    waits.push(subject.client.acquire("k", { waitMs: Infinity, retry: true, renew: true }));
+    for (let step = 0; step < 9; step += 1) {
+      skip(LEASE_MS / 8);
+      await turn();
+      await ticket.renew();
+    }
   });
-  assert.equal((await Promise.all(waits)).length, 2);
+  assert.equal(await (await waits[0])?.release(), "released");
 });
 
 test("every ending in the protocol has a case", () => {

@@ -10,11 +10,21 @@ import { LEASE, fourBytes, frame } from "./cluster.js";
 import { Service } from "./loopback.js";
 
 const RUN = { id: "1", rememberMs: 3_600_000 };
+const TIMED = [{ perMs: 86_400_000 }, { schedule: "@daily", tz: "UTC" }];
 
 function nothing(): void {}
 
 test("an id needs rememberMs", async () => {
   await assert.rejects(new MemoryClient().once("k", { id: "1" }, nothing), /RangeError: id needs rememberMs/);
+});
+
+test("at needs rememberMs, before anything is locked", async () => {
+  const client = new MemoryClient();
+  client.failNext("busy");
+  for (const run of TIMED) {
+    const call = client.once("k", { ...run, at: Date.now(), waitMs: 0 }, nothing);
+    await assert.rejects(call, /RangeError: at needs rememberMs.*rememberMs: 7/);
+  }
 });
 
 test("a period that would outlast its record is refused, and the longest one is not", async () => {
@@ -25,11 +35,11 @@ test("a period that would outlast its record is refused, and the longest one is 
 
 test("a time in seconds is refused, and a backfill is not", async () => {
   const client = new MemoryClient();
-  for (const run of [{ perMs: 86_400_000 }, { schedule: "@daily", tz: "UTC" }]) {
+  for (const run of TIMED) {
     for (const at of [1_800_000_000, new Date(1_800_000_000), 1.8e15]) {
       await assert.rejects(client.once("k", { ...run, at }, nothing), /RangeError: at must be .* in ms/);
     }
-    assert((await client.once("k", { ...run, at: new Date("1980-01-01") }, nothing)).ran);
+    assert((await client.once("k", { ...run, at: new Date("1980-01-01"), rememberMs: RUN.rememberMs }, nothing)).ran);
   }
 });
 

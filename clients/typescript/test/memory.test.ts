@@ -19,7 +19,7 @@ function aborted(signal: AbortSignal): Promise<unknown> {
 }
 
 both("a held lock is no error for a try", async ({ client }) => {
-  assert.equal((await client.tryAcquire("k", LEASE))?.token, 1n);
+  assert(await client.tryAcquire("k", LEASE));
   assert.equal(await client.tryAcquire("k", LEASE), undefined);
 });
 
@@ -33,7 +33,7 @@ both("waiters are served in order, and an aborted one is skipped", async ({ clie
   await client.holders("k");
   await holder.release();
   await (await second).release();
-  assert.deepEqual([(await second).token, (await third).token], [2n, 3n]);
+  assert.deepEqual([(await second).token, (await third).token], [holder.token + 1n, holder.token + 2n]);
 });
 
 test("a test can end a lease", async () => {
@@ -59,11 +59,12 @@ test("disposing releases a ticket, reports a lost lock, and closes a client", as
 both("readers share, permits are counted, and a waiting writer is not overtaken", async ({ client }) => {
   const share = (label: string) => client.acquire("k", { ...LEASE, shared: true, label });
   const readers = await Promise.all(["one", "two"].map(share));
-  assert.deepEqual(await client.holders("k"), [{ token: 1n, label: "one" }, { token: 2n, label: "two" }]);
+  const token = readers[0]?.token ?? 0n;
+  assert.deepEqual(await client.holders("k"), [{ token, label: "one" }, { token: token + 1n, label: "two" }]);
   const writer = client.acquire("k", { ...LEASE, waitMs: Infinity, retry: true });
   assert.equal(await client.tryAcquire("k", { ...LEASE, shared: true }), undefined);
   await Promise.all(readers.map((reader) => reader.release()));
-  assert.equal((await writer).token, 3n);
+  assert.equal((await writer).token, token + 2n);
   const permits = await Promise.all([1, 2, 3].map(() => client.tryAcquire("p", { ...LEASE, permits: 2 })));
   assert.deepEqual(permits.map(Boolean), [true, true, false]);
 });
@@ -73,10 +74,11 @@ both("the next candidate leads when the leader resigns or is deposed", async ({ 
   assert.equal((await leaders.next()).value, undefined);
   const first = await client.elect("e", "first");
   const second = client.elect("e", "second");
-  assert.deepEqual((await leaders.next()).value, { token: 1n, label: "first" });
+  assert.deepEqual((await leaders.next()).value, { token: first.token, label: "first" });
   const change = leaders.next();
   await first.resign();
-  assert.deepEqual((await change).value ?? (await leaders.next()).value, { token: 2n, label: "second" });
+  const successor = (await change).value ?? (await leaders.next()).value;
+  assert.deepEqual(successor, { token: first.token + 1n, label: "second" });
   const { signal } = await second;
   await forceRelease("e");
   await aborted(signal);
@@ -96,7 +98,8 @@ test("a signal ends a watch", async () => {
 test("several keys are acquired in the order of their bytes, and lost together", async () => {
   const client = new MemoryClient();
   const work = client.withLocks(["😀", "\uff5e", "😀"], {}, async (tickets) => {
-    assert.deepEqual([...tickets.tokens], [["\uff5e", 1n], ["😀", 2n]]);
+    const [first = 0n] = tickets.tokens.values();
+    assert.deepEqual([...tickets.tokens], [["\uff5e", first], ["😀", first + 1n]]);
     await tickets.renew();
     client.expire("😀");
     assert.deepEqual([tickets.signal.aborted, tickets.remainingMs()], [true, 0]);
@@ -192,17 +195,34 @@ both("the signal is current in a busy loop", async ({ client }) => {
   assert.throws(() => signal.throwIfAborted(), LockLostError);
 });
 
-both("a nested acquire is named, and another task is not blamed", async ({ client, warnings }) => {
-  let holds = false;
-  const other = until(() => holds).then(() => client.acquire("k", { ...LEASE, waitMs: 0 }));
-  await client.withLock("k", { leaseMs: 250_000 }, async () => {
-    holds = true;
-    await assert.rejects(other, { message: "the wait is over" });
-    const nested = client.acquire("k", { ...LEASE, waitMs: 0 });
-    await assert.rejects(nested, { code: "timeout", message: /holds "k" itself/ });
-    await assert.rejects(client.acquire("k", { ...LEASE, waitMs: 1000 }));
-  });
-  assert(/nested.*holds "k" itself/.test(warnings.join()), warnings.join());
+both("a wait for the client's own key names that cause, whoever waits", async ({ client, warnings }) => {
+  const ownKey = { code: "timeout", message: /this client itself holds "k"/ };
+  const nested = () => client.withLock("k", { waitMs: 0 }, () => {});
+  await assert.rejects(client.withLock("k", { leaseMs: 250_000 }, nested), ownKey);
+  await client.acquire("k", { leaseMs: 250_000, renew: true });
+  await assert.rejects(client.acquireSticky("k", "me", 60_000, { waitMs: 0 }), ownKey);
+  await assert.rejects(client.acquire("k", { ...LEASE, waitMs: 2000 }), ownKey);
+  assert(ownKey.message.test(warnings.join()), warnings.join());
+});
+
+both("tasks that take turns are not logged, and a released key is not blamed", async ({ client, warnings }) => {
+  const holder = await client.acquire("k", LEASE);
+  await Promise.all([client.withLock("k", {}, () => {}), holder.release()]);
+  assert.deepEqual(warnings, []);
+  await client.acquireSticky("k", "other", 600_000);
+  await assert.rejects(client.acquire("k", { ...LEASE, waitMs: 0 }), { message: "the wait is over" });
+});
+
+test("tokens start at the clock, and a later client's are greater even if that has stopped", async () => {
+  const [tokens, nowMs, { now }] = [[] as bigint[], Date.now(), Date];
+  for (const _ of [1, 2]) {
+    Date.now = () => nowMs;
+    const client = new MemoryClient();
+    Date.now = now;
+    for (const key of ["a", "b"]) tokens.push(await client.withLock(key, {}, ({ token }) => token));
+  }
+  const before = [BigInt(nowMs) * 1000n, ...tokens];
+  assert(tokens.every((token, index) => token > (before[index] as bigint)), tokens.join());
 });
 
 both("a ticket that is collected without a release is logged", async ({ client, warnings }) => {
@@ -326,7 +346,7 @@ both("a sticky acquire that is aborted in the queue leaves nothing held", async 
   await assert.rejects(call, /changed my mind/);
   await settle(client);
   await blocker.release();
-  assert.equal((await client.acquire("k", { ...LEASE, waitMs: 0 })).token, 2n);
+  assert.equal((await client.acquire("k", { ...LEASE, waitMs: 0 })).token, blocker.token + 1n);
 });
 
 both("one caller runs a job for each id, and the others get its label", async ({ client, warnings }) => {
@@ -343,7 +363,8 @@ both("one caller runs a job for each id, and the others get its label", async ({
 });
 
 both("a period is an id", async ({ client }) => {
-  assert((await client.once("k", { perMs: 365 * 86_400_000, at: new Date("1975-06-01") }, () => {})).ran);
+  const yearly = { perMs: 365 * 86_400_000, rememberMs: 366 * 86_400_000 };
+  assert((await client.once("k", { ...yearly, at: new Date("1975-06-01") }, () => {})).ran);
   const label = `${hostname()}:${process.pid} ok`;
   assert.deepEqual(await client.once("k", { id: "5", rememberMs }, () => {}), { ran: false, label, outcome: "ok" });
   assert((await client.renewSticky("k@5", "once")).remainingMs > 365 * 86_400_000);
@@ -435,7 +456,7 @@ both("a permit has the lowest free slot, and keeps it", async ({ client }) => {
 });
 
 both("a schedule is five fields or a macro", async ({ client }) => {
-  const call = (schedule: string) => client.once("job", { schedule, tz: "UTC", at: 1.2e12 }, () => {});
+  const call = (schedule: string) => client.once("job", { schedule, tz: "UTC", at: 1.2e12, rememberMs }, () => {});
   for (const schedule of [" @DAILY ", " 0  0\t* *\u00a0* "]) await call(schedule);
   for (const schedule of ["0 0 0 * * *", "0 0 * *", "@reboot", "@daily @daily"]) {
     await assert.rejects(call(schedule), /RangeError.*five fields/);
@@ -454,7 +475,8 @@ atAServer("an older run keeps the last success, and a warning is logged once", a
     [perMinute, 1.788e11],
     [perMinute, 1.788e11],
   ] as const) {
-    await client.once("job", { ...options, at: 1.2e12 + seconds * 1000 }, ({ run }) => seen.push(run?.lastSuccess));
+    const at = 1.2e12 + seconds * 1000;
+    await client.once("job", { ...options, at, rememberMs }, ({ run }) => seen.push(run?.lastSuccess));
   }
   assert.deepEqual(seen, [undefined, "20000002", "20000002", "2008-01-10T21:24Z", "2008-01-10T21:24Z"]);
   const warned = warnings.filter((line) => line.includes("what was meant"));
@@ -480,8 +502,8 @@ both("a run knows its id, attempt, last success and due time, and a skip its out
     [3644, minutely, "ok", [one, 2, undefined, 3660]],
     [3600, minutely, "ok", undefined],
     [3659.9, { ...minutely, graceMs: 0, waitMs: 0 }, "thrown", [two, 1, one, 3720]],
-    [7200, { ...minutely, at: 3_660_000 }, "ok", [two, 2, one, 7260]],
-    [7200, { perMs: 100_000, at: 7_100_000 }, "ok", ["71", 1, two, 7400]],
+    [7200, { ...minutely, at: 3_660_000, rememberMs }, "ok", [two, 2, one, 7260]],
+    [7200, { perMs: 100_000, at: 7_100_000, rememberMs }, "ok", ["71", 1, two, 7400]],
     [7200, { id: "x", rememberMs }, "thrown", ["x", 1, "71", undefined]],
     [7200, { id: "x", rememberMs }, "failed", undefined],
   ] as const) {

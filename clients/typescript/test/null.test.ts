@@ -87,6 +87,7 @@ const CASES: [CallName, object, Record<string, Effect>][] = [
   ["withLocks", {}, ACQUIRE],
   ["once", { id: "1", rememberMs: 1000 }, { ...ONCE, rememberMs: "refused" }],
   ["once", { perMs: 3_600_000 }, ONCE],
+  ["once", { perMs: 3_600_000, at: 1_800_000_000_000 }, { rememberMs: "refused" }],
   ["once", { schedule: "@daily", tz: "UTC" }, { ...ONCE, waitMs: "refused" }],
   ["acquireSticky", {}, STICKY],
   ["elect", {}, ELECT],
@@ -110,7 +111,7 @@ async function observeCall(call: Call, options: object, logger: api.Logger): Pro
   for (const method of ["acquire", "stick", "step"] as const) {
     const send = backend[method];
     const spy = (request: object, ...rest: unknown[]) => {
-      seen.push({ ...request, claim: undefined });
+      seen.push({ ...request, claim: undefined, token: undefined });
       return Reflect.apply(send, backend, [request, ...rest]);
     };
     Reflect.set(backend, method, spy);

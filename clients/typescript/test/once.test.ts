@@ -24,8 +24,8 @@ test("an early call belongs to the next period, and `at` is exact", async () => 
     [3_599_990, { perMs: 3_600_000 }, 1],
     [18_999, { perMs: 10_000 }, 1],
     [19_990, { perMs: 10_000 }, 2],
-    [DAY_MS, { perMs: 10_000, at: AT_MS }, 180_000_000],
-    [DAY_MS, { perMs: 10_000, at: new Date(AT_MS + 19_999) }, 180_000_001],
+    [DAY_MS, { perMs: 10_000, at: AT_MS, rememberMs }, 180_000_000],
+    [DAY_MS, { perMs: 10_000, at: new Date(AT_MS + 19_999), rememberMs }, 180_000_001],
     [DAY_MS, { id: "7", rememberMs, at: 0 }, 7],
   ] as const) {
     const client = new MemoryClient();
@@ -43,7 +43,7 @@ test("an early call sleeps until its tick or period, and then begins to wait", a
   for (const [nowMs, options, sleepMs, waitSeconds] of [
     [18_000, { perMs: 20_000 }, 2000, 20],
     [3_595_000, { perMs: 3_600_000, waitMs: 0 }, 5000, 0],
-    [3_595_000, { perMs: 3_600_000, waitMs: 3000, at: AT_MS }, 0, 3],
+    [3_595_000, { perMs: 3_600_000, waitMs: 3000, at: AT_MS, rememberMs }, 0, 3],
     [86_370_500, daily, 29_500, 60],
     [86_370_500, { ...daily, waitMs: 3000, rememberMs: 1000 }, 29_500, 3],
     [86_370_500, { ...daily, waitMs: 0 }, 29_500, 0],
@@ -101,7 +101,7 @@ test("the option signal aborts the work's signal, and the log names waitMs", asy
     // The work keeps its lock while it stops.
     seen = [ticket.signal.reason, ticket.loss, ticket.remainingMs() > 0];
   });
-  assert.equal(await call.catch((reason) => reason), "too slow");
+  assert.equal(await call.catch(({ cause }) => cause), "too slow");
   assert.deepEqual(seen, ["too slow", undefined, true]);
   assert(/"k@1".*use waitMs/.test(warnings.join()), warnings.join());
   assert.equal(await client.leader("k@1"), undefined);
@@ -140,8 +140,9 @@ test("the steps of a run that fails", async () => {
   const named = ["+id x\n+remember 300\n+due 60\n+tick 0\n+next 5\n+late 7\nU", "0001"] as const;
   const format4 = ["+cause unknown_attribute\n+message why\nb", "04"] as const;
   const [begin, ticks] = ["a,due 120,tick 0,next 60,grace 2,now 7,u", "a,due 5,tick 0,next 5,late 7,now 7,u"];
-  const backlog = { perMs: 2000, at: AT_MS + 3000 };
+  const backlog = { perMs: 2000, at: AT_MS + 3000, rememberMs };
   const later = "a,due 1800000006,tick 1800000002,next 1800000004,now 7,u";
+  const last = { perMs: 60_000, at: 253_402_300_799_000, rememberMs };
   const capped = "due 253402300799,tick 253402300740,next 253402300799";
   const { now } = Date;
   for (const [options, replies, error, expected] of [
@@ -152,7 +153,7 @@ test("the steps of a run that fails", async () => {
     [backlog, [format4], /^unsupported.*why/, `${later},w`],
     [backlog, [["+cause slow_clock\n+message behind\nb", "04"]], /^unsupported.*behind/, `${later},w`],
     [backlog, [unknown], /^unsupported/, `${later},w`],
-    [{ perMs: 60_000, at: 253_402_300_799_000 }, [done, done], /the work/, `a,${capped},now 7,u,outcome failed,u`],
+    [last, [done, done], /the work/, `a,${capped},now 7,u,outcome failed,u`],
     [{ ...daily, waitMs: 0 }, [busy], /^busy/, naming],
     [{ ...daily, waitMs: 1000 }, [], /^no_leader/, naming],
     [daily, [unknown], /^unsupported.*why/, naming],
@@ -344,16 +345,17 @@ test("a wait beyond the longest timer of Node.js does not end at once", async ()
 
 test("skips and runs without a record are logged", async () => {
   const fail = () => assert.fail();
+  const expire = (client: MemoryClient) => client.expire("k");
   for (const [work, options, expected] of [
     [nothing, { id: "a;b" }, /^debug.*skipped "k@a;b".*"me ok".*ticketing once --forget --id 'a;b' k$/],
     [fail, { id: "1" }, /^warn.*skipped "k@1".*"me failed"/],
     [fail, { id: "1", retryFailed: true }, /^warn.*"k@1".*may be repeated/],
-    [(ticket: Ticket) => ticket.release(), { id: "1", atMostOnce: true }, /^warn.*stays recorded as started.*--forget/],
+    [expire, { id: "1", atMostOnce: true }, /^warn.*stays recorded as started.*--forget/],
   ] as const) {
     const lines: string[] = [];
     const log = (level: string) => (line: string) => lines.push(`${level} ${line}`);
     const client = new MemoryClient({ logger: { debug: log("debug"), warn: log("warn") } });
-    const call = () => client.once<unknown>("k", { rememberMs, ...options, label: "me" }, work);
+    const call = () => client.once<unknown>("k", { rememberMs, ...options, label: "me" }, () => work(client));
     await Promise.allSettled([call(), call()]);
     assert(lines.some((line) => expected.test(line)), lines.join("\n"));
   }

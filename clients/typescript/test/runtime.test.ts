@@ -123,6 +123,19 @@ test("10,000 calls at once, and the renewals of their tickets, need no threads",
   });
 });
 
+test("the library hooks neither promises nor the process", async () => {
+  const program = `
+    const listeners = process.listenerCount("newListener");
+    const { MemoryClient } = require(process.argv[1]);
+    new MemoryClient().withLock("k", {}, async () => {
+      await null;
+      // A promise has an id only while a hook is enabled.
+      assert.deepEqual([async_hooks.executionAsyncId(), process.listenerCount("newListener")], [0, listeners]);
+    });`;
+  const words = ["-e", program, fileURLToPath(new URL("../src/index.js", import.meta.url))];
+  assert.equal(await new Promise((resolve) => execFile(process.execPath, words, { timeout: 60_000 }, resolve)), null);
+});
+
 test("renewed tickets, watches and elections do not keep a process running after the close", async () => {
   const service = renewing();
   const library = fileURLToPath(new URL("../src/index.js", import.meta.url));

@@ -34,10 +34,6 @@ declare const process: {
   readonly stdin: unknown;
   readonly stdout: { write(text: string): boolean };
   emitWarning(message: string): void;
-  once(signal: string, listener: () => void): void;
-  listeners(event: "newListener"): ((event: string | symbol) => void)[];
-  prependListener(event: "newListener", listener: (event: string | symbol) => void): void;
-  kill(pid: number, signal: string): void;
   exit(code?: number): never;
 };
 
@@ -48,13 +44,6 @@ declare module "node:os" {
 
 declare module "node:path" {
   export function resolve(path: string): string;
-}
-
-declare module "node:async_hooks" {
-  export class AsyncLocalStorage<T> {
-    getStore(): T | undefined;
-    run<A, R>(store: T, callback: (argument: A) => R, argument: A): R;
-  }
 }
 
 declare module "node:v8" {
@@ -163,6 +152,8 @@ declare module "node:tls" {
 declare module "node:fs" {
   export function readFileSync(path: string | URL, encoding: "utf8"): string;
   export function readFileSync(path: string): Buffer;
+  export function createReadStream(path: string): import("node:stream").Readable & { readonly closed: boolean };
+  export function createWriteStream(path: string): import("node:stream").Writable & { readonly closed: boolean };
   export function statSync(path: string): { isFile(): boolean };
   export function writeFileSync(path: string, data: string | Uint8Array): void;
 }
@@ -184,10 +175,20 @@ declare module "node:child_process" {
 declare module "node:stream" {
   export class Writable {
     constructor(options?: object);
+    readonly destroyed: boolean;
+    readonly writableFinished: boolean;
+    write(data: string): boolean;
     end(data?: string): this;
   }
-  export class PassThrough extends Writable {}
-  export const Readable: { from(values: Iterable<unknown>): { pipe(target: Writable): Writable; destroy(): unknown } };
+  export class PassThrough extends Writable {
+    pipe<T extends Writable>(target: T): T;
+  }
+  export class Readable {
+    static from(values: Iterable<unknown>): Readable;
+    static toWeb(stream: Readable | PassThrough): ReadableStream;
+    pipe<T extends Writable>(target: T): T;
+    destroy(): unknown;
+  }
 }
 
 declare module "node:http" {

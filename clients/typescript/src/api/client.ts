@@ -112,11 +112,12 @@ export class BaseClient {
    *
    * If the lock is lost first, `ticket.signal` is aborted, and the work should stop. The call is then
    * rejected with a {@link LockLostError}, also if the work was done or ended with an `AbortError`.
-   * A release from outside the work counts as such a loss, and aborts `ticket.signal` first. The work itself may
-   * release early. A release that fails after work within the lease is no error: the lease ends the grant.
+   * Otherwise it ends as the work did. A release that fails after work within the lease is no error: the lease ends
+   * the grant. Only this call ends the lock, so `ticket.release` is rejected while the work runs.
    *
    * If the work returns an array of promises, the lock is held until all have settled, and the call fails if one
-   * does. A generator, a lazy iterator, an observable or an unfinished stream is refused with a `RangeError`.
+   * does. A generator, a lazy iterator, an observable or an unfinished stream is refused with a `RangeError`, and such
+   * a stream is closed. The work must await the programs that it starts, for example with a promisified `execFile`.
    */
   async withLock<T>(
     key: string,
@@ -154,10 +155,10 @@ export class BaseClient {
   /**
    * Does `work` at one of the callers for each tick of `schedule`, in each period `perMs`, or for each `id`. The others
    * wait, take over if the runner dies or loses its lock, and otherwise skip it. The work runs as in {@link withLock},
-   * and `ticket.run` describes its run.
+   * and `ticket.run` describes its run. A call that skips a failed run is not rejected, so check its `outcome`.
    *
    * Work that throws is recorded too, unless `retryFailed` is set or the client is closing. `options.signal` aborts
-   * `ticket.signal`. Then nothing is recorded, and if the work returns, the call is rejected with the signal's reason.
+   * `ticket.signal`. Then nothing is recorded, and if the work returns, the call is rejected as `indeterminate`.
    * The error `not_recorded` means that the work was done and may run again, as it may if the runner dies just before
    * the record is written. In an outage, the record is tried for ten minutes, or for the wait if that is longer. An
    * abort then leaves it 5 s, and {@link close} ten minutes.
@@ -300,6 +301,7 @@ export class BaseClient {
    *
    * A running job of {@link once} keeps its lock, and the connections close after it. It is recorded if it returns,
    * and left to the next caller if it throws. This does not wait for it, so await the job before `process.exit`.
+   * A job that takes other locks needs a second client for them, which stays open until it has ended.
    */
   close(): Promise<void> {
     for (const end of this.pauses) end();

@@ -20,6 +20,7 @@ import { Claim } from "../call/claim.js";
 import { REMEMBER_PERIOD_MS_MIN } from "../call/job.js";
 import { InvalidArgumentError, TicketingError, endedError, refusalError } from "../errors.js";
 import { Grant, type Loss } from "../lease/grant.js";
+import { HeldGrants } from "../lease/held.js";
 import { checkKey } from "./options.js";
 import { checkShape } from "./shape.js";
 import type { ClientOptions } from "./settings.js";
@@ -32,6 +33,10 @@ import { type Timer, systemTime } from "../lease/time.js";
  * table keeps its own leases, and does not tell a ticket what it could not know. Only servers parse
  * schedules, so here one must have five fields or be a known macro, and then counts as `* * * * *`.
  * That tick is made up, so no call sleeps until it. Runs are ordered by arrival, not by their ticks.
+ *
+ * Tokens start at the clock, in microseconds since 1970, so a store that has seen an earlier client's accepts them.
+ * A call of `once` in the last 5 s of a period sleeps until the next one, so with fake timers, pass `at` or advance
+ * them.
  */
 export class MemoryClient extends BaseClient {
   private readonly table: MemoryTable;
@@ -70,6 +75,9 @@ const EARLY_SECONDS_MAX = 15;
 
 /** The schedules that a server accepts in place of five fields. */
 const MACROS = ["@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually"];
+
+/** All tables share this counter, because the clock only has milliseconds, and fake timers may stop it. */
+let newestToken = 0n;
 
 interface Entry {
   /** The lease as the holder counts it, and as the table does. */
@@ -125,14 +133,16 @@ class Lock {
 class MemoryTable implements Backend {
   /** The table stands in for the watches of tickets. */
   spareWatches = 0;
-  readonly held = new Set<Grant>();
+  readonly held = new HeldGrants();
   readonly failures: TicketingError[] = [];
   private readonly locks = new Map<string, Lock>();
   private readonly jobs = new Set<Grant>();
-  private token = 0n;
   isClosing = false;
 
-  constructor(readonly logger: Logger) {}
+  constructor(readonly logger: Logger) {
+    const nowMicroseconds = BigInt(Math.floor(Date.now() * 1000));
+    if (nowMicroseconds > newestToken) newestToken = nowMicroseconds;
+  }
 
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
     if (this.isClosing) return refuseAsClosed(answer);
@@ -320,7 +330,7 @@ class MemoryTable implements Backend {
 
   private grant(request: AcquireRequest): Grant {
     const [lock, ms] = [this.lock(request.key), request.leaseSeconds * 1000];
-    const [token, term] = [++this.token, { since: systemTime.read(), ms }];
+    const [token, term] = [++newestToken, { since: systemTime.read(), ms }];
     const claim = new Claim(request.key, () => entry.name ?? this.release(request.key, token, () => {}, grant));
     claim.openAttempts = 1;
     const grant: Grant = new Grant(claim, token, ms, term, systemTime);

@@ -27,7 +27,7 @@ export interface AcquireOptions {
    * The time limit of the whole call: 0 to 255 s, fractions of a second rounded up; 10 s unless set. 0
    * is one immediate try, whose answer may take 5 s. The server counts whole seconds, so after a slow
    * connect the call can end up to a second later. With `retry` it may be up to 24 days, or `Infinity`.
-   * That ends with `timeout` after one lease if the caller's own `withLock` or `once` still holds the key.
+   * Locks are not reentrant, so work that waits for its own key without a limit never ends.
    */
   readonly waitMs?: number;
   /** The longest duration of the grant: 1 to 250 s, rounded up likewise; 30 s unless set. */
@@ -38,10 +38,10 @@ export interface AcquireOptions {
    * needs to stop: the lock counts as lost that long, but at most half a lease, before its lease ends.
    * It also does before a maximum hold. That, and any expiry in `withLock`, leaves the work one full budget first.
    * Unless set, it is a third of the lease, but at most half of `maxHoldMs`, and a process that has stalled past it
-   * tries to renew before the lock counts as lost. Without `renew` it is 0.
+   * tries to renew before the lock counts as lost, unless the work checks first. Without `renew` it is 0.
    */
   readonly workBudgetMs?: number;
-  /** Withdraws the request. If it was sent already, a grant that comes is given back. */
+  /** Withdraws the request, and gives back a grant that still comes. It has no effect on work that has begun. */
   readonly signal?: AbortSignal;
   /**
    * Retries within the same wait after a failover, and while the server is busy. That never makes two
@@ -52,7 +52,7 @@ export interface AcquireOptions {
   readonly label?: string;
   /**
    * Renews the lease in the background until the ticket is released or the client is closed. That is the default of
-   * `withLock` and `withLocks` without `leaseMs`.
+   * `withLock` and `withLocks` without `leaseMs`. A ticket that the program forgets is renewed too.
    */
   readonly renew?: boolean;
   /** The time after which a renewed lock is lost, to bound a holder that hangs. */
@@ -119,7 +119,6 @@ export function plan(given: AcquireOptions | undefined, now: number, form?: "blo
     leaseSeconds,
     isImmediate: waitSeconds === 0,
     deadline: now + (waitSeconds * 1000 || IMMEDIATE_TIMEOUT_MS),
-    isUnlimited: waitSeconds === Infinity,
     retries: retry,
     label,
     limit: checkLimit(options),

@@ -6,6 +6,8 @@
  * result, and that includes the streams that an ordinary last statement returns: a response, a socket or a logger.
  */
 
+import { setTimeout } from "node:timers";
+
 /** The work returned a lazy value. Callers see a `RangeError`. */
 export class LazyResultError extends RangeError {}
 
@@ -28,6 +30,10 @@ interface Traits {
   readonly writableEnded?: unknown;
   readonly writableFinished?: unknown;
   listenerCount?(event: string): number;
+  on?(event: string, listener: (source: Traits) => void): unknown;
+  cancel?(): Promise<void>;
+  destroy?(): unknown;
+  end?(): unknown;
 }
 
 /** Returns a promise of the work's result if there is more to wait for. Throws if the value is lazy. */
@@ -39,6 +45,9 @@ export function remainderOf<T>(value: T): Promise<T> | undefined {
   const hasPipe = "pipe" in traits && typeof traits.pipe === "function";
   const kind = LAZY_TAGS.get(traits[Symbol.toStringTag]) ?? (hasPipe && lazyPipeOf(traits));
   if (!kind) return undefined;
+  // Cancelling a stream of `Readable.toWeb` in the tick that made it throws an uncaught error.
+  if (traits[Symbol.toStringTag] === "ReadableStream") setTimeout(() => traits.cancel?.().catch(() => {}), 0);
+  else if (hasPipe) closeRefused(traits);
   const remedy = "consume it inside the work, and await its end";
   throw new LazyResultError(`the work returned ${kind}, which would run after the lock is released: ${remedy}`);
 }
@@ -53,6 +62,21 @@ async function settleAll(values: readonly unknown[]): Promise<unknown> {
 
 function isThenable(value: unknown): boolean {
   return typeof (value as { then?: unknown } | null | undefined)?.then === "function";
+}
+
+/**
+ * Closes a stream that the caller will not get, and those that are piped into it. A stream that is being read or has
+ * been ended closes by itself, and a connection is left open so that the program can report the error on it.
+ */
+function closeRefused(stream: Traits): void {
+  if ("socket" in stream || "remoteAddress" in stream) return;
+  if (stream.readable && !stream.listenerCount?.("data")) {
+    stream.on?.("error", () => {});
+    stream.on?.("unpipe", closeRefused);
+    stream.destroy?.();
+  } else if (stream.writableLength && !stream.writableEnded && !stream.listenerCount?.("unpipe")) {
+    stream.end?.();
+  }
 }
 
 /** Names a value that has a method `pipe`, if it has work left. */

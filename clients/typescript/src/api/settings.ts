@@ -46,7 +46,7 @@ export interface ClientOptions {
    * verifies the nodes by TLS; without TLS, an attacker on the path could decide where it connects.
    */
   readonly followLeader?: boolean;
-  /** Without one, losses are process warnings, and `NODE_DEBUG=ticketing` prints the connections. */
+  /** Without one, warnings go to `process.emitWarning`, and `NODE_DEBUG=ticketing` prints the connections. */
   readonly logger?: Logger;
 }
 

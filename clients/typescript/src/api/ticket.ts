@@ -20,6 +20,10 @@ const LEASE_CHECK_MS = 1000;
 /** The time for which a call of `renew` is tried. */
 const RENEW_TIMEOUT_MS = 5000;
 
+const ENDS_WITH_WORK =
+  "this lock belongs to a block or a job, and ends with it: return from the work of withLock or once, abort that " +
+  "work, or use a bare acquire";
+
 /** Logs the tickets that a program has dropped. A renewed ticket is never collected: its renewal refers to it. */
 const forgotten = new FinalizationRegistry<readonly [Backend, readonly Grant[]]>(([backend, grants]) => {
   for (const grant of grants) {
@@ -44,10 +48,10 @@ export class Hold {
   private timer: Timer | undefined;
   private renewals: Renewal[] = [];
   private renewalDelay: Timer | undefined;
-  /** True if the release gave the lost signal, because work may still have been running. */
+  /** True once a leader has resigned, which gives the lost signal. */
   private isGivenUp = false;
-  /** Is set while a `withLock` runs, and returns whether the caller is part of its work. */
-  [isInWork]: (() => boolean) | undefined;
+  /** True while the work of a block or a job runs. */
+  [isInWork] = false;
   private released: Promise<ReleaseOutcome> | undefined;
   /** The grant that was lost first, before any release. */
   private lost: Grant | undefined;
@@ -63,14 +67,21 @@ export class Hold {
   /**
    * Returns the time in ms for which the lock is surely still held. It is counted from before the
    * server granted the lock, on a clock that goes on while the machine sleeps. It is 0 once the lock is
-   * lost or a release has started.
+   * lost or a release has started. It checks for a loss as {@link loss} does.
    */
   remainingMs(): number {
-    return this.released ? 0 : Math.min(...this.grants.map((grant) => grant.remainingMs()));
+    this.ask();
+    return this.leftMs();
   }
 
-  /** The reason why the lock was lost; none while it is held, and after a release in time. It is final. */
+  /**
+   * The reason why the lock was lost; none while it is held, and after a release in time. It is final.
+   *
+   * This reads the clock, so it works in a busy loop. Such a loop prevents renewals, and so does `execSync`. Once only
+   * the work budget is left of the lease, a check says that the lock is lost, even if a renewal could still succeed.
+   */
   get loss(): Loss | undefined {
+    this.ask();
     return this.isGivenUp ? "released" : this.lapse;
   }
 
@@ -82,10 +93,8 @@ export class Hold {
 
   /**
    * Is aborted when the lock is lost, so that work can be cancelled in time: pass it to `fetch`, for
-   * example. After a sleep of the machine that is noticed within a second. A release aborts it only if it comes
-   * from outside the work of `withLock`, or resigns.
-   * Its `aborted` and `throwIfAborted` read the clock, so they work in a busy loop. Such a loop also prevents
-   * renewals, so it is stopped ahead of the lease's end only if `workBudgetMs` is set.
+   * example. After a sleep of the machine that is noticed within a second. Resigning aborts it too, and a release does
+   * not. Its `aborted` and `throwIfAborted` check for a loss as {@link loss} does.
    * In `once` it is also aborted with the option `signal`, and then has that one's reason.
    */
   get signal(): AbortSignal {
@@ -111,10 +120,10 @@ export class Hold {
    * lock is no longer held. After any other error the current lease still counts.
    */
   async renew(): Promise<void> {
-    const timeoutMs = Math.min(RENEW_TIMEOUT_MS, this.remainingMs());
+    const timeoutMs = Math.min(RENEW_TIMEOUT_MS, this.leftMs());
     const renew = (grant: Grant) => promised<undefined>((answer) => this.backend.renew(grant, timeoutMs, answer));
     const results = await Promise.allSettled(timeoutMs > 0 ? this.grants.map(renew) : []);
-    if (this.remainingMs() === 0) {
+    if (this.leftMs() === 0) {
       throw new LockLostError("lock_lost", this.lossText() ?? "it was released", "the lock is no longer held");
     }
     for (const result of results) if (result.status === "rejected") throw result.reason;
@@ -124,16 +133,21 @@ export class Hold {
    * Releases the lock. This is tried for 5 s, over new connections if necessary. If it fails, the lease
    * ends the grant, or with `retry` the release continues in the background. A lock that was already lost is
    * `not_current`, whatever the server replies. Further calls return the same promise.
+   *
+   * While the work of `withLock`, `withLocks` or `once` runs, this is rejected with a `RangeError`, whoever calls it,
+   * and the lock stays held. So are {@link finish} and `await using`.
    */
   release(): Promise<ReleaseOutcome> {
     const { backend } = this;
-    if (this.mayInterruptWork()) this.giveUp();
+    if (this[isInWork]) return Promise.reject(new RangeError(ENDS_WITH_WORK));
     return this[releaseBy]((grant) => promised((answer) => backend.release(grant.key, grant.token, answer, grant)));
   }
 
   [releaseBy](send: (grant: Grant) => Promise<ReleaseOutcome>): Promise<ReleaseOutcome> {
     if (!this.released) {
       const { backend, grants, lapse: loss } = this;
+      // A job's work has ended when its record is sent.
+      this[isInWork] = false;
       const release = (grant: Grant) => {
         backend.held.delete(grant);
         grant.logger = undefined;
@@ -158,18 +172,19 @@ export class Hold {
    * have held it before the release. A release that fails within the lease is no error.
    */
   async finish(): Promise<void> {
+    if (this[isInWork]) throw new RangeError(ENDS_WITH_WORK);
     const outcome = await this.release().catch(() => "over");
     if (outcome === "not_current") throw new LockLostError("lock_lost", this.lossText());
   }
 
-  /** Calls {@link finish} at the end of an `await using` block. */
+  /** Calls {@link finish} at the end of `await using`, which needs Node.js 24, or TypeScript 5.2 and Node.js 18.18. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.finish();
   }
 
   /** What `console.log` shows instead of the internals. */
   [Symbol.for("nodejs.util.inspect.custom")](): string {
-    return `${this.constructor.name} { ${this.locks()}, remainingMs: ${Math.floor(this.remainingMs())} }`;
+    return `${this.constructor.name} { ${this.locks()}, remainingMs: ${Math.floor(this.leftMs())} }`;
   }
 
   get [grantsOf](): readonly Grant[] {
@@ -201,7 +216,7 @@ export class Hold {
       grant.awaitsTry = hasDefaultMargin;
     }
     const start = () => {
-      this.renewals = grants.map((grant) => new Renewal(backend, grant, time, () => this.remainingMs() > 0));
+      this.renewals = grants.map((grant) => new Renewal(backend, grant, time, () => this.leftMs() > 0));
     };
     if (request.plainBudgetMs === undefined) start();
     else this.renewalDelay = soon(backend, time, start);
@@ -215,23 +230,27 @@ export class Hold {
     for (const renewal of this.renewals.splice(0)) renewal.stop();
   }
 
-  /** Returns whether work may still be running under the lock when the caller releases it. */
-  protected mayInterruptWork(): boolean {
-    return this[isInWork]?.() === false;
-  }
-
   /** Gives the lost signal just before a release, so that no work continues beside the next holder. */
-  private giveUp(): void {
-    if (this.released || this.loss) return;
+  protected giveUp(): void {
+    if (this.released || this.lapse) return;
     this.isGivenUp = true;
     this.checkLease();
+  }
+
+  private ask(): void {
+    if (!this.released) for (const grant of this.grants) grant.holderAsks();
+  }
+
+  /** Like {@link remainingMs}, but it leaves a renewal its try after a stall. */
+  private leftMs(): number {
+    return this.released ? 0 : Math.min(...this.grants.map((grant) => grant.remainingMs()));
   }
 
   private checkLease(): void {
     this.timer?.cancel();
     const ms = this.released ? 0 : Math.min(LEASE_CHECK_MS, ...this.grants.map((grant) => grant.untilLostMs()));
     if (ms > 0) this.timer = this.time.after(ms, this.check, "background");
-    if (!this.over || this.isSignalled || !this.loss) return;
+    if (!this.over || this.isSignalled || !(this.isGivenUp || this.lapse)) return;
     // First, because aborting reads `aborted`.
     this.isSignalled = true;
     const message = this.isGivenUp ? LOSSES.released : undefined;
@@ -309,8 +328,9 @@ export class Leadership extends Ticket {
     return this.release();
   }
 
-  protected override mayInterruptWork(): boolean {
-    return true;
+  override release(): Promise<ReleaseOutcome> {
+    this.giveUp();
+    return super.release();
   }
 }
 

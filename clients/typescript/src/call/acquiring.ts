@@ -7,7 +7,7 @@ import { IMMEDIATE_TIMEOUT_MS, type Plan } from "../api/options.js";
 import { remainderOf } from "../api/result.js";
 import { Hold, deliver as markDelivered, grantsOf, isInWork, startRenewing, stopRenewing } from "../api/ticket.js";
 import type { Time, Timer } from "../lease/time.js";
-import { acquireUnder, enclosingGrants, runUnder } from "./nesting.js";
+import { acquireKey } from "./own-key.js";
 
 const EARLIER_LOST = "an earlier key was lost while waiting for the next one";
 
@@ -23,7 +23,6 @@ export function acquire<H extends Hold>(
 ): Promise<H> {
   const { request, signal } = plan;
   signal?.throwIfAborted();
-  const outer = enclosingGrants();
   // Callbacks, not `await`: a client that is closing waits only for what is given back at once.
   return new Promise((resolve, reject) => {
     const grants: Grant[] = [];
@@ -101,7 +100,7 @@ export function acquire<H extends Hold>(
         grants.push(answer);
         next();
       };
-      const cancelThis = acquireUnder(outer, each, answered, backend, time);
+      const cancelThis = acquireKey(each, answered, backend, time);
       // The answer may have come already, and with it the call for the next key.
       if (grants.length === index) cancel = cancelThis;
     };
@@ -111,31 +110,24 @@ export function acquire<H extends Hold>(
   });
 }
 
-/** Does `work`, and releases the locks. It fails if they were lost, or released from outside the work. */
+/** Does `work`, and releases the locks. It ends as the work did, unless they were lost. */
 export async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
-  const grants = hold[grantsOf];
   let done: T;
-  hold[isInWork] = () => enclosingGrants().includes(grants[0] as Grant);
+  hold[isInWork] = true;
   try {
-    done = await runUnder(grants, work, hold);
+    done = await work(hold);
     const remainder = remainderOf(done);
     if (remainder) done = await remainder;
   } catch (error) {
-    hold[isInWork] = undefined;
+    hold[isInWork] = false;
     // The error may end the process, and with it a release in the background.
     await hold.release().catch(() => {});
     const isAbort = (error as Error | undefined)?.name === "AbortError";
-    throw hold.loss && isAbort ? Object.assign(cutShortError(hold), { cause: error }) : error;
+    if (!isAbort || !hold.loss) throw error;
+    throw Object.assign(new LockLostError("lock_lost", undefined, hold.signal.reason.message), { cause: error });
   }
-  hold[isInWork] = undefined;
-  for (const grant of grants) grant.workEnded();
+  hold[isInWork] = false;
+  for (const grant of hold[grantsOf]) grant.workEnded();
   await hold.finish();
-  // Work that notices the signal may return before it is done.
-  if (hold.loss) throw cutShortError(hold);
   return done;
-}
-
-function cutShortError(hold: Hold): LockLostError {
-  if (hold.loss !== "released") return new LockLostError("lock_lost", undefined, hold.signal.reason.message);
-  return new LockLostError("lock_lost", "it was released from outside the work");
 }

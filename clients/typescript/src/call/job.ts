@@ -34,7 +34,10 @@ const TIME_SECONDS_MAX = 253_402_300_799;
 export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" | "label"> {
   /**
    * Cancels the whole call, the work included: it aborts `ticket.signal`, and the run gets no record. If the work has
-   * ended, its record gets another 5 s. To limit only the wait, use `waitMs`.
+   * ended, its record gets another 5 s. To limit only the wait, use `waitMs`, not `AbortSignal.timeout`.
+   *
+   * If the work returns all the same, the call is rejected with the code `indeterminate`. That error is named
+   * `AbortError`, or `TimeoutError` after a timeout, and its `cause` is the signal's reason.
    */
   readonly signal?: AbortSignal;
   /**
@@ -53,14 +56,14 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
   readonly perMs?: number;
   /**
    * The time that the task was scheduled for, as a date or Unix time in ms. It chooses the tick or the period.
-   * Make `rememberMs` cover the longest backlog. It has no effect with `id`.
+   * It needs a `rememberMs` that covers the longest backlog. It has no effect with `id`.
    */
   readonly at?: Date | number;
   /** Names the run, such as a release. */
   readonly id?: string;
   /**
-   * The time for which the record lasts: two ticks or periods, and at least five minutes. `id` needs it. A call
-   * that has waited this long and finds no record is rejected with `timeout`.
+   * The time for which the record lasts: two ticks or periods, and at least five minutes. `id` and `at` need it.
+   * A call that has waited this long and finds no record is rejected with `timeout`.
    */
   readonly rememberMs?: number;
   /** Records the run before it starts, so nobody takes over from a runner that dies. */
@@ -122,8 +125,7 @@ export function planRun(key: string, options: OnceOptions, now: number): [RunRec
   const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now, "block");
   // The default wait is one period, which may be longer than any valid `waitMs`.
   const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + perMs : request.deadline);
-  const isUnlimited = request.isUnlimited || waitMs !== holds.waitMs;
-  return [record, { ...planned, request: { ...request, deadline, isUnlimited, isJob: true } }];
+  return [record, { ...planned, request: { ...request, deadline, isJob: true } }];
 }
 
 /** Completes a record with the reply to its request `naming`. Also returns the default wait, until the next tick. */
@@ -162,6 +164,10 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
   }
   if (perMs && perMs > STICKY_SECONDS_MAX * 1000) {
     throw new RangeError(`perMs must be at most 366 days, not ${perMs}: a longer period would outlast its record`);
+  }
+  if (id === undefined && checkTime(at) !== undefined && !rememberMs) {
+    const example = "cover the longest backlog, for example with rememberMs: 7 * 86_400_000";
+    throw new RangeError(`at needs rememberMs, because a late duplicate runs once the record has expired: ${example}`);
   }
   // With a schedule, the server's value replaces this.
   const usualMs = Math.max(2 * (perMs ?? 0), REMEMBER_PERIOD_MS_MIN);

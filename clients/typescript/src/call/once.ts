@@ -99,10 +99,6 @@ export async function once<T>(
       await ticket[releaseBy](() => reportForRetry(command, grant, backend)).catch(() => {});
       return;
     }
-    if (ticket.remainingMs() === 0) {
-      if (ticket.loss || outcome === "failed") return;
-      throw new TicketingError("not_recorded", "its ticket was released");
-    }
     await ticket[releaseBy](async () => {
       const waiting = `ticketing: the run ${nameOf(record)} has ended, and is still waiting for a leader to record it`;
       const warning = time.after(LEADER_CHECK_TIMEOUT_MS, () => logger?.warn(waiting), "background");
@@ -114,7 +110,7 @@ export async function once<T>(
       } catch (error) {
         const released = new Promise((resolve) => backend.release(key, grant.token, resolve, grant));
         // A caller that has aborted has already waited for the finish.
-        signal?.throwIfAborted();
+        if (signal?.aborted) throw outcome === "ok" ? abortedError(signal) : signal.reason;
         await released;
         const cause = workError ?? error;
         throw Object.assign(new TicketingError("not_recorded", (error as Error).message), { cause });
@@ -142,7 +138,7 @@ export async function once<T>(
       throw tooLateError(record);
     }
     isOpen = true;
-    if (ticket.loss) throw new LockLostError("lock_lost", grant.explanation, "the lock was lost before the work began");
+    if (grant.loss) throw new LockLostError("lock_lost", grant.explanation, "the lock was lost before the work began");
     signal?.throwIfAborted();
     Object.assign(ticket, { run: runOf(record, attributes) });
     allowClosing = backend.keepOpenFor(grant);
@@ -160,7 +156,7 @@ export async function once<T>(
       }
       signal?.removeEventListener("abort", abort);
       // Work that notices the signal may return before it is done.
-      signal?.throwIfAborted();
+      if (signal?.aborted) throw abortedError(signal);
       await finish("ok");
       return { ran: true, value, outcome: "ok" } as const;
     };
@@ -285,6 +281,13 @@ function warnWithoutLeader(record: RunRecord, deadline: number, backend: Backend
     isStopped = true;
     timer?.cancel();
   };
+}
+
+/** The error for work that returned in a call that was aborted. Programs recognize an abort by its name. */
+function abortedError({ reason }: AbortSignal): TicketingError {
+  const message = "the job was aborted before it was recorded: its work may be complete, and may run again";
+  const name = reason?.name === "TimeoutError" ? "TimeoutError" : "AbortError";
+  return Object.assign(new TicketingError("indeterminate", undefined, message), { name, cause: reason });
 }
 
 function tooLateError(record: RunRecord): TicketingError {

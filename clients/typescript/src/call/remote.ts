@@ -16,6 +16,7 @@ import { numberOf } from "../connection/frames.js";
 import type { Dispatcher } from "./dispatcher.js";
 import { TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
+import { HeldGrants } from "../lease/held.js";
 import { elapsed } from "../lease/time.js";
 import { execution, lookUp, poll, renewal } from "./queries.js";
 import type { Logger } from "../logger.js";
@@ -25,7 +26,7 @@ export const TICKET_WATCHES_MAX = 256;
 
 export class Remote implements Backend {
   spareWatches = TICKET_WATCHES_MAX;
-  readonly held = new Set<Grant>();
+  readonly held = new HeldGrants();
   private isDurable = true;
 
   constructor(

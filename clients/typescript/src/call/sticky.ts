@@ -13,7 +13,7 @@ import { FOREVER, STICKY_SECONDS_MAX } from "../connection/frames.js";
 import { ForbiddenError, HeldByNameError, LockLostError, TicketingError, reworded } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import type { Time } from "../lease/time.js";
-import { acquireUnder, enclosingGrants } from "./nesting.js";
+import { acquireKey } from "./own-key.js";
 
 const HOLDER_BYTES_MAX = 64;
 
@@ -67,7 +67,7 @@ export async function acquireSticky(named: Command, options: StickyOptions, back
       if (request.isImmediate) throw new TicketingError("timeout");
       request = { ...request, isImmediate: true, deadline: time.now() + IMMEDIATE_TIMEOUT_MS };
     }
-    const short = promised<Grant>((answer) => acquireUnder(enclosingGrants(), request, answer, backend, time), signal);
+    const short = promised<Grant>((answer) => acquireKey(request, answer, backend, time), signal);
     const converted = await short.then(convert).catch(startOver);
     if (converted) return converted;
   }

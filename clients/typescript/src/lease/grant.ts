@@ -14,7 +14,7 @@ import { type ClockReading, type Time, elapsed } from "./time.js";
  * - `expired`: the lease ended without a renewal that was answered in time.
  * - `refused`: the server refused a renewal, for example because the lock was released by force.
  * - `max_hold`: the caller's or the identity's maximum hold is reached.
- * - `released`: the leader resigned, or the ticket of a `withLock` was released from outside its work.
+ * - `released`: the leader resigned.
  */
 export type Loss = "expired" | "refused" | "max_hold" | "released";
 
@@ -50,7 +50,7 @@ export class Grant {
   grace: Term | undefined;
   /** True if it does not apply to the lease either, because a block or a job has declared that budget. */
   hasFullGrace = false;
-  /** True while the default margin is suspended, because no renewal has had its chance and failed. */
+  /** True while the default margin is suspended: no renewal has had its chance, and the holder has not asked. */
   awaitsTry = false;
   /** True if it was delivered to a caller that did not set `renew`. */
   lacksRenew = false;
@@ -124,6 +124,13 @@ export class Grant {
   endTry(): void {
     this.awaitsTry = false;
     this.notify();
+  }
+
+  /** The holder asks for the state of its lock, and may then start a step that needs the whole margin. */
+  holderAsks(): void {
+    if (!this.awaitsTry || this.remainingMs() > this.marginMs) return;
+    this.obstacle = () => "the process was paused, or its event loop was blocked";
+    this.endTry();
   }
 
   /** Work that has blocked the event loop got no renewal and no signal. It is done, so only the deadline counts. */

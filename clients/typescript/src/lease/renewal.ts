@@ -6,7 +6,8 @@
  * - If the process stalls past the default margin, nothing says that the cluster is out of reach. So that margin
  *   applies only once a renewal has gone unanswered while the process ran. This is counted in ticks, and a stall is
  *   one tick. It is safe, because the deadline still ends the lock. A holder that is cut off has used up its ticks
- *   long before the margin, so it is told no later.
+ *   long before the margin, so it is told no later. After a stall, the ticks leave the work at least half of the time
+ *   until the deadline to stop. A holder that checks its lock inside the margin does not wait for them.
  * - If an operator releases the lock by force, a watch shows that the token is gone, and a renewal confirms
  *   it at once. The watch alone proves nothing, as a deposed leader may have answered it. Only exclusive
  *   locks are watched: n holders of a shared one would each receive n entries at every change.
@@ -114,8 +115,9 @@ export class Renewal {
   }
 
   private countTicks(left: number, tickMs: number): void {
-    if (left === 0) this.grant.endTry();
-    else this.tryTimer = this.time.after(tickMs, () => this.countTicks(left - 1, tickMs), "background");
+    if (left === 0) return this.grant.endTry();
+    const ms = Math.min(tickMs, Math.floor(this.grant.remainingMs() / 2 / left));
+    this.tryTimer = this.time.after(ms, () => this.countTicks(left - 1, ms), "background");
   }
 
   private startWatch(): void {
