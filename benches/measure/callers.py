@@ -14,17 +14,22 @@ PYTHON = [sys.executable, "-B", str(ROOT / "benches/callers/caller.py")]
 
 
 @functools.cache
+def build_typescript(root: Path, out: Path) -> list[str]:
+    subprocess.run(["tsc", "--project", root / "benches/callers", "--outDir", out], check=True)
+    return ["node", str(out / "benches/callers/caller.js")]
+
+
+@functools.cache
 def build(root: Path, out: Path) -> dict[str, list[str]]:
     """Returns the command of each language but Rust, with the libraries of the tree at `root`."""
     sources = root / "benches/callers"
     subprocess.run(["go", "build", "-buildvcs=false", "-o", out / "go", "."], cwd=sources / "go", check=True)
     java = ["-d", str(out), "--source-path", str(root / "clients/java/src/main/java")]
     subprocess.run(["javac", *java, sources / "Caller.java"], check=True)
-    subprocess.run(["tsc", "--project", sources, "--outDir", out], check=True)
     return {
         "Go": [str(out / "go")],
         "Java": ["java", "-cp", str(out), "Caller"],
-        "TypeScript": ["node", str(out / "benches/callers/caller.js")],
+        "TypeScript": build_typescript(root, out),
         "Python, asyncio": [*PYTHON, "asyncio"],
     }
 

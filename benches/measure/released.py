@@ -17,16 +17,16 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 from servers import PATIENCE, ROOT, TARGET
 
 from . import callers, compare, report
-from .processes import program
+from .processes import figures, program
 from .ticketing import Cluster, ClusterOf, Single
 
-RELEASE = "b11b5691"
+RELEASE = "1ba05607"
 
 ERROR_WANTED = 0.03
 PAIRS_MIN, PAIRS_MAX = 7, 61
@@ -50,24 +50,28 @@ def build_servers() -> tuple[Path, Path]:
     return TARGET / "release/ticketing", Path(os.fsdecode(theirs.strip()))
 
 
-def build_libraries(tree: Path) -> dict[str, list[str]]:
-    """Builds today's callers with the libraries of the release."""
+@cache
+def released_tree() -> Path:
+    """Returns a copy of the release with today's callers."""
+    tree = TARGET / f"libraries-{RELEASE}"
     tree.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "-x"], input=subprocess.check_output(["git", "archive", RELEASE], cwd=ROOT), cwd=tree, check=True)
-    # The release's own manifest knows where its library is.
-    manifest = shutil.ignore_patterns("Cargo.toml")
-    shutil.copytree(ROOT / "benches/callers", tree / "benches/callers", ignore=manifest, dirs_exist_ok=True)
+    shutil.copytree(ROOT / "benches/callers", tree / "benches/callers", dirs_exist_ok=True)
+    return tree
+
+
+def build_libraries(tree: Path) -> dict[str, list[str]]:
     subprocess.run(["cargo", "build", "--release", "--package=caller", "--target-dir", tree / "target"], cwd=tree / "benches", check=True)
     return {"Rust": [str(tree / "target/release/caller")], **callers.build(tree, tree / "target/callers")}
 
 
-def ratio(rates: Callable[[], list[float]]) -> str:
-    """Returns the geometric mean of our rate over the release's, with its error. `rates` measures both."""
+def ratio(pair: Callable[[], list[float]]) -> str:
+    """Returns the geometric mean of one figure over another, such as our rate over the release's, with its error."""
     logs: list[float] = []
     error = math.inf
     while len(logs) < PAIRS_MAX and error > ERROR_WANTED:
-        ours, theirs = rates()
-        logs.append(math.log(ours / theirs))
+        first, second = pair()
+        logs.append(math.log(first / second))
         if len(logs) >= PAIRS_MIN:
             error = 2 * statistics.stdev(logs) / math.sqrt(len(logs))
     return f"{math.exp(statistics.mean(logs)):.2f} ± {error:.2f}"
@@ -121,8 +125,22 @@ def run_server() -> None:
     report.show([f"relative to {RELEASE}", *compare.CASES], [[compare.CLUSTER, *row]])
 
 
+def await_costs(command: list[str]) -> list[float]:
+    result = figures(*command, "await")
+    return [result["after_ns"], result["before_ns"]]
+
+
+def run_await() -> None:
+    """A library that hooks promises slows down the whole program, which the rate of its own calls does not show."""
+    tree = released_tree()
+    commands = [callers.build_typescript(ROOT, TARGET / "callers"), callers.build_typescript(tree, tree / "target/callers")]
+    row = [ratio(partial(await_costs, command)) for command in commands]
+    report.show(["Node.js", "this build", RELEASE], [["CPU time of an `await` after the first block, relative to before", *row]])
+
+
 def run_libraries() -> None:
-    tree = TARGET / f"libraries-{RELEASE}"
+    run_await()
+    tree = released_tree()
     blocking = {"Python, blocking": [*callers.PYTHON, "blocking"]}
     ours, theirs = callers.commands() | blocking, build_libraries(tree) | blocking
     program("ticketing")
