@@ -33,6 +33,9 @@ pub struct ReleaseArgs {
     /// the same name is safe
     #[arg(long, value_name = "NAME", conflicts_with_all = ["claim_file", "force"])]
     holder: Option<HolderName>,
+    /// Has no effect, because only `acquire` checks names. A script may pass it to both
+    #[arg(long = "literal")]
+    _literal: bool,
     /// The lock's name
     key: String,
     /// The grant's fencing token. With --force it picks one holder of a shared key

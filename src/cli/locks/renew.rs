@@ -41,6 +41,9 @@ pub struct RenewArgs {
     lease: Option<Duration>,
     #[command(flatten)]
     format: FormatArgs<GrantFormat>,
+    /// Has no effect, because only `acquire` checks names. A script may pass it to both
+    #[arg(long = "literal")]
+    _literal: bool,
     /// The lock's name
     key: String,
     /// The grant's fencing token

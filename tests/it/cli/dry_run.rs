@@ -18,6 +18,12 @@ const IDENTITIES: &str = r#"
     prefixes = ["app/"]
     rights = ["acquire", "release"]
     max_hold_seconds = 100
+
+    [[identity]]
+    name = "hoarder"
+    tokens = ["the-token-without-release"]
+    prefixes = [""]
+    rights = ["acquire"]
 "#;
 
 fn call(server: &Server, line: &str) -> Command {
@@ -102,6 +108,14 @@ fn it_has_the_exit_code_of_the_real_call() {
     }
     check(&server, "wrong", "lock app/a -- true", code::NOT_ALLOWED);
 
+    let hoarder = "the-token-without-release";
+    check(&server, hoarder, "lock b -- true", code::LOCK_LOST);
+    // The real call fails only on a later host, which finds the key still held after a skip.
+    let mut once = call(&server, "once --dry-run --id=1 --remember=250 c -- true");
+    once.env("TICKETING_AUTH_TOKEN", hoarder);
+    let (exit, _, error) = result_of(once);
+    assert!(exit == code::NOT_ALLOWED && error.contains("right `release`"));
+
     server.kill();
     check(
         &server,
@@ -111,8 +125,41 @@ fn it_has_the_exit_code_of_the_real_call() {
     );
     server.set_variable("ALLOW_VOLATILE_STATE", "false");
     server.start();
+    check(&server, token, "lock app/a -- true", 0);
     let run = "once --id=4 --remember=250 app/a -- true";
     check(&server, token, run, code::NO_SERVER);
+}
+
+#[test]
+fn it_finds_a_syntax_error_and_neither_runs_nor_quotes_the_line() {
+    let (server, dir) = (Server::single(&[]), TempDir::new().unwrap());
+    let long = format!("fi hunter2\n{}", ": ".repeat(60_000));
+    for (line, exit) in [
+        ("echo 'hunter2", 2),
+        (":>ran\nsource /dev/null; if hunter2; fi", 2),
+        ("set +o pipefail; echo \"hunter2 | cat", 2),
+        ("shopt -s extglob; : !(hunter2)", 2),
+        (&long, 2),
+        (":>ran; echo \"it's\" # it's", 0),
+        ("set +o pipefail; :>ran | cat", 0),
+        ("set -o pipefail; files=(a b); cat <(:>ran) | cat", 0),
+        ("shopt -s extglob\n: !(a) >ran", 0),
+    ] {
+        let run = |call: &str, flags: &[&str]| {
+            let mut command = client(call, &server.address, flags);
+            command.args(["job", "-c", line]).current_dir(&dir);
+            result_of(command)
+        };
+        let once = run("once", &["--dry-run", "--per=1d"]);
+        for (code, out, error) in [once, run("lock", &["--dry-run"])] {
+            let found = (code, error.contains("syntax error"));
+            assert_eq!(found, (exit, exit != 0), "{line:.50}: {error}");
+            assert!(!(out + &error).contains("hunter2"), "{error}");
+        }
+        assert!(!dir.path().join("ran").exists(), "{line:.50}");
+        assert_eq!(run("lock", &[]).0, exit, "{line:.50}");
+        let _ = fs::remove_file(dir.path().join("ran"));
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::{Running, client, code, lock, result_of, send};
 use crate::harness::Server;
-use crate::harness::process::{clean, is_alive, on_terminal, status_field};
+use crate::harness::process::{clean, detached_shell, is_alive, on_terminal, status_field};
 
 /// Two processes that print their ids and the signal that ends them, and a step that must not run.
 const PIPELINE: &str =
@@ -130,6 +130,8 @@ fn a_line_that_would_hide_a_failure_is_refused_and_its_neighbours_run_in_silence
         let (exit, _, error) = run(&["-c", line]);
         assert_eq!(exit, code::USAGE, "{line}: {error}");
         assert!(advice.iter().all(|it| error.contains(it)), "{error}");
+        let names_bash = error.contains("runs the line with bash");
+        assert_eq!(names_bash, [pipe, early].contains(&advice), "{error}");
     }
     for (line, exit) in [
         ("set -euo pipefail; false | cat >new && mv new dump", 1),
@@ -158,53 +160,76 @@ fn a_line_that_would_hide_a_failure_is_refused_and_its_neighbours_run_in_silence
 }
 
 #[test]
-fn a_line_with_the_advised_prefix_does_what_it_did_without() {
+fn with_pipefail_a_line_runs_as_in_bash_and_the_other_prefix_changes_nothing() {
     let server = Server::single(&[]);
     let lines = include_str!("lines_with_pipes.txt").lines();
     for line in lines.filter(|line| !line.starts_with('#')) {
         let (_, _, refusal) = result_of(lock(&server.address, &["job", "-c", line]));
-        let prefix = refusal.split('`').nth(1).expect(line);
-        let advised = format!("{prefix} {line}");
-        for shell in ["/bin/sh", "/bin/bash"] {
+        let advised = refusal.split('`').nth(1).expect(line);
+        let mut cases = vec![
+            ("set +o pipefail;", "/bin/sh", "/bin/sh"),
+            (advised, "/bin/bash", "/bin/bash"),
+        ];
+        if advised == "set -o pipefail;" {
+            cases.push((advised, "/bin/sh", "/bin/bash"));
+        }
+        for (prefix, users, shell) in cases {
             let observe = |mut command: Command| {
                 let dir = TempDir::new().unwrap();
-                command.env("SHELL", shell).current_dir(&dir);
+                command.env("SHELL", users).current_dir(&dir);
                 let (exit, out, _) = result_of(command);
-                // A missing file for `.` is 2 in dash, and 1 in bash.
-                (exit.min(1), out)
+                (exit, out)
             };
             let mut direct = clean(Command::new(shell));
             direct.args(["-c", line]);
-            let wrapped = lock(&server.address, &["job", "-c", &advised]);
-            assert_eq!(observe(wrapped), observe(direct), "{shell}: {advised}");
+            let line = format!("{prefix} {line}");
+            let wrapped = lock(&server.address, &["job", "-c", &line]);
+            assert_eq!(observe(wrapped), observe(direct), "{users}: {line}");
         }
     }
 }
 
 #[test]
-fn a_line_with_either_prefix_passes_data_unchanged_and_reads_settings_for_bash() {
+fn a_line_with_pipefail_passes_data_unchanged_and_reads_settings_for_bash() {
     let (server, dir) = (Server::single(&[]), TempDir::new().unwrap());
     let json = r#"{"text": "a\nb\\c"}"#;
     let settings = format!("[[ -e settings ]] && JSON='{json}'\n");
     std::fs::write(dir.path().join("settings"), settings).unwrap();
-    for sign in ['-', '+'] {
-        let line = format!(r#"set {sign}o pipefail; . ./settings; echo "$JSON" | cat"#);
-        let mut command = lock(&server.address, &["job", "-c", &line]);
-        command.env("SHELL", "/bin/sh").current_dir(&dir);
-        assert_eq!(result_of(command), (0, format!("{json}\n"), String::new()));
+    for options in [
+        "set -o pipefail",
+        "set -euo pipefail",
+        "set -e; set +o pipefail",
+    ] {
+        for reader in ["cat", r"tr -d '\r'", "\\\n cat"] {
+            let line = format!(r#"{options}; . ./settings; echo "$JSON" | {reader}"#);
+            let mut command = lock(&server.address, &["job", "-c", &line]);
+            command.env("SHELL", "/bin/sh").current_dir(&dir);
+            let expected = (0, format!("{json}\n"), String::new());
+            assert_eq!(result_of(command), expected, "{line}");
+        }
     }
 }
 
 #[test]
-fn a_line_that_sets_pipefail_in_another_way_runs_with_plain_bash() {
+fn the_longest_line_is_scanned_quickly() {
     let server = Server::single(&[]);
-    // In dash and `bash --posix`, `-e` would also end the substitution.
-    let rest = r#"n=$(grep -c x /dev/null; true); echo "$n\n" | cat"#;
-    for options in ["set -euo pipefail", "set -e; set -o pipefail"] {
-        let line = format!("{options}; {rest}");
-        let mut command = lock(&server.address, &["job", "-c", &line]);
-        command.env("SHELL", "/bin/sh");
-        assert_eq!(result_of(command), (0, "0\\n\n".into(), String::new()));
+    let definitions = String::from_iter((0..9_000).map(|n| format!("v{n:04}= ")));
+    for (start, repeated) in [
+        ("[[", " a"),
+        ("set", " a"),
+        ("set", " -o a"),
+        ("a | grep", " -q"),
+        (&definitions, ";$UID"),
+        ("", "(('('));"),
+    ] {
+        // Linux passes at most 128 KiB in one argument.
+        let count = (130_000 - start.len()) / repeated.len();
+        let line = format!("a | b; {start}{}", repeated.repeat(count));
+        // The limit is on processor time, which a busy host does not stretch.
+        let mut command = detached_shell(r#"ulimit -t 2; "$0" lock job -c "$1""#);
+        command.arg(line).env("TICKETING_ADDRS", &server.address);
+        let (exit, _, error) = result_of(command);
+        assert_eq!(exit, code::USAGE, "{start:.9}{repeated}: {error}");
     }
 }
 

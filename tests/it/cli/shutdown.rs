@@ -84,6 +84,63 @@ fn a_shutdown_below_a_shell_has_no_time_limit() {
     }
 }
 
+/// Like `ssh -N`, it catches TERM, and ignores INT in the background. `$THEN` is its trap.
+const HELPER: &str = r#"./program -c 'trap "$THEN" TERM; echo helper $$
+    while :; do sleep 0.05; done' hunter2 &
+    sh -c 'echo child $$; exec sleep 600'; exit"#;
+
+const NOTICE: &str = "ticketing: the command has ended, but the lock stays held";
+
+#[test]
+fn a_helper_that_ignores_the_signal_does_not_keep_the_lock() {
+    let server = Server::single(&[]);
+    let mut running = start(&server, "--signal=INT --kill-after=0.1", HELPER, "exit");
+    let helper = running.pid("helper ");
+    running.process.signal(Signal::TERM);
+    assert_eq!((running.code(), is_alive(helper)), (130, false));
+}
+
+#[test]
+fn a_program_that_ignores_term_in_the_foreground_finishes_its_work() {
+    let server = Server::single(&[]);
+    let line = r#"sh -c 'trap "" TERM; echo child $$; read line; echo finished'; exit"#;
+    let mut running = start(&server, "--kill-after=0.1", line, "");
+    running.process.signal(Signal::TERM);
+    running.said(NOTICE);
+    running.process.type_in("\n");
+    assert_eq!((running.code(), running.count("finished")), (143, 1));
+}
+
+#[test]
+fn a_helper_that_continues_after_term_is_named_once_and_ends_at_a_second_one() {
+    let server = Server::single(&[]);
+    let mut running = start(&server, "--quiet --kill-after=0.1", HELPER, ":");
+    let helper = running.pid("helper ");
+    running.process.signal(Signal::TERM);
+    let notice = running.said(NOTICE);
+    assert!(notice.ends_with(r#": "program". A second TERM ends them"#));
+    std::thread::sleep(A_MOMENT);
+    assert!(is_alive(helper));
+    running.process.signal(Signal::TERM);
+    assert_eq!((running.code(), is_alive(helper)), (143, false));
+    let log = running.process.log();
+    assert!(log.matches(NOTICE).count() == 1 && !log.contains("hunter2"));
+    // The supervisor's last report still arrives.
+    assert!(log.contains("ticketing: killed "));
+}
+
+#[test]
+fn a_slow_shutdown_of_the_command_itself_gets_no_notice() {
+    let server = Server::single(&[]);
+    let line = format!("exec {PROGRAM}");
+    let mut running = start(&server, PATIENT, &line, "sleep 4; exit 3");
+    running.process.signal(Signal::TERM);
+    running.said("stopping");
+    running.process.type_in("\n");
+    assert_eq!(running.code(), 3);
+    assert!(!running.process.log().contains("ticketing:"));
+}
+
 #[test]
 fn a_second_term_reaches_every_process() {
     let server = Server::single(&[]);

@@ -169,6 +169,8 @@ fn a_real_name_that_looks_unexpanded_is_accepted_as_literal() {
         ("once --id 'v$N_1' --remember 1d '$SYS/broker' -- ./a.sh", 0),
         ("lock 'fn:$LATEST' --also '\"k\"' -- ./a.sh", 0),
         ("acquire --holder '$me' --lease 1h 'hub/$Default/0'", 0),
+        ("renew --holder '$me' 'hub/$Default/0'", 0),
+        ("release --holder '$me' 'hub/$Default/0' && echo done", 0),
         ("lock 'job\u{200b}' -- ./a.sh", code::USAGE),
     ] {
         let (code, out, error) =

@@ -1,5 +1,6 @@
 //! The channel between `ticketing lock` and its supervisor, and that between the supervisor and the
-//! process that becomes the command. Each [`Update`] goes down, and a [`Report`] comes up.
+//! process that becomes the command. Each [`Update`] goes down, and a [`Report`] comes up. Before
+//! that, the supervisor may send the [`Leftovers`] that a slow shutdown waits for.
 //!
 //! Fault answered: a command that keeps running because its supervisor believes in a renewal that
 //! did not happen. The supervisor only acts on the last deadline that it received. A message is
@@ -24,9 +25,10 @@ use std::str::FromStr;
 
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+    SendAncillaryMessage, SendFlags, recv, recvmsg, sendmsg,
 };
 use rustix::process::Signal;
+use tokio::io::Interest;
 
 use super::clock::SharedInstant;
 use super::leftovers::Leftovers;
@@ -171,6 +173,17 @@ impl Channel {
     pub(super) fn send(&self, message: impl Display) {
         // It fails if the other process no longer reads and its queue is full.
         let _ = self.socket.send(message.to_string().as_bytes());
+    }
+
+    /// Waits for a message, and returns it if it is a `T`. It stays unread.
+    pub(super) async fn peek<T: FromStr>(&self) -> Option<T> {
+        let socket = tokio::net::UnixDatagram::from_std(self.socket.try_clone().ok()?).ok()?;
+        let mut buffer = [0; MESSAGE_BYTES_MAX];
+        let peeked = socket.async_io(Interest::READABLE, || {
+            Ok(recv(&socket, &mut buffer, RecvFlags::PEEK)?)
+        });
+        let (length, _) = peeked.await.ok()?;
+        std::str::from_utf8(&buffer[..length]).ok()?.parse().ok()
     }
 
     /// Returns the newest message, if any has arrived since the last call.

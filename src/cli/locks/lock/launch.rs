@@ -36,9 +36,9 @@ pub(in crate::cli) const NAME: &str = "lock-launch";
 pub(in crate::cli::locks) struct CommandArgs {
     /// Run this line in place of COMMAND: with bash if SHELL names it or the line needs it, and
     /// otherwise with /bin/sh. Use it for a line with |, > or &&: outside the quotes, those also
-    /// act if the command is not run. A line with a pipe must begin with `set -o pipefail;` if
-    /// every part must succeed, or `set +o pipefail;` if only the last counts. In a crontab, write
-    /// \% for %
+    /// act if the command is not run. A line with a pipe must begin with `set -o pipefail;`, which
+    /// selects bash, if every part must succeed, or `set +o pipefail;` if only the last counts. In
+    /// a crontab, write \% for %
     #[arg(short = 'c', long = "command", value_name = "LINE", conflicts_with = "command",
           value_parser = OsStringValueParser::new().try_map(check_line))]
     line: Option<OsString>,
@@ -53,37 +53,24 @@ pub(in crate::cli::locks) struct CommandArgs {
 }
 
 impl CommandArgs {
-    /// Refuses a line that could not report its failure.
-    pub(super) fn check(&self) -> Result<(), CliError> {
-        let checked = self.line.as_deref().map_or(Ok(()), shell::check);
-        checked.map_err(CliError::usage)
-    }
-
-    /// Returns the error of a program that could not be started now.
-    pub(super) fn check_program(&self) -> Result<(), CliError> {
-        let program = self.words().into_iter().next().unwrap_or_default();
-        not_found::check(&program).map_err(|error| refused(&program, &error))
-    }
-
-    /// Returns the shell that runs the line, or `none`.
-    pub(super) fn shell(&self) -> String {
-        match (&self.line, &self.words()[..]) {
-            (Some(_), [shell, _, posix, ..]) if posix == "--posix" => {
-                format!("{} --posix", shell.display())
-            }
-            (Some(_), [shell, ..]) => shell.display().to_string(),
-            _ => "none".to_owned(),
+    /// Returns the program and its arguments. Refuses a line that could not report its failure.
+    pub(super) fn words(&self) -> Result<Vec<OsString>, CliError> {
+        match &self.line {
+            Some(line) => shell::words(line).map_err(CliError::usage),
+            // The parser keeps the second `--` of `-- KEY -- COMMAND`.
+            None => Ok((self.command.strip_prefix(&["--".into()]))
+                .unwrap_or(&self.command)
+                .to_vec()),
         }
     }
 
-    /// Returns the program and its arguments.
-    pub(super) fn words(&self) -> Vec<OsString> {
-        match &self.line {
-            Some(line) => shell::words(line),
-            // The parser keeps the second `--` of `-- KEY -- COMMAND`.
-            None => (self.command.strip_prefix(&["--".into()]))
-                .unwrap_or(&self.command)
-                .to_vec(),
+    /// Checks that these [`Self::words`] could start now. Returns the shell, or `none`.
+    pub(super) fn dry_run(&self, words: &[OsString]) -> Result<String, CliError> {
+        let program = words.first().cloned().unwrap_or_default();
+        not_found::check(&program).map_err(|error| refused(&program, &error))?;
+        match self.line {
+            Some(_) => shell::check_syntax(words).map(|()| program.display().to_string()),
+            None => Ok("none".to_owned()),
         }
     }
 }
@@ -108,18 +95,19 @@ pub(crate) struct LaunchArgs {
     /// How much of the lease the end of the command takes
     #[arg(long, value_parser = parse_seconds)]
     end_duration: Duration,
-    #[command(flatten)]
-    command: CommandArgs,
+    /// The program and its arguments
+    #[arg(last = true)]
+    command: Vec<OsString>,
 }
 
 impl LaunchArgs {
     /// The arguments for a child of the calling process.
-    pub(super) fn new(policy: EndPolicy, lease_end: SharedInstant, command: &CommandArgs) -> Self {
+    pub(super) fn new(policy: EndPolicy, lease_end: SharedInstant, command: &[OsString]) -> Self {
         Self {
             parent: getpid().as_raw_nonzero().get(),
             lease_end,
             end_duration: policy.end_duration(),
-            command: command.clone(),
+            command: command.to_vec(),
         }
     }
 
@@ -135,7 +123,7 @@ impl LaunchArgs {
                 &self.end_duration.as_secs_f64().to_string(),
             ])
             .arg("--")
-            .args(self.command.words());
+            .args(self.command);
         process
     }
 }
@@ -148,7 +136,7 @@ pub(crate) fn run(args: &LaunchArgs) -> Result<(), CliError> {
     if asked.is_err() || parent != Some(args.parent) {
         return Err(CliError::silent(EXIT_FAILURE));
     }
-    let [program, arguments @ ..] = args.command.command.as_slice() else {
+    let [program, arguments @ ..] = args.command.as_slice() else {
         return Err(CliError::silent(EXIT_FAILURE));
     };
     let (channel, stdin) = Channel::from_stdin()?;

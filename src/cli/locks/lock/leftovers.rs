@@ -30,6 +30,15 @@ impl Leftovers {
         }
     }
 
+    /// Reports that a shutdown waits for them.
+    pub(super) fn report_awaited(&self) {
+        complain!(
+            "the command has ended, but the lock stays held while these programs shut down: {}. A \
+             second TERM ends them",
+            self.names
+        );
+    }
+
     /// Reports that they were killed. After a signal, `setsid -w` would not have saved them.
     pub(super) fn report_killed(&self, is_interrupted: bool) {
         let advice = match is_interrupted {
@@ -62,7 +71,7 @@ impl Leftovers {
     }
 }
 
-/// As a field of the supervisor's report.
+/// As a message of the supervisor, or a field of its report.
 impl Display for Leftovers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.count, self.names)

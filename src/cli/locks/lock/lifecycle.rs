@@ -33,6 +33,9 @@ use crate::cli::exit::{EXIT_LEASE_OVER, signal_code};
 /// then its whole group.
 const SAME_TERM_WITHIN: Duration = Duration::from_millis(250);
 
+/// After this long, the user learns which programs a shutdown waits for. Most end sooner.
+const SLOW_SHUTDOWN: Duration = Duration::from_secs(3);
+
 /// An observation of the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommandEvent {
@@ -136,6 +139,11 @@ impl Lifecycle {
             self.phase,
             CommandPhase::ShutsDown | CommandPhase::SessionFinishes { .. }
         )
+    }
+
+    /// True once the first TERM is [`SLOW_SHUTDOWN`] old.
+    pub(super) fn is_slow(&self, now: Duration) -> bool {
+        self.first_term.is_some_and(|at| now >= at + SLOW_SHUTDOWN)
     }
 
     /// True while a program may shield its descendants from TERM.

@@ -37,6 +37,7 @@ mod supervised;
 pub(in crate::cli) mod supervisor;
 mod wrappers;
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use client::{Client, Error, Key, Loss, ReleaseOutcome, TicketSet};
@@ -93,8 +94,8 @@ pub struct LockArgs {
     /// time to stop the command]
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     work_budget: Option<Duration>,
-    /// Check the arguments, the connection and this identity's rights except `urgent`, and print
-    /// the shell. Nothing is locked or started
+    /// Check the arguments, the line's syntax, the connection and this identity's rights except
+    /// `urgent`, and print the shell. Nothing is locked or started
     #[arg(long)]
     dry_run: bool,
     /// The lock's name. If it begins with a dash, write `-- KEY -- COMMAND`
@@ -293,6 +294,8 @@ async fn run_locked(args: &LockArgs, job: &mut LockedJob<'_>) -> Result<(), CliE
 /// The steps of a command under its locks, for `lock` and `once`.
 pub(super) struct LockedJob<'a> {
     args: &'a LockArgs,
+    /// The command's program and its arguments.
+    words: Vec<OsString>,
     wanted: WantedLocks,
     budget: Duration,
     /// True if the command has exited with a code of its own choice.
@@ -306,7 +309,7 @@ impl<'a> LockedJob<'a> {
     pub(super) fn new(args: &'a LockArgs) -> Result<Self, CliError> {
         let keys = args.request.names().parse_keys(&args.key, &args.also)?;
         let budget = args.budget()?;
-        args.command.check()?;
+        let words = args.command.words()?;
         let wanted = WantedLocks {
             keys,
             limit: args.request.limit(),
@@ -317,6 +320,7 @@ impl<'a> LockedJob<'a> {
         process_tree::adopt_descendants()?;
         Ok(Self {
             args,
+            words,
             wanted,
             budget,
             has_exited: false,
@@ -356,9 +360,9 @@ impl<'a> LockedJob<'a> {
 
     /// Checks that the command could start, and prints `name` and the shell.
     pub(super) fn end_dry_run(&self, name: &str) -> Result<(), CliError> {
-        self.args.command.check_program()?;
+        let shell = self.args.command.dry_run(&self.words)?;
         say!("{name}");
-        say!("shell {}", self.args.command.shell());
+        say!("shell {shell}");
         Ok(())
     }
 
@@ -387,7 +391,7 @@ impl<'a> LockedJob<'a> {
     ) -> Result<CommandEnd, CliError> {
         let (args, granted) = (self.args, SharedInstant::now());
         let mut command =
-            SupervisedCommand::new(tickets, args.policy(), args.stop.signal, &args.command)?;
+            SupervisedCommand::new(tickets, args.policy(), args.stop.signal, &self.words)?;
         set_environment(&mut command.process, args, &self.wanted, tickets);
         set_or_remove(&mut command.process, variables);
         let ran = command.run(&args.key, &mut self.signals).await?;

@@ -43,12 +43,28 @@ pub(super) struct Process {
     pub(super) has_terminal: bool,
     /// The name of its program, which the kernel cuts to 15 bytes.
     pub(super) name: String,
-    /// True if it ignores INT and QUIT, as it does if a script started it with `&`.
-    pub(super) ignores_keys: bool,
+    /// The [`signal_mask`] of the signals that it ignores.
+    pub(super) ignored: u64,
     /// True if it has a handler for TERM.
     pub(super) catches_term: bool,
     /// True if it is the supervisor of a `lock` or `once`.
     pub(super) is_supervisor: bool,
+}
+
+impl Process {
+    pub(super) fn ignores(&self, signal: Signal) -> bool {
+        self.ignored & signal_mask(signal) != 0
+    }
+
+    /// Returns true if it ignores INT and QUIT, as it does if a script started it with `&`.
+    pub(super) fn ignores_keys(&self) -> bool {
+        self.ignores(Signal::INT) && self.ignores(Signal::QUIT)
+    }
+}
+
+/// Returns the bit of a signal in the masks of `/proc`.
+const fn signal_mask(signal: Signal) -> u64 {
+    1 << (signal.as_raw() - 1)
 }
 
 /// Reads all visible processes.
@@ -154,7 +170,7 @@ fn read_child(parent: &Process, pid: Pid) -> Option<Process> {
             is_busy: false,
             has_terminal: false,
             name: HIDDEN_NAME.to_owned(),
-            ignores_keys: false,
+            ignored: 0,
             catches_term: false,
             is_supervisor: false,
         })
@@ -209,7 +225,6 @@ fn parse(stat: &[u8]) -> Option<Process> {
     let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
     let [terminal, threads, ignored, caught] =
         [7, 20, 33, 34].map(|field| number(field).unwrap_or_default());
-    let has = |mask: u64, signal: Signal| (mask >> (signal.as_raw() - 1)) & 1 == 1;
     Some(Process {
         pid: pid(std::str::from_utf8(&stat[..id_end]).ok()?)?,
         parent: pid(parent),
@@ -219,8 +234,8 @@ fn parse(stat: &[u8]) -> Option<Process> {
         is_busy: matches!(state, "R" | "D"),
         has_terminal: terminal != 0,
         name: String::from_utf8_lossy(name).into_owned(),
-        ignores_keys: has(ignored, Signal::INT) && has(ignored, Signal::QUIT),
-        catches_term: has(caught, Signal::TERM),
+        ignored,
+        catches_term: caught & signal_mask(Signal::TERM) != 0,
         is_supervisor: name == SUPERVISOR_NAME.to_bytes(),
     })
 }
@@ -245,6 +260,9 @@ pub(super) fn descendants(all: &[Process], ancestor: Pid) -> Vec<Process> {
 
 #[cfg(test)]
 impl Process {
+    /// The signals that a script's background job ignores.
+    pub(super) const KEYS: u64 = signal_mask(Signal::INT) | signal_mask(Signal::QUIT);
+
     pub(super) fn sample(id: i32, parent: i32, session: i32) -> Self {
         parse(format!("{id} (sh) S {parent} {id} {session}").as_bytes()).expect("it is a process")
     }
@@ -278,7 +296,7 @@ mod tests {
                 is_busy: false,
                 has_terminal: true,
                 name: name.to_owned(),
-                ignores_keys: true,
+                ignored: Process::KEYS,
                 catches_term: true,
                 is_supervisor: false,
             };

@@ -182,8 +182,8 @@ impl ProcessTree {
         self.wrapped.extend(found);
     }
 
-    /// Notes the members that will [lead their shutdown](shield::leaders), before they get TERM.
-    pub(super) fn note_leaders(&mut self) {
+    /// Notes the members that will [lead their shutdown](shield::leaders), before they get `signal`.
+    pub(super) fn note_leaders(&mut self, signal: Signal) {
         // A TERM that is repeated at once finds the shell gone, and must not forget its program.
         if !self.leaders.is_empty() {
             return;
@@ -191,14 +191,15 @@ impl ProcessTree {
         let mut members = self.sessions.members();
         members.retain(|it| self.is_in(Scope::OwnSession, it));
         let first = self.sessions.find(self.root);
-        self.leaders = shield::leaders(&members, first, shield_of);
+        self.leaders = shield::leaders(&members, first, signal, shield_of);
     }
 
-    /// True while one of those members runs.
-    pub(super) fn has_leaders(&mut self) -> bool {
-        (self.leaders)
-            .retain(|&id| process_table::read_process(id).is_some_and(|it| !it.is_zombie));
-        !self.leaders.is_empty()
+    /// Returns those of them that still run.
+    pub(super) fn leaders(&mut self) -> Vec<Process> {
+        let found = (self.leaders.iter()).filter_map(|&id| process_table::read_process(id));
+        let running = Vec::from_iter(found.filter(|it| !it.is_zombie));
+        self.leaders = running.iter().map(|it| it.pid).collect();
+        running
     }
 
     /// Makes the work that the command has left behind because of a signal a member, and sends it

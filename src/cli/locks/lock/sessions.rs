@@ -224,7 +224,7 @@ impl Sessions {
     fn is_background(&self, id: Pid) -> bool {
         self.find(id).is_some_and(|leader| {
             let parent = self.parent(leader);
-            leader.ignores_keys && parent.is_some_and(|parent| !parent.ignores_keys)
+            leader.ignores_keys() && parent.is_some_and(|parent| !parent.ignores_keys())
         })
     }
 
@@ -337,7 +337,7 @@ mod tests {
             (Signal::INT, false, 5_001, false, false),
         ] {
             let mut all = table(&[ROOT, ATTACHED]);
-            all[1].ignores_keys = is_background;
+            all[1].ignored = if is_background { Process::KEYS } else { 0 };
             let mut sessions = seeing(&all, false);
             sessions.note_signal(ms(0), signal);
             sessions.observe(ms(detached), &table(&[DETACHED]), None);

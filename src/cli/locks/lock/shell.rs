@@ -6,50 +6,51 @@
 //! Handles: *a pipe that hides a failure.* Setting `pipefail` for every line would be no cure,
 //! because `| head` and `| grep -q` then fail by chance. So the line must choose.
 //!
-//! Handles: *a line that changes its meaning when it gets that choice,* because dash lacks the
-//! option. So bash imitates dash. Every other `/bin/sh` has the option. Without bash,
-//! `set +o pipefail;` is cut off, because that is dash's only behaviour. A line that sets the
-//! option in another way, as with `set -euo pipefail`, was written for bash.
-//!
-//! Handles: *`echo "$JSON" | jq`, whose data dash would corrupt.* Only a line that has a backslash
-//! itself gets dash's `echo`, because only such a line can be expected to rely on it.
+//! Handles: *dash, which may lack that option.* `set -o pipefail` counts as bash's syntax. A
+//! leading `set +o pipefail;` asks for what every shell does anyway, so `/bin/sh` does not get it.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
-use super::shell_syntax::{DEPTH_MAX, Host, scan};
+use super::shell_syntax::{DEPTH_MAX, Findings, Host, WITHOUT_PIPEFAIL, scan};
+use crate::cli::error::CliError;
+use crate::cli::exit::EXIT_FAILURE;
+use crate::cli::signals::stop_ignoring_children;
 
 const SH: &str = "/bin/sh";
 
 /// The directory in which crontabs name bash. It is searched before `PATH`.
 const BASH_DIRECTORY: &str = "/bin";
 
-const WITH_PIPEFAIL: &[u8] = b"set -o pipefail;";
-const WITHOUT_PIPEFAIL: &[u8] = b"set +o pipefail;";
-
-/// Gives bash the `echo` of dash. With `-O xpg_echo` instead, `--posix` would make it print `-n`.
-const ECHO_OF_DASH: &str = concat!(
-    r#"echo() { local IFS=' '; case ${1-} in -n) shift; printf %b "$*";; "#,
-    r#"*) printf '%b\n' "$*";; esac; }; "#
-);
-
-/// The shell that a line is written for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Dialect {
-    Sh,
-    DashWithPipefail,
-    Bash,
-}
-
-/// Refuses a line that would report a success for work that has failed, or was never done. The
-/// error does not quote the line, which may contain a password.
-pub(super) fn check(line: &OsStr) -> Result<(), String> {
+/// Returns the program and the arguments that run `line`, or why it is refused. No error quotes the
+/// line, which may contain a password.
+pub(super) fn words(line: &OsStr) -> Result<Vec<OsString>, String> {
     let text = line.to_string_lossy();
     let found = scan(&text);
+    check(&found)?;
+    let needs_bash = found.needs_bash(&ThisHost);
+    match bash() {
+        // bash would read ~/.bashrc if it seems to be started by sshd.
+        Some(bash) if needs_bash || users_bash().is_some() => {
+            Ok(vec![bash.into(), "--norc".into(), "-c".into(), line.into()])
+        }
+        // Other shells, such as BusyBox's, understand most of bash's syntax.
+        None if needs_bash && sh_is_dash() => Err(format!(
+            "the line has `set -o pipefail` or other syntax that only bash has, which {SH} may \
+             misread. Install bash, or use `-- sh -c`"
+        )),
+        _ => Ok(vec![SH.into(), "-c".into(), for_sh(line).into()]),
+    }
+}
+
+/// Refuses a line that would report a success for work that has failed, or was never done.
+fn check(found: &Findings<'_>) -> Result<(), String> {
     Err(if found.is_too_deep {
         format!(
             "the line nests more than {DEPTH_MAX} levels deep, so it cannot be checked. Put it in \
@@ -68,59 +69,58 @@ pub(super) fn check(line: &OsStr) -> Result<(), String> {
         let advice = match found.has_early_reader {
             true => {
                 "Begin it with `set +o pipefail;`, so that only the last part counts. `set -o \
-                 pipefail;` makes every part count, but `grep -q` and `head` stop reading early, \
-                 which fails the part before them"
+                 pipefail;` runs the line with bash and makes every part count, but `grep -q` and \
+                 `head` stop reading early, which fails the part before them"
             }
             false => {
-                "Begin it with `set -o pipefail;` if every part must succeed, as in `dump | gzip`, \
-                 or with `set +o pipefail;` if only the last part counts, as in any shell"
+                "Begin it with `set -o pipefail;` if every part must succeed, as in `dump | gzip`. \
+                 That runs the line with bash. Or begin it with `set +o pipefail;` if only the \
+                 last part counts, which changes nothing"
             }
         };
         format!("the line has a pipe, which hides a failure of the command before it. {advice}")
-    } else if dialect(for_sh(line)) != Dialect::Sh && bash().is_none() && sh_is_dash() {
-        // Other shells, such as BusyBox's, understand most of bash's syntax.
-        format!(
-            "the line has syntax that only bash has, which {SH} may misread. Install bash, or use \
-             `-- sh -c`"
-        )
     } else {
         return Ok(());
     })
 }
 
-/// Returns the program and the arguments that run `line`.
-pub(super) fn words(line: &OsStr) -> Vec<OsString> {
-    let dialect = dialect(line);
-    let wants_bash = users_bash().is_some() || dialect == Dialect::Bash;
-    match bash() {
-        // bash would read ~/.bashrc if it seems to be started by sshd.
-        Some(bash) if wants_bash => vec![bash.into(), "--norc".into(), "-c".into(), line.into()],
-        Some(bash) if dialect == Dialect::DashWithPipefail => {
-            let echo = line.as_bytes().contains(&b'\\').then_some(ECHO_OF_DASH);
-            let line = OsString::from_iter([echo.unwrap_or_default().as_ref(), line]);
-            // `--posix` lets a failed `.` end the line, and `+B` leaves `{1,3}` as it is.
-            let options = ["--norc", "--posix", "+B", "-c"].map(OsString::from);
-            [&[bash.into()], &options[..], &[line]].concat()
-        }
-        _ => vec![SH.into(), "-c".into(), for_sh(line).into()],
+/// Lets the shell of these [`words`] parse its line, and fails with its exit code if it cannot.
+pub(super) fn check_syntax(words: &[OsString]) -> Result<(), CliError> {
+    let [shell, options @ .., _dash_c, line] = words else {
+        unreachable!("a line follows the shell and `-c`");
+    };
+    let mut parser = Command::new(shell);
+    // The shell's error would quote the line.
+    parser.args(options).arg("-n").stderr(Stdio::null());
+    // `-n` does not run `shopt -s extglob`, which changes how bash parses the lines after it.
+    let text = line.to_string_lossy();
+    if (text.split_once("extglob")).is_some_and(|(_, rest)| rest.trim_end().contains('\n')) {
+        parser.env("BASHOPTS", "extglob");
+    }
+    stop_ignoring_children()?;
+    // Some versions of dash run the line of `-c` in spite of `-n`, so it gets the line as input.
+    let mut parser = parser.stdin(Stdio::piped()).spawn()?;
+    let input = parser.stdin.as_mut().expect("it is piped");
+    // The shell stops reading at the first error.
+    let _ = input.write_all(line.as_bytes());
+    let code = parser.wait()?.code().and_then(|it| u8::try_from(it).ok());
+    match code.unwrap_or(EXIT_FAILURE) {
+        0 => Ok(()),
+        code => Err(CliError::new(
+            code,
+            format!(
+                "the line has a syntax error, such as an unclosed quote. To see it, pass the line \
+                 to `{} -n` as input. In a crontab, write \\% for %",
+                shell.display()
+            ),
+        )),
     }
 }
 
 /// Returns the part of `line` that `/bin/sh` needs.
 fn for_sh(line: &OsStr) -> &OsStr {
-    let rest = (line.as_bytes().trim_ascii_start()).strip_prefix(WITHOUT_PIPEFAIL);
+    let rest = (line.as_bytes().trim_ascii_start()).strip_prefix(WITHOUT_PIPEFAIL.as_bytes());
     rest.map_or(line, OsStr::from_bytes)
-}
-
-fn dialect(line: &OsStr) -> Dialect {
-    let start = line.as_bytes().trim_ascii_start();
-    let has_prefix = start.starts_with(WITH_PIPEFAIL) || start.starts_with(WITHOUT_PIPEFAIL);
-    match scan(&line.to_string_lossy()) {
-        found if found.needs_bash(&ThisHost) => Dialect::Bash,
-        _ if has_prefix && sh_is_dash() => Dialect::DashWithPipefail,
-        found if found.names_pipefail && !has_prefix => Dialect::Bash,
-        _ => Dialect::Sh,
-    }
 }
 
 /// Returns `SHELL` if it names bash. A container may have inherited a path that it lacks.

@@ -18,7 +18,7 @@
 //! Limits: a program that catches TERM and only keeps waiting lets its children finish under the
 //! lock. A child to which it has passed TERM gets a second one if it outlives the shield.
 
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 
 use super::process_table::Process;
 
@@ -96,18 +96,22 @@ impl Shielded {
 
 /// Returns the members whose shutdown has no time limit, even if the `first` process ends earlier:
 /// those with a shield, and what it runs in the foreground if it dies of TERM, as a shell does.
+///
+/// A helper that ignores the stop's `signal`, as `ssh -N &` does INT, would never begin a shutdown.
+/// A program in the foreground is awaited even so: it ignores the signal to finish its work.
 pub(super) fn leaders(
     members: &[Process],
     first: Option<&Process>,
+    signal: Signal,
     shield: fn(&Process) -> Option<Shield>,
 ) -> Vec<Pid> {
     let is_in_foreground = |member: &Process| {
         first.is_some_and(|first| {
-            let is_in_background = member.ignores_keys && !first.ignores_keys;
+            let is_in_background = member.ignores_keys() && !first.ignores_keys();
             member.parent == Some(first.pid) && !first.catches_term && !is_in_background
         })
     };
-    let leads = |it: &&Process| is_in_foreground(it) || shield(it).is_some();
+    let leads = |it: &&Process| is_in_foreground(it) || !it.ignores(signal) && shield(it).is_some();
     members.iter().filter(leads).map(|it| it.pid).collect()
 }
 
@@ -158,7 +162,7 @@ mod tests {
         let process = |(id, name): (i32, &str)| Process {
             name: name.trim_end_matches(['!', '&']).to_owned(),
             catches_term: name.contains('!'),
-            ignores_keys: name.contains('&'),
+            ignored: if name.contains('&') { Process::KEYS } else { 0 },
             ..Process::sample(id, id - 1, 1)
         };
         (1..).zip(names.split(' ')).map(process).collect()
@@ -206,8 +210,22 @@ mod tests {
             ("python! sh!", &[1]),
         ] {
             let members = chain(names);
-            let found = leaders(&members, members.first(), shield);
+            let found = leaders(&members, members.first(), Signal::TERM, shield);
             assert_eq!(numbers(found), expected, "{names}");
+        }
+    }
+
+    #[test]
+    fn a_helper_that_ignores_the_signal_is_not_awaited() {
+        for (names, signal, expected) in [
+            ("sh ssh!&", Signal::INT, &[][..]),
+            ("sh make&", Signal::QUIT, &[]),
+            ("sh ssh!&", Signal::TERM, &[2]),
+            ("sh flock celery!", Signal::INT, &[2, 3]),
+        ] {
+            let members = chain(names);
+            let found = leaders(&members, members.first(), signal, shield);
+            assert_eq!(numbers(found), expected, "{names}: {signal:?}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! The job of `ticketing lock` while its command runs: it forwards signals and renewals to the
 //! supervisor, and steps in if that has not ended the command when the lease does.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::process::{Command, ExitStatus};
@@ -14,7 +15,6 @@ use tokio::time::sleep;
 use super::channel::{Channel, Ending, Report, Update};
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd};
-use super::launch::CommandArgs;
 use super::leftovers::Leftovers;
 use super::process_tree;
 use super::supervisor::SupervisorArgs;
@@ -53,7 +53,7 @@ impl<'a> SupervisedCommand<'a> {
         tickets: &'a TicketSet,
         policy: EndPolicy,
         signal: Signal,
-        command: &CommandArgs,
+        command: &[OsString],
     ) -> io::Result<Self> {
         let (lease_end, in_job) = (lease_end(tickets), has_terminal());
         let mut process =
@@ -88,6 +88,8 @@ impl<'a> SupervisedCommand<'a> {
         let mut supervisor = tokio::process::Command::from(self.process).spawn()?;
         let (mut renewed, mut lost) = (Box::pin(tickets.renewed()), Box::pin(tickets.lost()));
         let mut last_resort = Box::pin(sleep(Duration::MAX));
+        let mut awaited = Box::pin(self.channel.peek::<Leftovers>());
+        let mut has_peeked = false;
         let (mut is_lost, mut interruption) = (false, None);
         // True if the end of the lease calls for a warning that has not been printed yet.
         let mut may_warn = policy.on_lease_end == OnLeaseEnd::Warn;
@@ -167,6 +169,10 @@ impl<'a> SupervisedCommand<'a> {
                              others may hold the lock"
                         );
                     }
+                }
+                programs = &mut awaited, if !has_peeked => {
+                    has_peeked = true;
+                    programs.inspect(Leftovers::report_awaited);
                 }
                 () = &mut last_resort => {
                     // The supervisor is stopped, or a process that it killed does not end.

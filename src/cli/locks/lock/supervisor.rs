@@ -20,6 +20,7 @@
 //! Limits: when both are killed in the same moment only the command's first process is certain to
 //! end, not those that it has started. And both can be stopped at once.
 
+use std::ffi::OsString;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
@@ -30,10 +31,10 @@ use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_sig
 use super::channel::{Channel, Ending, Report, Update};
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd, parse_seconds};
-use super::launch::{CommandArgs, LaunchArgs};
+use super::launch::LaunchArgs;
 use super::leftovers::Leftovers;
 use super::lifecycle::{CommandEffect, CommandEvent, Lifecycle};
-use super::process_table::SUPERVISOR_NAME;
+use super::process_table::{Process, SUPERVISOR_NAME};
 use super::process_tree::{ProcessTree, Scope};
 use super::stop_signal;
 use crate::cli::error::{CliError, exit_with};
@@ -68,8 +69,9 @@ pub(crate) struct SupervisorArgs {
     /// Gives the command a process group of its own
     #[arg(long)]
     own_group: bool,
-    #[command(flatten)]
-    command: CommandArgs,
+    /// The program and its arguments
+    #[arg(last = true)]
+    command: Vec<OsString>,
 }
 
 impl SupervisorArgs {
@@ -79,7 +81,7 @@ impl SupervisorArgs {
         signal: Signal,
         lease_end: SharedInstant,
         own_group: bool,
-        command: &CommandArgs,
+        command: &[OsString],
     ) -> Self {
         Self {
             parent: getpid().as_raw_nonzero().get(),
@@ -88,7 +90,7 @@ impl SupervisorArgs {
             on_lease_end: policy.on_lease_end,
             signal,
             own_group,
-            command: command.clone(),
+            command: command.to_vec(),
         }
     }
 
@@ -105,7 +107,7 @@ impl SupervisorArgs {
         if self.own_group {
             process.arg("--own-group");
         }
-        process.arg("--").args(self.command.words());
+        process.arg("--").args(self.command);
         process
     }
 
@@ -145,6 +147,7 @@ struct Supervisor {
     started: SharedInstant,
     /// The exit code of the first process, until the lifecycle gets it.
     ended: Option<u8>,
+    has_named_leaders: bool,
     woken: Receiver<()>,
     to_parent: Channel,
     to_launch: Channel,
@@ -187,6 +190,7 @@ impl Supervisor {
             stop_signal: args.signal,
             started,
             ended: None,
+            has_named_leaders: false,
             woken,
             to_parent,
             to_launch,
@@ -244,8 +248,10 @@ impl Supervisor {
         }
         self.ended = self.processes.reap().or(self.ended);
         // The shell of `-c` dies of TERM at once. The program under it must still get its time.
-        let is_shutting_down = self.lifecycle.is_deferring() && self.processes.has_leaders();
-        if let Some(code) = self.ended.take_if(|_| !is_shutting_down) {
+        let leaders = self.processes.leaders();
+        if self.lifecycle.is_deferring() && !leaders.is_empty() {
+            self.name_leaders(&leaders);
+        } else if let Some(code) = self.ended.take() {
             self.handle(CommandEvent::Ended(code));
         }
         self.processes.poll();
@@ -266,6 +272,16 @@ impl Supervisor {
         self.handle(CommandEvent::Tick)
     }
 
+    /// Reports once which programs delay a slow shutdown. While the first process runs, the wait is
+    /// no surprise, and a second TERM need not end it.
+    fn name_leaders(&mut self, leaders: &[Process]) {
+        let is_due = self.ended.is_some() && self.lifecycle.is_slow(self.started.elapsed());
+        if is_due && !self.has_named_leaders {
+            self.has_named_leaders = true;
+            self.to_parent.send(Leftovers::new(leaders));
+        }
+    }
+
     /// Returns the members that may get a signal now.
     fn scope(&self) -> Scope {
         match self.lifecycle.is_deferring() {
@@ -283,7 +299,7 @@ impl Supervisor {
                 if signal == Signal::TERM {
                     self.processes.include_work();
                     self.processes.note_wrappers();
-                    self.processes.note_leaders();
+                    self.processes.note_leaders(self.stop_signal);
                     self.processes.signal(scope, self.stop_signal);
                 } else {
                     self.processes.signal(scope, signal);

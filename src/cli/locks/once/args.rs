@@ -68,8 +68,8 @@ pub struct OnceArgs {
     /// Delete the run's record, so that the next caller runs the command again
     #[arg(long)]
     pub(super) forget: bool,
-    /// Check the arguments, the connection and this identity's rights, and print the run's name and
-    /// the shell. Nothing is locked, recorded or started
+    /// Check the arguments, the line's syntax, the connection and this identity's rights, and print
+    /// the run's name and the shell. Nothing is locked, recorded or started
     #[arg(long, conflicts_with = "operator")]
     pub(super) dry_run: bool,
     /// The job's name, which is also the key of its lock. If it begins with a dash, write

@@ -12,8 +12,15 @@
 //!
 //! Handles: *a match that counts as none.* `grep -q` exits at its first match, and the writer then
 //! dies of PIPE. Under `pipefail`, `if zcat log | grep -q X` is false once the log is long enough.
+//!
+//! The time is linear in the line's length, because no word is compared with all before it, and
+//! [`DEPTH_MAX`] bounds how often a character is read.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow::{self, Break, Continue};
+
+/// At the start of a line, this does not need bash.
+pub(super) const WITHOUT_PIPEFAIL: &str = "set +o pipefail;";
 
 const OPERATORS: [&str; 7] = ["&>", "|&", "<<<", "<(", ">(", ";&", ";;&"];
 
@@ -82,8 +89,6 @@ pub(super) struct Findings<'a> {
     pub(super) has_early_reader: bool,
     /// True if it has a pipe into `grep -q` while `pipefail` is set.
     pub(super) may_miss_match: bool,
-    /// True if it sets or unsets `pipefail`, which dash lacks.
-    pub(super) names_pipefail: bool,
     /// True if it nests more deeply than [`DEPTH_MAX`], so that its rest is unread.
     pub(super) is_too_deep: bool,
     /// True if its last job runs in the background, and not as a daemon.
@@ -95,8 +100,8 @@ pub(super) struct Findings<'a> {
 struct BashUse<'a> {
     has_syntax: bool,
     /// The builtins and the variables of bash that the line uses, and has not defined.
-    builtins: Vec<&'a str>,
-    variables: Vec<&'a str>,
+    builtins: BTreeSet<&'a str>,
+    variables: BTreeSet<&'a str>,
 }
 
 impl Findings<'_> {
@@ -111,9 +116,10 @@ impl Findings<'_> {
 /// Reads `line` to its end, or until it nests more deeply than [`DEPTH_MAX`].
 pub(super) fn scan(line: &str) -> Findings<'_> {
     let mut scanner = Scanner {
-        rest: line,
+        rest: line.trim_ascii_start(),
         ..Scanner::default()
     };
+    scanner.pipefail = scanner.eat(WITHOUT_PIPEFAIL).then_some(false);
     scanner.found.is_too_deep = scanner.commands().is_break();
     scanner.found
 }
@@ -127,7 +133,7 @@ struct Scanner<'a> {
     rest: &'a str,
     depth: usize,
     /// The variables and functions that the line has defined so far.
-    defined: Vec<&'a str>,
+    defined: BTreeSet<&'a str>,
     /// The delimiters of the here-documents that begin on the next line, as they are written.
     here_documents: Vec<&'a str>,
     /// The state of `pipefail`, if the current shell has set or unset it.
@@ -150,7 +156,7 @@ impl<'a> Scanner<'a> {
             self.take_while(|it| it == ' ' || it == '\t');
             self.bash_if(OPERATORS.iter().any(|it| self.rest.starts_with(it)));
             let is_pattern = words.first() == Some(&"case");
-            let is_test = words.first() == Some(&"[[") && !words.contains(&"]]");
+            let is_test = words.first() == Some(&"[[");
             if is_test && self.rest.starts_with(SEPARATORS) {
                 self.next();
             } else if self.rest.is_empty() || !is_pattern && self.eat(")") {
@@ -208,7 +214,7 @@ impl<'a> Scanner<'a> {
                 self.found.hides_failure |= self.pipefail.is_none();
             }
             Some("&") => {
-                self.found.ends_in_background |= words.iter().all(|it| file_name(it) != "setsid");
+                self.found.ends_in_background |= words.iter().all(|it| !is_program(it, "setsid"));
             }
             Some(_) => {}
             None => drop(self.next()),
@@ -228,12 +234,14 @@ impl<'a> Scanner<'a> {
         match words[..] {
             [] if KEYWORDS.contains(&word) => return Continue(()),
             [] if !name.is_empty() && after_name.starts_with('=') => {
-                self.defined.push(name);
+                self.defined.insert(name);
                 self.bash_if(after_name == "=" && self.rest.starts_with('('));
                 return Continue(());
             }
             // The definition of a function.
-            [] if self.rest.trim_start().starts_with("()") => self.defined.push(word),
+            [] if self.rest.trim_start().starts_with("()") => {
+                self.defined.insert(word);
+            }
             ["function", _] if word == "{" => {
                 words.clear();
                 return Continue(());
@@ -242,25 +250,30 @@ impl<'a> Scanner<'a> {
             [] => {
                 let is_element = after_name.starts_with('[') && after_name.contains("]=");
                 self.bash_if(!name.is_empty() && (is_element || after_name.starts_with("+=")));
-                if COMMANDS.contains(&word) && !self.defined.contains(&word) {
-                    self.found.bash.builtins.push(word);
+                if COMMANDS.contains(&word) && !self.defined.contains(word) {
+                    self.found.bash.builtins.insert(word);
                 }
             }
             ["case", ..] if word == "esac" => words.clear(),
-            ["for"] | ["export" | "readonly" | "local" | "read", ..] => self.defined.push(name),
+            ["[[", ..] if word == "]]" => words.clear(),
+            // No option follows.
+            [first, ..] if word == "--" && (first == "set" || is_grep(first)) => words.clear(),
+            ["for"] | ["export" | "readonly" | "local" | "read", ..] => {
+                self.defined.insert(name);
+            }
             _ => {}
         }
         if words.is_empty() && !IDLE_COMMANDS.contains(&word) {
             self.found.ends_in_background = false;
         }
         if let Some(is_set) = pipefail_option(words, word) {
-            (self.pipefail, self.found.names_pipefail) = (Some(is_set), true);
+            self.pipefail = Some(is_set);
+            self.bash_if(true);
         }
         if self.is_piped {
             let is_quiet = is_quiet_option_of_grep(words, word);
             self.found.may_miss_match |= is_quiet && self.pipefail == Some(true);
-            self.found.has_early_reader |=
-                is_quiet || words.is_empty() && file_name(word) == "head";
+            self.found.has_early_reader |= is_quiet || words.is_empty() && is_program(word, "head");
         }
         self.bash_if(is_bash_argument(words, word));
         words.push(word);
@@ -424,8 +437,8 @@ impl<'a> Scanner<'a> {
 
     fn variable(&mut self, name: &'a str) {
         let is_special = VARIABLES.contains(&name) || COMMON_VARIABLES.contains(&name);
-        if is_special && !self.defined.contains(&name) {
-            self.found.bash.variables.push(name);
+        if is_special && !self.defined.contains(name) {
+            self.found.bash.variables.insert(name);
         }
     }
 
@@ -467,8 +480,13 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit())
 }
 
-fn file_name(word: &str) -> &str {
-    word.rsplit_once('/').map_or(word, |(_, name)| name)
+/// Returns true if `word` is `name`, or a path that ends in it.
+fn is_program(word: &str, name: &str) -> bool {
+    (word.strip_suffix(name)).is_some_and(|folder| folder.is_empty() || folder.ends_with('/'))
+}
+
+fn is_grep(word: &str) -> bool {
+    (["grep", "egrep", "fgrep", "zgrep"].iter()).any(|name| is_program(word, name))
 }
 
 /// Returns the new state if `word` ends `set -o pipefail`, `set +o pipefail` or the like.
@@ -476,21 +494,20 @@ fn pipefail_option(before: &[&str], word: &str) -> Option<bool> {
     let ["set", .., flag] = before else {
         return None;
     };
-    let is_option = flag.starts_with(['-', '+']) && flag.contains('o') && !before.contains(&"--");
+    let is_option = flag.starts_with(['-', '+']) && flag.contains('o');
     (is_option && word.trim_matches(['\'', '"']) == "pipefail").then(|| flag.starts_with('-'))
 }
 
 /// Returns true if `word` is the option in `grep -q`, `grep -Eq`, `grep --quiet` or the like.
 fn is_quiet_option_of_grep(before: &[&str], word: &str) -> bool {
-    let is_grep = |it: &&str| matches!(file_name(it), "grep" | "egrep" | "fgrep" | "zgrep");
     let is_quiet = match word.strip_prefix('-') {
         Some("-quiet" | "-silent") => true,
         // A pattern or a file may follow `-e` or `-f` in the same word.
         Some(letters) => letters.matches(['q', 'e', 'f', '-']).next() == Some("q"),
         None => false,
     };
-    let is_pattern = before.last() == Some(&"-e") || before.contains(&"--");
-    is_quiet && !is_pattern && before.first().is_some_and(is_grep)
+    let is_pattern = before.last() == Some(&"-e");
+    is_quiet && !is_pattern && before.first().is_some_and(|it| is_grep(it))
 }
 
 /// Returns true if only bash's builtin takes `word` after these words.
@@ -516,8 +533,8 @@ fn is_arithmetic_command(text: &str) -> bool {
     };
     let mut open = 1;
     let inner_end = inside.find(|it| {
-        open += i32::from(it == '(') - i32::from(it == ')');
-        open == 0
+        open = open + usize::from(it == '(') - usize::from(it == ')');
+        open == 0 || open > DEPTH_MAX
     });
     inner_end.is_some_and(|end| inside[end..].starts_with("))"))
 }

@@ -20,6 +20,10 @@ fn needs_bash(line: &str) -> bool {
 }
 
 const FOR_BASH: &str = r#"
+    set -o pipefail; a | b
+    set -euo pipefail; a | b
+    set -e; set +o pipefail; a | b
+    set +o pipefail; a | b; set -o pipefail
     ./job &>>log
     ./job&>/dev/null
     ./job >& /dev/null
@@ -67,7 +71,8 @@ const FOR_BASH: &str = r#"
 
 const FOR_SH: &str = r#"
     echo 'a\nb'
-    set -euo pipefail; a | b
+    set +o pipefail; a | b
+    echo set -o pipefail; set -- -o pipefail
     ./job >>log 2>&1
     ./job 2>&1>log
     ./job >&2 2>&- 3>&$fd
@@ -113,6 +118,7 @@ fn only_syntax_that_a_shell_would_act_on_needs_bash() {
 const HIDES_FAILURE: &str = r#"
     dump | gzip >new && mv new dump.gz
     dump|gzip
+    [[ a ]] | gzip
     dump |& gzip
     source ./env; dump &>log; dump | gzip
     [[ a =~ a|b ]] && (( 1 | 2 )) && echo $'\'' | cat
