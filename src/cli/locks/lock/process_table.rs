@@ -5,7 +5,8 @@
 //!
 //! Handles: *`hidepid`,* which hides even a user's own processes if they are undumpable, as after a
 //! setgid `exec`. Their parents' `children` files still list them. Those files only add to a
-//! reading, because some kernels lack them, and they can skip a child while another one exits.
+//! reading, because some kernels lack them, and they can skip a child while another one exits. A
+//! hidden process with a hidden parent and its own session is not found, and counts as a daemon.
 //!
 //! Handles: *a main thread that has exited.* Its process has the state of a zombie while the other
 //! threads work, so the threads are counted too.

@@ -182,7 +182,7 @@ impl ProcessTree {
         self.wrapped.extend(found);
     }
 
-    /// Notes the members that will [lead their shutdown](shield::leaders), before they get `signal`.
+    /// Notes the members that will [lead their shutdown](shield::leaders) once they get `signal`.
     pub(super) fn note_leaders(&mut self, signal: Signal) {
         // A TERM that is repeated at once finds the shell gone, and must not forget its program.
         if !self.leaders.is_empty() {

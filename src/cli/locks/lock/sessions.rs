@@ -17,7 +17,9 @@
 //!
 //! Limits: a process that is both started and given a session between the last reading and the
 //! signal looks like a daemon, if the signal ends its parent. A daemon that another subreaper has
-//! adopted, such as `tini -s`, looks like work.
+//! adopted, such as `tini -s`, looks like work. So does one that detaches within 0.4 s of a signal,
+//! on a terminal. After Ctrl-C under `sudo` or `script` on an overloaded host, a child that ignores
+//! INT can look like a daemon.
 
 use std::time::Duration;
 

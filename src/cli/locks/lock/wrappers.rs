@@ -4,6 +4,8 @@
 //! script, whose trap waits for the foreground command. So a wrapper's session is signalled with
 //! the command's own. Nothing but the name tells a wrapper from `postgres`, which must be left to
 //! stop its children itself.
+//!
+//! Limits: on a terminal, sudo-rs before 0.2.14 passes TERM only to its child.
 
 use rustix::process::{Pid, Signal};
 
