@@ -207,10 +207,8 @@ func (c *Client) WithLock(
 	loss := ticket.Err()
 	_, hasCause := loss.(*causedError)
 	switch {
-	case err != nil && loss != nil:
-		return &causedError{loss, err}
-	case hasCause:
-		return loss
+	case err != nil && loss != nil || hasCause:
+		return withCause(loss, err)
 	case err == nil && !wasHeld:
 		return ErrLockLost
 	}

@@ -398,7 +398,8 @@ func stallCheck(s *scene) {
 		expect(s.T, isLost(r.ticket), true)
 		expect(s.T, isClosed(r.ticket.Done()) && r.ctx.Err() != nil, true)
 		expectError(s.T, r.ticket.Renew(background), ErrLockLost)
-		s.end(r, nil, ErrLockLost)
+		r.leave <- r.ticket.Err()
+		expect(s.T, await(s.T, r.done).err == ErrLeaseOver, true)
 		s.expectLeft("")
 	}
 }

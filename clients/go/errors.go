@@ -99,10 +99,12 @@ func (e *causedError) Error() string        { return fmt.Sprintf("%v: %v", e.kin
 func (e *causedError) Is(target error) bool { return errors.Is(e.kind, target) }
 func (e *causedError) Unwrap() error        { return e.cause }
 
-// withCause returns kind itself if cause is nil.
+// withCause returns an error that matches both. cause may be nil, or match kind already, as when work returns its ticket's Err.
 func withCause(kind, cause error) error {
 	if cause == nil {
 		return kind
+	} else if errors.Is(cause, kind) {
+		return cause
 	}
 	return &causedError{kind, cause}
 }
