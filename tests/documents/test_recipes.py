@@ -65,6 +65,11 @@ def due_at(recipe: str, hours_ago: int) -> str:
     return recipe.replace(f"{minute} {hour} * * *", f"{tick.minute} {tick.hour} * * *").replace(str(zone), "UTC")
 
 
+def with_nodes(recipe: str, *ports: int) -> str:
+    """Points the recipe for curl at HTTP ports on loopback."""
+    return re.sub(r"lock1\.example\.net:8225( lock\d\.example\.net:8225)*", " ".join(f"127.0.0.1:{port}" for port in ports), recipe)
+
+
 def arguments_in_tree(pid: int) -> str:
     """Returns the arguments of a process and its descendants, which any user can read."""
     # The first programs of a pipeline may be exiting.
@@ -584,7 +589,7 @@ class Recipes(ServerTest):
     def test_curl_shows_the_token_to_other_users_unless_it_comes_on_standard_input(self) -> None:
         require("curl or jq", shutil.which("curl") and shutil.which("jq"))
         self.script("make-report", "")
-        recipe = block("guide/RECIPES.md", "A job with curl").replace("lock1.example.net:8225", f"127.0.0.1:{self.cluster.http_ports[0]}")
+        recipe = with_nodes(block("guide/RECIPES.md", "A job with curl"), *self.cluster.http_ports)
         example = self.http_example("Acquire, renew, release").replace('"wait": 10', '"wait": 255')
         for script, key in [(recipe, "http/report"), (example, "nightly-report")]:
             control = script.replace("-H @-", '-H "$(cat)"')
@@ -594,7 +599,7 @@ class Recipes(ServerTest):
         require("curl or jq", shutil.which("curl") and shutil.which("jq"))
         recipe = due_at(block("guide/RECIPES.md", "A job with curl") + "# " + command_of("cron"), hours_ago=3)
         recipe, cron = recipe.rsplit("# ", 1)
-        scripts = [recipe.replace("lock1.example.net:8225", f"127.0.0.1:{port}") for port in self.cluster.http_ports]
+        scripts = [with_nodes(recipe, port) for port in self.cluster.http_ports]
         for code, codes in [(0, [0, 0, 0]), (3, [1, 1, 3])]:
             self.script("make-report", f"echo {code} >>runs; exit {code}")
             hosts = [self.start(script.replace("http/", f"http/{code}")) for script in scripts]
@@ -607,18 +612,64 @@ class Recipes(ServerTest):
         # The command line names the same run.
         self.assertEqual((self.code(cron.replace("cron/", "http/0")), self.runs()), (0, [0, 3]))
 
-    def test_curl_records_a_run_although_its_node_restarts_at_the_end(self) -> None:
+    def begin_with_curl(self, *ports: int, recipe: str = "") -> subprocess.Popen[str]:
+        """Starts the recipe with nodes at these ports. Its job runs until the file `done` exists."""
         require("curl or jq", shutil.which("curl") and shutil.which("jq"))
-        recipe = due_at(block("guide/RECIPES.md", "A job with curl"), hours_ago=3)
-        script = recipe.replace("lock1.example.net:8225", f"127.0.0.1:{self.cluster.http_ports[0]}")
-        self.script("make-report", "echo 0 >>runs; touch begun; until [ -e end ]; do sleep 0.1; done")
-        host = self.start(script)
-        await_that("the job runs", (self.folder / "begun").exists)
+        self.script("make-report", f"echo 0 >>runs; {UNTIL_DONE}")
+        host = self.start(with_nodes(recipe or self.curl_recipe, *ports))
+        await_that("the job runs", self.runs)
+        return host
+
+    @functools.cached_property
+    def curl_recipe(self) -> str:
+        return due_at(block("guide/RECIPES.md", "A job with curl"), hours_ago=3)
+
+    def check_curl_ran_once(self, host: subprocess.Popen[str]) -> None:
+        self.assertEqual(host.wait(PATIENCE), 0, host.stderr.read())
+        self.assertEqual((self.code(with_nodes(self.curl_recipe, self.cluster.http_ports[1])), self.runs()), (0, [0]))
+
+    def test_curl_records_a_run_although_its_only_node_is_down_for_a_minute(self) -> None:
+        host = self.begin_with_curl(self.cluster.http_ports[0])
         self.cluster.kill(0)
-        (self.folder / "end").touch()
-        next(line for line in host.stderr if line.startswith("curl: (7)"))
+        (self.folder / "done").touch()
+        with self.assertRaises(subprocess.TimeoutExpired):
+            host.wait(60)
         self.cluster.start(0)
-        self.assertEqual((host.wait(PATIENCE), self.code(script), self.runs()), (0, 0, [0]))
+        self.check_curl_ran_once(host)
+
+    def test_curl_records_a_run_on_another_node_while_the_first_is_unreachable(self) -> None:
+        host = self.begin_with_curl(*self.cluster.http_ports)
+        self.cluster.kill(0)
+        # It never accepts a connection.
+        with socket.create_server(("127.0.0.1", self.cluster.http_ports[0])):
+            (self.folder / "done").touch()
+            self.check_curl_ran_once(host)
+
+    def test_curl_records_a_run_after_a_hang_up(self) -> None:
+        host = self.begin_with_curl(self.cluster.http_ports[0])
+        self.cluster.kill(0)
+        with socket.create_server(("127.0.0.1", self.cluster.http_ports[0])) as proxy:
+            proxy.settimeout(PATIENCE)
+            (self.folder / "done").touch()
+            proxy.accept()[0].close()
+        self.cluster.start(0)
+        self.check_curl_ran_once(host)
+
+    def test_curl_does_not_repeat_the_finish_of_a_lost_lock(self) -> None:
+        host = self.begin_with_curl(*self.cluster.http_ports, recipe=self.curl_recipe.replace('"lease": 240', '"lease": 10'))
+        self.acquire("http/report", lease=250)
+        (self.folder / "done").touch()
+        self.assertEqual(host.wait(PATIENCE), 1)
+        self.assertRegex(host.stderr.read(), r"^(?:(?!error: 410).*\n)*.*error: 410\n.*may run again\n$")
+
+    def test_curl_gives_the_finish_up_after_ten_minutes(self) -> None:
+        host = self.begin_with_curl(self.cluster.http_ports[0])
+        self.cluster.kill(0)
+        # Each reading of the clock is a minute later.
+        self.script("date", "echo >>minutes; echo $(($(wc -l <minutes) * 60))")
+        (self.folder / "done").touch()
+        self.assertEqual(host.wait(PATIENCE), 1)
+        self.assertRegex(host.stderr.read(), r"(curl: .*\n){9}.*may run again\n$")
 
     def test_pipelines_get_different_environments_and_reuse_a_free_one(self) -> None:
         require("jq", shutil.which("jq"))
