@@ -84,7 +84,8 @@ class Cases:
             await first.resign()
             with self.assertRaisesRegex(ticketing.LockLost, "refused"):
                 async with await second:
-                    self.assertEqual(await leaders.__anext__() or await leaders.__anext__(), (first.token + 1, "second"))
+                    leader = await leaders.__anext__() or await leaders.__anext__()
+                    self.assertEqual(leader, (first.token + 1, "second"))
                     await self.force_release(client, "e")
                     await asyncio.Event().wait()
             self.assertIsNone(await client.leader("e"))
