@@ -121,7 +121,7 @@ fn check_unit(unit: &Unit) -> Checked {
                 subject += &format!(", with {}", variables.files.join(" and "));
             }
             let settings = ShownSetting::all(&|setting| variables.lookup(setting)).collect();
-            (settings, variables.resolve().map_err(CliError::from))
+            (settings, variables.resolve())
         }
         Err(why) => (
             Vec::new(),

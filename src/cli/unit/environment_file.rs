@@ -2,19 +2,32 @@
 //!
 //! Handles: *a file that systemd reads differently.* A recovery would then work on the wrong data
 //! directory. So whatever cannot be followed here is an error, and is never skipped.
+//!
+//! Handles: *a setting on a line that systemd drops,* such as `export NAME=…`. The node would start
+//! without that setting, so the line is kept for `config check` to report.
 
 use std::iter::Peekable;
 use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
+use crate::config::is_own_variable;
+
 const WILDCARDS: [char; 4] = ['*', '?', '[', '\\'];
 
 /// Before this version of systemd, a backslash continued a comment on the next line.
 const ONE_LINE_COMMENTS_SINCE: u32 = 254;
 
-/// Names with their values, in the order of the file.
-type Assignments = Vec<(String, String)>;
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// A file, as systemd reads it.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Content {
+    /// Names with their values, in the order of the file.
+    pub(super) assignments: Vec<(String, String)>,
+    /// A sentence for each line that names a setting, and that systemd drops.
+    pub(super) dropped: Vec<String>,
+}
 
 /// Returns the paths that match, in the order in which systemd reads them. They may not exist.
 pub(super) fn expand(pattern: &str) -> Result<Vec<String>, String> {
@@ -49,7 +62,7 @@ pub(super) fn expand(pattern: &str) -> Result<Vec<String>, String> {
 }
 
 /// Reads one file. Returns `None` if it does not exist.
-pub(super) fn read(path: &str) -> Result<Option<Assignments>, String> {
+pub(super) fn read(path: &str) -> Result<Option<Content>, String> {
     let fail = |why: &str| format!("cannot read {path}: {why}");
     let content = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -70,12 +83,12 @@ fn systemd_version() -> Option<u32> {
     text.split_whitespace().nth(1)?.parse().ok()
 }
 
-fn parse(content: &[u8], continues_comments: bool) -> Result<Assignments, &'static str> {
+fn parse(content: &[u8], continues_comments: bool) -> Result<Content, &'static str> {
     const NOT_TEXT: &str = "systemd rejects the whole file unless its names and values are UTF-8";
     if content.contains(&0) {
         return Err(NOT_TEXT);
     }
-    let (mut bytes, mut assignments) = (content.iter().copied().peekable(), Vec::new());
+    let (mut bytes, mut parsed) = (content.iter().copied().peekable(), Content::default());
     while let Some(first) = bytes.find(|byte| !is_blank(byte) && !ends_line(byte)) {
         if b"#;".contains(&first) {
             while let Some(byte) = bytes.next_if(|byte| !ends_line(byte)) {
@@ -83,23 +96,50 @@ fn parse(content: &[u8], continues_comments: bool) -> Result<Assignments, &'stat
             }
             continue;
         }
-        let mut name = vec![first];
+        let (mut name, start) = (vec![first], content.len() - bytes.len());
         while let Some(byte) = bytes.next_if(|byte| *byte != b'=' && !ends_line(byte)) {
             name.push(byte);
         }
-        if bytes.next() == Some(b'=') {
+        let has_value = bytes.next() == Some(b'=');
+        if has_value {
             let text = |bytes| String::from_utf8(bytes).map_err(|_| NOT_TEXT);
             let (name, value) = (
                 text(name.trim_ascii_end().to_vec())?,
                 text(value(&mut bytes))?,
             );
-            // systemd drops other names, such as `export NAME`.
-            if name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
-                assignments.push((name, value));
+            if name.chars().all(is_in_name) {
+                parsed.assignments.push((name, value));
+                continue;
             }
         }
+        if let Some(advice) = advice_for_dropped(&String::from_utf8_lossy(&name), has_value) {
+            let line = content[..start].split(|byte| *byte == b'\n').count();
+            let sentence = format!("line {line}: systemd ignores this line, so {advice}");
+            parsed.dropped.push(sentence);
+        }
     }
-    Ok(assignments)
+    Ok(parsed)
+}
+
+/// Returns what to write if a dropped line was meant to set one of our settings. `head` is the line
+/// up to its first `=`. The advice quotes only the name, because the rest may be a secret.
+fn advice_for_dropped(head: &str, has_value: bool) -> Option<String> {
+    let visible = head.trim_start_matches(BYTE_ORDER_MARK).trim_start();
+    // A comment behind the mark sets nothing, and neither does a bare `export NAME`.
+    if visible.starts_with(['#', ';']) || visible.starts_with("export ") && !has_value {
+        return None;
+    }
+    let before_value = visible.split(':').next()?;
+    let mut words = before_value.split(|c| !is_in_name(c));
+    let name = words.find(|word| is_own_variable(word))?;
+    Some(match head.starts_with(BYTE_ORDER_MARK) {
+        true => format!("save the file without a byte order mark before {name}"),
+        false => format!("write it as {name}=VALUE, with nothing before the name"),
+    })
+}
+
+fn is_in_name(character: char) -> bool {
+    character.is_ascii_alphanumeric() || character == '_'
 }
 
 /// Reads any number of quoted parts, and then the rest of the line, in which quotes are literal.
@@ -154,10 +194,40 @@ mod tests {
             (b"# f\xfcr \"\n;B=c\nword\nexport B=c\nA=b # c", "b # c"),
             (b"# \\\nA=", ""),
         ] {
-            assert_eq!(parse(content, false), Ok(vec![("A".into(), value.into())]));
+            let assignments = parse(content, false).unwrap().assignments;
+            assert_eq!(assignments, [("A".into(), value.into())]);
         }
-        assert_eq!(parse(b"# \\\nA=", true), Ok(Vec::new()));
+        assert_eq!(parse(b"# \\\nA=", true), Ok(Content::default()));
         assert!(parse(b"A=f\xfcr", false).is_err() && parse(b"A\0=\0", false).is_err());
+    }
+
+    #[test]
+    fn a_dropped_line_is_reported_only_if_it_was_meant_to_set_a_setting() {
+        let dropped = |content: &str| parse(content.as_bytes(), false).unwrap().dropped;
+        for (content, line, advice) in [
+            ("export ADMIN_TOKEN=secret", 1, "as ADMIN_TOKEN=VALUE"),
+            ("A='b\nc'\r\n\nADMIN_TOKEN: secret", 4, "as ADMIN_TOKEN="),
+            ("#\nADMIN_TOKEN: secret==", 2, "as ADMIN_TOKEN="),
+            ("TICKETING_ADMIN_TOKEN secret", 1, "as TICKETING_ADMIN_"),
+            ("\u{feff}ADMIN_TOKEN=secret", 1, "byte order mark"),
+        ] {
+            let [said] = &dropped(content)[..] else {
+                panic!("{content:?} has one such line");
+            };
+            assert!(said.starts_with(&format!("line {line}:")), "{said}");
+            assert!(said.contains(advice) && !said.contains("secret"), "{said}");
+        }
+        for content in [
+            "export PATH=$DATA_DIR",
+            "DATA_DIR=/data\nexport DATA_DIR",
+            "Note: DATA_DIR is on the second disk",
+            "# export DATA_DIR=/data",
+            "\u{feff}#DATA_DIR=/data",
+            "\u{feff}\nDATA_DIR=/data",
+            "A='\nexport DATA_DIR=/data'",
+        ] {
+            assert_eq!(dropped(content), [""; 0], "{content:?}");
+        }
     }
 
     #[test]

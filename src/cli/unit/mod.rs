@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::cli::error::CliError;
 use crate::config::{
-    Config, ConfigError, PEER_TLS, SETTINGS, Setting, Source, check_near_misses, check_variables,
+    Config, PEER_TLS, SETTINGS, Setting, Source, check_near_misses, check_variables,
     from_variables, is_own_variable, overridden_variables,
 };
 use crate::input::text;
@@ -31,6 +32,8 @@ pub(super) struct Variables {
     pub(super) files: Vec<String>,
     /// An environment file without which systemd does not start the unit.
     missing_file: Option<String>,
+    /// A sentence for each line of those files that names a setting, and that systemd drops.
+    dropped_lines: Vec<String>,
 }
 
 impl Unit {
@@ -96,8 +99,10 @@ impl Unit {
             let (pattern, options) = line.rsplit_once(" (").unwrap_or((line, ""));
             let count_before = variables.files.len();
             for path in environment_file::expand(pattern)? {
-                if let Some(assignments) = environment_file::read(&path)? {
-                    variables.values.extend(assignments);
+                if let Some(content) = environment_file::read(&path)? {
+                    variables.values.extend(content.assignments);
+                    let dropped = content.dropped.iter().map(|line| format!("{path}, {line}"));
+                    variables.dropped_lines.extend(dropped);
                     variables.files.push(path);
                 }
             }
@@ -205,8 +210,11 @@ impl Variables {
         self.lookup(setting).map(|(_, value)| value)
     }
 
-    /// Checks all settings, as the node does at its start.
-    pub(super) fn resolve(&self) -> Result<Config, ConfigError> {
+    /// Checks all settings, as the node does at its start, and that all of them reach it.
+    pub(super) fn resolve(&self) -> Result<Config, CliError> {
+        if !self.dropped_lines.is_empty() {
+            return Err(CliError::usage(self.dropped_lines.join("; ")));
+        }
         check_variables(
             self.values
                 .iter()
