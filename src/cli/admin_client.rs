@@ -188,8 +188,8 @@ impl AdminClient {
     pub(super) fn default_hint(&self) -> Option<String> {
         self.has_default_addresses.then(|| {
             format!(
-                "{ADDRESSES_VARIABLE} is not set, so only this machine's default admin ports were \
-                 tried: set it, or pass --admin"
+                "{ADDRESSES_VARIABLE} is not set, so only this machine was tried: set it, or pass \
+                 --admin"
             )
         })
     }

@@ -18,20 +18,12 @@ use raft::node::Topic;
 use serde_json::json;
 
 use super::bootstrap_marker::Marker;
-use super::own_node::own_address;
+use super::own_node;
 use crate::admin::NodeStatus;
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat, decode};
-use crate::cli::admin_tls::HTTP;
-use crate::cli::environment::{protect_secrets, secret};
 use crate::cli::error::CliError;
 use crate::cli::runtime::block_on;
-use crate::cli::unit::Unit;
-use crate::config::{
-    ADMIN_BIND, ADMIN_TOKEN, ADMIN_TOKEN_FILE, CLUSTER_PEERS, PORT, Secret, Setting,
-    from_environment,
-};
 use crate::input::duration::{self, counter};
-use crate::input::text;
 
 /// The pause before a request is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -84,7 +76,7 @@ enum Progress {
 /// Forms the cluster unless one exists, and waits for its leader.
 pub fn run(args: &BootstrapArgs) -> Result<(), CliError> {
     let client = match args.admin.has_default_addresses() {
-        true => client_of_own_node(&args.admin)?,
+        true => own_node::client(&args.admin)?,
         false => args.admin.client()?,
     };
     let marker = Marker::of_unit();
@@ -219,39 +211,4 @@ async fn await_leader(client: &AdminClient) -> Result<String, CliError> {
     Err(CliError::unavailable(
         "the nodes have formed a cluster, but it has no leader yet: `ticketing status` shows why",
     ))
-}
-
-/// Returns a client of the node whose settings are in the environment, or else in the unit.
-fn client_of_own_node(args: &AdminArgs) -> Result<AdminClient, CliError> {
-    protect_secrets();
-    let is_given = [CLUSTER_PEERS, ADMIN_BIND, PORT].map(from_environment);
-    let unit = match is_given.iter().any(Option::is_some) {
-        true => None,
-        false => Some(
-            Unit::read()
-                .and_then(|unit| unit.all_variables())
-                .map_err(|why| {
-                    CliError::usage(format!(
-                        "run this as root on a node, or pass --admin and --admin-token-file (tried \
-                 ticketing.service: {why})"
-                    ))
-                })?,
-        ),
-    };
-    let setting = |setting: &Setting| {
-        let value = match &unit {
-            Some(variables) => variables.value(setting)?,
-            None => from_environment(setting)?.1,
-        };
-        Some(text::clean(&value).to_owned())
-    };
-    let token = || match setting(ADMIN_TOKEN) {
-        Some(token) => Ok(Some(Secret(token.into()))),
-        None => {
-            let file = setting(ADMIN_TOKEN_FILE).map(|path| (ADMIN_TOKEN_FILE.env, path.into()));
-            secret(ADMIN_TOKEN.env, file)
-        }
-    };
-    // The request stays on this machine.
-    args.client_at(format!("{HTTP}{}", own_address(&setting)?), token)
 }

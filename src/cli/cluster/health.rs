@@ -1,25 +1,21 @@
 //! `ticketing health`: one node's health as an exit code, for probes that have no shell and no
 //! curl.
 //!
-//! Without arguments it asks the server that runs with the same settings: it reads `ADMIN_BIND` and
-//! `SERVER_PORT` from the environment like the server does. An address that means "all of this
-//! machine" is asked on loopback.
+//! Without arguments it asks the node beside it, which `own_node` finds.
 
 use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
 
-use super::own_node::own_address;
+use super::own_node;
 use crate::cli::admin_client;
 use crate::cli::admin_tls::{AdminTls, HTTP};
 use crate::cli::error::CliError;
 use crate::cli::exit::EXIT_FAILURE;
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
-use crate::config::from_environment;
 use crate::input::duration::{Unit, counter};
-use crate::input::text;
 
 /// The arguments of `health`.
 #[derive(Args, Debug)]
@@ -30,8 +26,8 @@ pub struct HealthArgs {
     /// Check that the node is ready to serve (/readyz); the default
     #[arg(long)]
     ready: bool,
-    /// The node's admin address; by default derived from ADMIN_BIND and SERVER_PORT, as in the
-    /// server
+    /// The node's admin address; by default derived from ADMIN_BIND and SERVER_PORT in the
+    /// environment, or for root on a node, in the systemd unit
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
     /// Timeout after the DNS lookup: milliseconds, or a duration up to 60s
@@ -46,10 +42,7 @@ pub struct HealthArgs {
 pub fn run(args: &HealthArgs) -> Result<(), CliError> {
     let address = match &args.admin {
         Some(address) => address.trim_start_matches(HTTP).to_owned(),
-        None => {
-            own_address(&|setting| Some(text::clean(&from_environment(setting)?.1).to_owned()))?
-                .to_string()
-        }
+        None => own_node::address_or_default()?.to_string(),
     };
     let path = if args.live {
         "/livez"

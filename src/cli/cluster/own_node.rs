@@ -1,14 +1,114 @@
 //! Finds the admin endpoint of the node on this machine, or in this container, by its settings.
+//!
+//! In a container they are in the environment, and on a machine they are in the systemd unit.
+//!
+//! Handles: *a node on another admin address that is taken for dead.* A script would then restart
+//! it without a check of the others. So `health` and `status` read the unit too. They also serve
+//! `ticketing dev` and other users, so without a node in the unit they keep their defaults.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use crate::cli::admin_client::{AdminArgs, AdminClient};
+use crate::cli::admin_tls::HTTP;
+use crate::cli::environment::{protect_secrets, secret};
 use crate::cli::error::CliError;
-use crate::config::{ADMIN_BIND, PORT, Setting, admin_address};
+use crate::cli::unit::{Unit, Variables};
+use crate::config::{
+    ADMIN_BIND, ADMIN_TOKEN, ADMIN_TOKEN_FILE, CLUSTER_PEERS, PORT, Secret, Setting, admin_address,
+    from_environment,
+};
+use crate::input::text;
+
+/// The place of a node's settings.
+enum Settings {
+    Environment,
+    Unit(Variables),
+}
+
+impl Settings {
+    fn value(&self, setting: &Setting) -> Option<String> {
+        let value = match self {
+            Self::Environment => from_environment(setting)?.1,
+            Self::Unit(variables) => variables.value(setting)?,
+        };
+        Some(text::clean(&value).to_owned())
+    }
+
+    fn address(&self) -> Result<SocketAddr, CliError> {
+        own_address(&|setting| self.value(setting))
+    }
+
+    /// It needs no TLS, because a request stays on this machine.
+    fn url(&self) -> Result<String, CliError> {
+        Ok(format!("{HTTP}{}", self.address()?))
+    }
+
+    fn token(&self) -> Result<Option<Secret>, CliError> {
+        if let Some(token) = self.value(ADMIN_TOKEN) {
+            return Ok(Some(Secret(token.into())));
+        }
+        let path = self.value(ADMIN_TOKEN_FILE);
+        let file = path.map(|path| (ADMIN_TOKEN_FILE.env, path.into()));
+        secret(ADMIN_TOKEN.env, file)
+    }
+}
+
+/// Returns a client of the node whose settings are in the environment, or else in the unit.
+pub(super) fn client(args: &AdminArgs) -> Result<AdminClient, CliError> {
+    protect_secrets();
+    let settings = if is_in_environment() {
+        Settings::Environment
+    } else {
+        let variables = Unit::read().and_then(|unit| unit.all_variables());
+        Settings::Unit(variables.map_err(|why| {
+            CliError::usage(format!(
+                "run this as root on a node, or pass --admin and --admin-token-file (tried \
+                 ticketing.service: {why})"
+            ))
+        })?)
+    };
+    args.client_at(settings.url()?, || settings.token())
+}
+
+/// Returns a client of the unit's node for root on a node, and else one of the default addresses.
+pub(super) fn client_or_default(args: &AdminArgs) -> Result<AdminClient, CliError> {
+    let Some((unit, settings)) = unit_of_node() else {
+        return args.client();
+    };
+    // Reading on loopback needs no token, so a file that is missing must not prevent it.
+    let token = || Settings::Unit(unit.all_variables().ok()?).token().ok()?;
+    args.client_at(settings.url()?, || Ok(token()))
+}
+
+/// Returns the address that the environment gives, or for root on a node the unit, or the default.
+pub(super) fn address_or_default() -> Result<SocketAddr, CliError> {
+    if !is_in_environment()
+        && let Some((_, settings)) = unit_of_node()
+    {
+        return settings.address();
+    }
+    Settings::Environment.address()
+}
+
+fn is_in_environment() -> bool {
+    let values = [CLUSTER_PEERS, ADMIN_BIND, PORT].map(from_environment);
+    values.iter().any(Option::is_some)
+}
+
+/// Returns the unit with the settings for its address, if root runs this and the unit is in use.
+fn unit_of_node() -> Option<(Unit, Settings)> {
+    if !rustix::process::geteuid().is_root() {
+        return None;
+    }
+    let unit = Unit::read().ok().filter(Unit::is_in_use)?;
+    // Its variables may include secrets.
+    protect_secrets();
+    let variables = unit.variables(&[ADMIN_BIND, PORT]).ok()?;
+    Some((unit, Settings::Unit(variables)))
+}
 
 /// Returns the admin address of the server with these settings.
-pub(super) fn own_address(
-    variable: &dyn Fn(&Setting) -> Option<String>,
-) -> Result<SocketAddr, CliError> {
+fn own_address(variable: &dyn Fn(&Setting) -> Option<String>) -> Result<SocketAddr, CliError> {
     if let Some(bind) = variable(ADMIN_BIND) {
         let address: SocketAddr = bind.parse().map_err(|_| {
             CliError::usage(format!(

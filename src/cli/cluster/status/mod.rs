@@ -22,6 +22,7 @@ use clap::Args;
 use ratatui::termion::{clear, cursor};
 use serde::Serialize;
 
+use super::own_node;
 use crate::admin::{LEADER_PREFIX, NodeStatus};
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::error::{CliError, exit_with};
@@ -41,8 +42,13 @@ const CHECK_PATIENCE: Duration = Duration::from_secs(3);
 /// The time between two rounds of `--check`.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
+const ADMIN_HELP: &str = "The nodes' admin addresses. Beyond loopback, a token needs TLS unless \
+    they begin with http:// [env TICKETING_ADMIN_ADDRS, default: for root on a node, that node \
+    with its own admin token, and else 127.0.0.1:7225,127.0.0.1:7226,127.0.0.1:7227]";
+
 /// The arguments of `status`.
 #[derive(Args, Debug)]
+#[command(mut_arg("admin", |admin| admin.help(ADMIN_HELP)))]
 pub struct StatusArgs {
     #[command(flatten)]
     admin: AdminArgs,
@@ -64,7 +70,11 @@ struct Nodes<'a> {
 
 /// Asks and shows. The exit code is 0 if the nodes are healthy by `verdict`; else 1.
 pub fn run(args: &StatusArgs) -> Result<(), CliError> {
-    let (client, is_default) = (args.admin.client()?, args.admin.has_default_addresses());
+    let is_default = args.admin.has_default_addresses();
+    let client = match is_default {
+        true => own_node::client_or_default(&args.admin)?,
+        false => args.admin.client()?,
+    };
     block_on(async {
         if args.watch {
             return watch(&client, is_default, args.admin.output()).await;
