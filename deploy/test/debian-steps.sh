@@ -41,10 +41,19 @@ bash -c 'exec 3<>/dev/tcp/127.0.0.1/8225
     printf "GET /v1/holders?key=kept HTTP/1.0\r\nAuthorization: Bearer $0\r\n\r\n" >&3; cat <&3' \
     "$(cat /etc/ticketing/auth-token)" | grep "\"token\":\"$token\""
 
+# A package that would refuse the settings leaves the node running, and says why.
+echo LOG_FORMAT=jsno >>/etc/default/ticketing
+dpkg --install /root/1.deb 2>/root/said
+grep jsno /root/said
+grep 'not restarted' /root/said
+[ "$(property MainPID)" = "$first" ]
+sed -i /jsno/d /etc/default/ticketing
+
 # The upgrade to the next version restarts the node under load, and keeps its settings and its locks.
 format=$(get /v1/status | sed -n 's/.*"format_version_written": *\([0-9]*\).*/\1/p')
 ticketing bench --seconds 10 --tasks 4 --keys 4096 >/root/load &
-dpkg --install /root/2.deb
+# A variable of the caller is no setting of the node.
+LOG_FORMAT=jsno dpkg --install /root/2.deb
 await_ready
 wait
 grep 'every counter is exact' /root/load
@@ -88,6 +97,10 @@ sh -e /root/own-unit.sh
 await_ready
 [ "$(property User) $(property DynamicUser)" = "ticketing no" ]
 systemctl reload ticketing
+third=$(property MainPID)
+dpkg --install /root/2.deb
+await_ready
+[ "$(property MainPID)" != "$third" ]
 ticketing release moved "$token"
 rm /etc/systemd/system/ticketing.service
 
