@@ -156,14 +156,15 @@ func (s *service) chargeFees(ctx context.Context, ticket *ticketing.Ticket) erro
 }
 
 // nightly runs the job for the latest tick before at, or for the current one if at is zero.
-func (s *service) nightly(at time.Time) {
+func (s *service) nightly(stopping context.Context, at time.Time) {
 	options := ticketing.OnceOptions{
 		Schedule: s.schedule, TZ: "UTC", At: at, Remember: 48 * time.Hour,
 		Wait: 3 * time.Hour, MaxHold: 2 * time.Hour, RetryFailed: true,
 	}
-	// Not the context that TERM cancels: a cancelled job gets no record, and would run again on a standby.
-	_, err := s.jobs.Once(context.Background(), "fees", options, s.chargeFees)
-	if err != nil && !errors.Is(err, ticketing.ErrClosed) {
+	// Not stopping: a cancelled job gets no record, and would run again on a standby.
+	result, err := s.jobs.Once(context.Background(), "fees", options, s.chargeFees)
+	// The shutdown ends a standby's wait with an error.
+	if err != nil && (result.Ran || stopping.Err() == nil) {
 		log.Print("the fees failed: ", err)
 	}
 }
@@ -287,14 +288,14 @@ func main() {
 
 	// Each call gets a goroutine of its own, so a standby's wait blocks no other job.
 	scheduler := cron.New(cron.WithLocation(time.UTC))
-	must(scheduler.AddFunc(s.schedule, func() { s.nightly(time.Time{}) }))
+	must(scheduler.AddFunc(s.schedule, func() { s.nightly(stopping, time.Time{}) }))
 	scheduler.Start()
 	var background sync.WaitGroup
 	background.Add(2)
 	go func() {
 		defer background.Done()
 		// Makes up a night that no replica was there for, or joins it as a standby.
-		s.nightly(time.Now())
+		s.nightly(stopping, time.Now())
 	}()
 	go func() {
 		defer background.Done()

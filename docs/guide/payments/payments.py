@@ -97,8 +97,11 @@ def charge_fees(at: float | None) -> None:
 
 
 def nightly(at: float | None = None) -> None:
-    with contextlib.suppress(ticketing.Closed):  # This replica is shutting down.
+    try:
         charge_fees(at)
+    except ticketing.Error:
+        if not stopping.is_set():  # The shutdown ends a standby's wait with an error.
+            raise
 
 
 def start_scheduler() -> BackgroundScheduler:
@@ -176,6 +179,8 @@ class Handler(BaseHTTPRequestHandler):
 class Server(ThreadingHTTPServer):
     # With this, server_close waits for the requests in progress.
     daemon_threads = False
+    # Python runs a signal's handler only in the main thread, so that must not sleep for long.
+    timeout = 0.2
 
 
 def main(port: int) -> None:
@@ -185,11 +190,10 @@ def main(port: int) -> None:
     scheduler = start_scheduler()
     candidate = threading.Thread(target=lead, args=[f"{socket.gethostname()}:{port}"])
     candidate.start()
-    threading.Thread(target=server.serve_forever).start()
+    while not stopping.is_set():
+        server.handle_request()
 
-    stopping.wait()
     jobs.close()  # Ends a standby's wait. A running job keeps its lock.
-    server.shutdown()
     server.server_close()  # Waits for the requests in progress.
     scheduler.shutdown()  # Waits for a running job and its record.
     if is_leader():
