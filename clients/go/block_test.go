@@ -175,3 +175,13 @@ func TestOnlyACheckEndsASetInsideItsMargin(t *testing.T) {
 	expectError(t, renewed.Renew(background), nil)
 	expectError(t, renewed.Err(), nil)
 }
+
+func TestALossThatOnlyTheReleaseFindsIsReportedWithTheErrorOfTheWork(t *testing.T) {
+	client := NewMemoryClient()
+	err := client.WithLock(background, "k", options, func(context.Context, *Ticket) error {
+		forceRelease(client.Client, "k")
+		return errWork
+	})
+	expectError(t, err, errWork)
+	expectError(t, err, ErrLockLost)
+}

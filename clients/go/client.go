@@ -203,16 +203,14 @@ func (c *Client) WithLock(
 	// The work may panic.
 	defer ticket.finish()
 	err = ticket.run(ctx, work)
-	wasHeld := ticket.finish()
-	loss := ticket.Err()
-	_, hasCause := loss.(*causedError)
-	switch {
-	case err != nil && loss != nil || hasCause:
-		return withCause(loss, err)
-	case err == nil && !wasHeld:
-		return ErrLockLost
+	if wasHeld := ticket.finish(); wasHeld {
+		return err
 	}
-	return err
+	loss := ticket.Err()
+	if _, hasCause := loss.(*causedError); hasCause || loss != nil && err != nil {
+		return withCause(loss, err)
+	}
+	return withCause(ErrLockLost, err)
 }
 
 // Release releases a grant by its token. It is tried for 5 s, in the background if ctx ends earlier. Nothing is sent
