@@ -38,8 +38,7 @@ type acquireCall struct {
 	// answer takes one value.
 	answer chan acquireAnswer
 	// isLate is true once the wait is over: a grant that comes now is not used.
-	isLate     bool
-	isAnswered bool
+	isLate bool
 	// abandoned closes the connection if no answer comes.
 	abandoned *time.Timer
 }
@@ -166,11 +165,14 @@ func (s *session) giveUp(owner uint64, call *acquireCall, err error) error {
 func (s *session) leave(owner uint64, call *acquireCall) {
 	call.isLate = true
 	if s.acquires[owner] == call {
-		timeout := lateAnswerTimeout
-		if left := time.Until(call.due); left > 0 {
-			timeout += left
-		}
-		call.abandoned = s.loseAfter(timeout, &call.isAnswered)
+		timeout := lateAnswerTimeout + longer(time.Until(call.due), 0)
+		call.abandoned = time.AfterFunc(timeout, func() {
+			s.client.mu.Lock()
+			defer s.client.mu.Unlock()
+			if s.acquires[owner] == call {
+				s.end(endLost, "")
+			}
+		})
 	}
 }
 
@@ -204,11 +206,8 @@ func (s *session) granted(token, owner uint64, key string, waited time.Duration)
 	} else {
 		granted = s.unclaimedGrant(call, token)
 	}
-	select {
-	case call.answer <- acquireAnswer{grant: granted}:
-	default:
-		// Its caller was already told to send the next attempt.
-	}
+	// This is dropped if its caller was already told to send the next attempt.
+	offer(call.answer, acquireAnswer{grant: granted})
 }
 
 func (s *session) acquireRefused(owner uint64, key string, cause refusalCause) {
@@ -243,7 +242,6 @@ func (s *session) takeAcquire(owner uint64, key string) *acquireCall {
 func (s *session) forget(owner uint64, call *acquireCall) {
 	delete(s.acquires, owner)
 	s.client.notifyClose()
-	call.isAnswered = true
 	if call.abandoned != nil {
 		call.abandoned.Stop()
 	}
@@ -258,10 +256,7 @@ func (call *acquireCall) settle() {
 
 // end tells the caller, if it still waits.
 func (call *acquireCall) end(err error) {
-	select {
-	case call.answer <- acquireAnswer{err: err}:
-	default:
-	}
+	offer(call.answer, acquireAnswer{err: err})
 }
 
 // lastAnswer returns the outcome of an acquire that ends with its connection.
@@ -290,12 +285,6 @@ func (s *session) lastAnswer(call *acquireCall, reason endReason, text string) e
 
 // waitSeconds returns the wait for a frame: what is left, rounded up to seconds.
 func waitSeconds(left time.Duration) uint8 {
-	seconds := (left + time.Second - 1) / time.Second
-	switch {
-	case seconds < 1:
-		return 1
-	case seconds > waitSecondsMax:
-		return waitSecondsMax
-	}
-	return uint8(seconds)
+	wait := longer(wholeSeconds(left), time.Second)
+	return uint8(shorter(wait, waitSecondsMax*time.Second) / time.Second)
 }

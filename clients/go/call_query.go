@@ -282,10 +282,7 @@ func (s *session) complete(query *query) {
 
 // end tells the caller, if it still waits.
 func (q *query) end(err error) {
-	select {
-	case q.done <- err:
-	default:
-	}
+	offer(q.done, err)
 }
 
 func (c *connections) release(g grant, isLost bool) (ReleaseOutcome, error) {
@@ -408,12 +405,8 @@ func (c *connections) releaseFailed(key string, err error) error {
 }
 
 func (c *connections) waitReady(ctx context.Context) error {
-	deadline, has := ctx.Deadline()
-	if !has {
-		deadline = time.Now().Add(releaseTimeout)
-	}
 	// Only a leader answers a release, and token 0 changes nothing.
-	_, err := c.ask(ctx, deadline, releaseQuestion(readyKey, 0))
+	_, err := c.ask(ctx, deadlineOf(ctx), releaseQuestion(readyKey, 0))
 	if err == context.DeadlineExceeded {
 		return &causedError{ErrNoLeader, err}
 	}

@@ -14,7 +14,6 @@ package ticketing
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -253,9 +252,17 @@ func contextError(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// deadlineOf returns the deadline of ctx, or else that of one try.
+func deadlineOf(ctx context.Context) time.Time {
+	if deadline, has := ctx.Deadline(); has {
+		return deadline
+	}
+	return time.Now().Add(tryTimeout)
+}
+
 func checkKey(key string) error {
 	if key == "" || len(key) > keyBytesMax || strings.ContainsAny(key, " \r\n") || !utf8.ValidString(key) {
-		return fmt.Errorf("%w: a key has 1 to %d bytes and no space or line end: %q", ErrInvalidInput, keyBytesMax, key)
+		return invalid("a key has 1 to %d bytes and no space or line end: %q", keyBytesMax, key)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package ticketing
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -187,10 +188,8 @@ func describe(err error) string {
 func (c *connector) connect(ctx context.Context) (result dialResult) {
 	var hasConnected atomic.Bool
 	defer func() { c.isMute.Store(hasConnected.Load() && result.err != nil) }()
-	host, port, err := net.SplitHostPort(c.address)
-	if err != nil {
-		return dialResult{err: err}
-	}
+	// The address has passed isAddress.
+	host, port, _ := net.SplitHostPort(c.address)
 	targets, err := resolve(ctx, host)
 	if err != nil {
 		return dialResult{err: err}
@@ -275,16 +274,16 @@ func authenticate(conn net.Conn, authToken []byte) (time.Duration, []byte, endRe
 	for {
 		count, err := conn.Read(buffer)
 		input = append(input, buffer[:count]...)
-		line, rest, isComplete := cutLine(input)
+		line, rest, isComplete := bytes.Cut(input, []byte("\n"))
 		switch {
 		case isComplete:
-			challenge, isChallenge := nonce(line)
+			challenge, isChallenge := nonce(string(line))
 			if isChallenge {
 				roundTrip := time.Since(started)
 				_, err = conn.Write(proof(authToken, challenge))
 				return roundTrip, rest, endLost, "", err
 			}
-			reason, text := refusalOf(line)
+			reason, text := refusalOf(string(line))
 			return 0, nil, reason, text, errHandshake
 		case len(input) > handshakeLineBytesMax:
 			return 0, nil, endProtocol, "", errHandshake
@@ -292,15 +291,6 @@ func authenticate(conn net.Conn, authToken []byte) (time.Duration, []byte, endRe
 			return 0, nil, endLost, "", err
 		}
 	}
-}
-
-func cutLine(input []byte) (string, []byte, bool) {
-	for end, char := range input {
-		if char == '\n' {
-			return string(input[:end]), input[end+1:], true
-		}
-	}
-	return "", nil, false
 }
 
 // refusalOf returns the reason in a line that a server sends instead of its challenge.

@@ -66,7 +66,8 @@ type session struct {
 	// answered is the time at which the newest answered release or withdrawal was sent.
 	answered reading
 	heartbeat
-	level1Session
+	// probe is set while the probes of level1.go are sent.
+	probe *time.Timer
 
 	// isLevel4 is true once the node has offered that level. Until then it gets only the frames of level 1.
 	isLevel4   bool
@@ -127,10 +128,7 @@ func (s *session) write() {
 
 // wake tells the writer of new output.
 func (s *session) wake() {
-	select {
-	case s.hasOutput <- struct{}{}:
-	default:
-	}
+	offer(s.hasOutput, struct{}{})
 }
 
 func (s *session) read(input []byte) {
@@ -290,17 +288,6 @@ func (s *session) lose() {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
 	s.end(endLost, "")
-}
-
-// loseAfter does the same after a while, unless the answer came by then.
-func (s *session) loseAfter(timeout time.Duration, isAnswered *bool) *time.Timer {
-	return time.AfterFunc(timeout, func() {
-		s.client.mu.Lock()
-		defer s.client.mu.Unlock()
-		if !*isAnswered {
-			s.end(endLost, "")
-		}
-	})
 }
 
 // superseded notes that another node leads: the releases may be tried there as well. However often a token is

@@ -181,11 +181,8 @@ func layout(op byte) (header, frameMax int) {
 // decode returns the first reply in buffer and the number of bytes that it took, with the keep-alives before
 // it. If bytes are missing, the op is 0.
 func decode(buffer []byte) (reply, int, error) {
-	start := 0
-	for start < len(buffer) && buffer[start] == '\n' {
-		start++
-	}
-	frame := buffer[start:]
+	frame := bytes.TrimLeft(buffer, keepAlive)
+	start := len(buffer) - len(frame)
 	if len(frame) == 0 {
 		return reply{}, start, nil
 	}

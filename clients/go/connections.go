@@ -315,6 +315,14 @@ func sleep(duration time.Duration, one, other <-chan struct{}) bool {
 	return false
 }
 
+// offer sends a value, unless the channel is full.
+func offer[T any](channel chan<- T, value T) {
+	select {
+	case channel <- value:
+	default:
+	}
+}
+
 // unserved returns the error of a call that timed out before it could be sent.
 func (c *connections) unserved() error {
 	if err := c.lastingFailure(); err != nil {
@@ -432,10 +440,7 @@ func (c *connections) follow(address string) {
 
 func (c *connections) dialLeader(leader int) {
 	if leader != none {
-		select {
-		case c.connectors[leader].dialNow <- struct{}{}:
-		default:
-		}
+		offer(c.connectors[leader].dialNow, struct{}{})
 	}
 	c.notify()
 }

@@ -26,7 +26,7 @@ func (c *Client) Elect(ctx context.Context, key, label string, lease time.Durati
 	for {
 		ticket, err := c.Acquire(ctx, key, options)
 		if err == nil {
-			ticket.signalOnRelease()
+			ticket.isLeadership = true
 			return &Leadership{ticket}, nil
 		}
 		// A candidate that was paused as its grant arrived stands again.

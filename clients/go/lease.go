@@ -38,30 +38,25 @@ func (g grant) endsIn() time.Duration {
 }
 
 func (g grant) remaining() time.Duration {
-	if left := g.endsIn(); left > 0 {
-		return left
-	}
-	return 0
+	return longer(g.endsIn(), 0)
 }
 
 // A holding is a grant from its delivery until its release or loss.
 type holding struct {
-	client  *Client
-	backend backend
-	log     Logger
+	client *Client
 	// grant is as it was at first.
 	grant grant
 	// lost is closed with loss; ended also by a release.
 	lost     chan struct{}
 	ended    chan struct{}
 	contexts contexts
+	// isLeadership is true if a release gives the lost signal. It is set before the program gets the ticket.
+	isLeadership bool
 
 	mu      sync.Mutex
 	renewed grant
 	// loss is set once, and never after a release. It is ErrReleased after a Resign.
 	loss error
-	// isLeadership is true if a release gives the lost signal.
-	isLeadership bool
 	// cancelWork is set while the work of WithLock or Once runs.
 	cancelWork func(cause error)
 	// isCapped is true once the server reported the identity's maximum hold.
@@ -85,12 +80,12 @@ type holding struct {
 }
 
 func hold(c *Client, g grant) *holding {
-	t := &holding{client: c, backend: c.backend, log: c.log, grant: g, renewed: g}
+	t := &holding{client: c, grant: g, renewed: g}
 	t.lost, t.ended = make(chan struct{}), make(chan struct{})
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c.ownKeys.add(g)
-	t.letGo = t.backend.hold(g, func() {
+	t.letGo = c.backend.hold(g, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.end(ErrLeaseOver)
@@ -146,10 +141,6 @@ func (t *holding) restartBudget() {
 // remaining returns the time until the deadline, or 0 once the signal is due. The caller has mu.
 func (t *holding) remaining() time.Duration { return t.remainingUntil(t.signalIn) }
 
-// answer is remaining for a program that asks. It would start its next step at once, so it cannot wait for a renewal's try.
-// The caller has mu.
-func (t *holding) answer() time.Duration { return t.remainingUntil(t.marginIn) }
-
 // remainingUntil also records a loss, so a renewal that is confirmed later cannot revive the lock. The caller has mu.
 func (t *holding) remainingUntil(lostIn func(deadlineIn time.Duration) time.Duration) time.Duration {
 	if isClosed(t.ended) {
@@ -160,7 +151,7 @@ func (t *holding) remainingUntil(lostIn func(deadlineIn time.Duration) time.Dura
 	}
 	if t.isAtMaxHold() {
 		t.end(ErrMaxHold)
-	} else if obstacle := t.backend.obstacle(); obstacle != nil && t.stopRenewals != nil {
+	} else if obstacle := t.client.backend.obstacle(); obstacle != nil && t.stopRenewals != nil {
 		t.end(&causedError{ErrLeaseOver, obstacle})
 	} else {
 		t.end(ErrLeaseOver)
@@ -192,18 +183,12 @@ func (t *holding) end(loss error) {
 	}
 }
 
-func (t *holding) signalOnRelease() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.isLeadership = true
-}
-
 func (t *holding) logLoss(loss error) {
 	details := []any{"key", t.grant.key, "token", t.grant.token, "error", loss}
 	if loss == ErrLeaseOver && !t.grant.renews {
 		details = append(details, "remedy", renewRemedy)
 	}
-	t.log.Warn("ticketing: a lock was lost", details...)
+	t.client.log.Warn("ticketing: a lock was lost", details...)
 }
 
 // releaseOnce returns the first release, and reports whether this call started it.
@@ -217,8 +202,8 @@ func (t *holding) releaseOnce() (release *pendingRelease, isFirst bool) {
 			t.end(ErrReleased)
 		}
 		t.end(nil)
-		t.firstRelease = startRelease(t.backend, isLost, func() (ReleaseOutcome, error) {
-			outcome, err := t.backend.release(t.grant, isLost)
+		t.firstRelease = startRelease(t.client.backend, isLost, func() (ReleaseOutcome, error) {
+			outcome, err := t.client.backend.release(t.grant, isLost)
 			if outcome == NotCurrent && !isLost {
 				t.logLoss(ErrLockLost)
 			}

@@ -2,6 +2,9 @@ package ticketing
 
 import "time"
 
+// started is the origin of the readings where the system does not offer both clocks.
+var started = time.Now()
+
 // A reading is a moment on the clocks that leases are counted on.
 //
 // The clock behind time.Now stops while a machine sleeps, and time daemons change its speed. So two clocks
@@ -11,11 +14,7 @@ type reading struct{ boot, raw time.Duration }
 
 // since returns the time from earlier to r.
 func (r reading) since(earlier reading) time.Duration {
-	boot, raw := r.boot-earlier.boot, r.raw-earlier.raw
-	if boot > raw {
-		return boot
-	}
-	return raw
+	return longer(r.boot-earlier.boot, r.raw-earlier.raw)
 }
 
 func (r reading) add(duration time.Duration) reading {

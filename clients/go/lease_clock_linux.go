@@ -12,8 +12,6 @@ const (
 	clockBoottime     = 7
 )
 
-var started = time.Now()
-
 func readClocks() reading {
 	return reading{boot: readClock(clockBoottime), raw: readClock(clockMonotonicRaw)}
 }

@@ -45,7 +45,7 @@ func (t *holding) Renew(ctx context.Context) error {
 	var renewed renewal
 	var err error
 	if left > 0 {
-		renewed, err = t.backend.renew(ctx, t.grant, lease, time.Now().Add(left))
+		renewed, err = t.client.backend.renew(ctx, t.grant, lease, time.Now().Add(left))
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

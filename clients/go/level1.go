@@ -14,9 +14,6 @@ import (
 
 const probeInterval = time.Second
 
-// A level1Session is the part of a session that only level 1 needs.
-type level1Session struct{ probe *time.Timer }
-
 func appendAcquire(out []byte, wait, lease uint8, owner uint64, key string) []byte {
 	out = append(out, 'A', wait, lease)
 	out = binary.BigEndian.AppendUint64(out, owner)

@@ -40,9 +40,7 @@ func (o OnceOptions) localName(now time.Time) runName {
 	seconds := int64(o.Per / time.Second)
 	period := now.Add(shorter(earlyCallMax, o.Per/10)).Unix() / seconds
 	name := runName{due: time.Unix((period+2)*seconds, 0), remember: 2 * shorter(o.Per, stickyLeaseMax/2), wait: o.Per}
-	if name.remember < rememberMin {
-		name.remember = rememberMin
-	}
+	name.remember = longer(name.remember, rememberMin)
 	if !o.At.IsZero() {
 		period = o.At.Unix() / seconds
 	} else if start := time.Unix(period*seconds, 0); start.After(now) {

@@ -165,11 +165,7 @@ func (c *Client) RenewStickyPermit(ctx context.Context, key, holder string, leas
 	if err != nil {
 		return StickyPermit{}, err
 	}
-	deadline, has := ctx.Deadline()
-	if !has {
-		deadline = time.Now().Add(tryTimeout)
-	}
-	held, err := c.step(ctx, deadline, byName)
+	held, err := c.step(ctx, deadlineOf(ctx), byName)
 	return held.StickyPermit, err
 }
 

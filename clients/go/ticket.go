@@ -32,7 +32,8 @@ func newTicket(client *Client, grant grant) *Ticket {
 	ticket := &Ticket{holding: hold(client, grant)}
 	runtime.SetFinalizer(ticket, func(t *Ticket) {
 		if !isClosed(t.ended) {
-			go t.log.Warn("ticketing: a ticket was garbage collected without a release", "key", t.Key(), "token", t.Token())
+			go t.client.log.Warn("ticketing: a ticket was garbage collected without a release",
+				"key", t.Key(), "token", t.Token())
 		}
 	})
 	return ticket
@@ -60,7 +61,8 @@ func (t *Ticket) Run() *Run { return t.jobRun }
 func (t *holding) Remaining() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.answer()
+	// A program that asks would start its next step at once, so it cannot wait for a renewal's try.
+	return t.remainingUntil(t.marginIn)
 }
 
 // Done returns a channel that is closed when the lock is lost: when the lease expires, on a clock that continues while
@@ -75,10 +77,10 @@ func (t *holding) Done() <-chan struct{} { return t.lost }
 // ErrRenewalRefused or ErrMaxHold. After a Resign it returns ErrReleased. Inside the margin it always reports a loss, and
 // the ticket stays lost. It reads the clock and allocates nothing, so a loop may call it at each step.
 func (t *holding) Err() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.answer()
-	return t.loss
+	if t.Remaining() > 0 {
+		return nil
+	}
+	return t.signalled()
 }
 
 // signalled is Err for the library's own steps, which start no work, and so leave a renewal its try.
@@ -115,8 +117,8 @@ func (t *Ticket) Release(ctx context.Context) (ReleaseOutcome, error) {
 	if _, err := release.wait(ctx); err == nil {
 		return NotCurrent, nil
 	}
-	again := func() (ReleaseOutcome, error) { return t.backend.release(t.grant, t.renewed.remaining() == 0) }
-	return startRelease(t.backend, false, again).wait(ctx)
+	again := func() (ReleaseOutcome, error) { return t.client.backend.release(t.grant, t.renewed.remaining() == 0) }
+	return startRelease(t.client.backend, false, again).wait(ctx)
 }
 
 // refuseRelease answers a Release of the ticket of a block or a job. Even a late one sends nothing, because a job needs its
@@ -131,7 +133,7 @@ func (t *holding) refuseRelease() (ReleaseOutcome, error) {
 	err := invalid("this lock belongs to a block or a job, and ends with it: " +
 		"return from the work of WithLock or Once, cancel its context, or use a bare Acquire")
 	// Programs often drop the result of a release.
-	t.client.releaseWarning.Do(func() { t.log.Warn("ticketing: a release was refused", "key", t.Key(), "error", err) })
+	t.client.releaseWarning.Do(func() { t.client.log.Warn("ticketing: a release was refused", "key", t.Key(), "error", err) })
 	return 0, err
 }
 

@@ -46,11 +46,7 @@ func (c *Client) Holders(ctx context.Context, key string) ([]Holder, error) {
 	if err := checkKey(key); err != nil {
 		return nil, err
 	}
-	deadline, has := ctx.Deadline()
-	if !has {
-		deadline = time.Now().Add(tryTimeout)
-	}
-	listed, err := c.backend.holders(ctx, poll{key: key, deadline: deadline})
+	listed, err := c.backend.holders(ctx, poll{key: key, deadline: deadlineOf(ctx)})
 	return listed.holders, err
 }
 
