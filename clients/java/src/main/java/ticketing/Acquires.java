@@ -14,7 +14,7 @@ import java.util.concurrent.ThreadLocalRandom;
  * replaces such a grant, and a call that ends without a ticket withdraws it. So the grant of an older attempt is never
  * used, and never released by its token.
  */
-final class Acquires implements Session.AcquireEvents {
+final class Acquires {
     /** The maximum number of acquires in progress. Servers take fewer of all their clients together. */
     private static final int ACQUIRES_MAX = 16_384;
 
@@ -32,9 +32,9 @@ final class Acquires implements Session.AcquireEvents {
     private final Set<Call.Acquire> calls = new HashSet<>();
     private boolean isClosing;
 
-    Acquires(Dispatcher dispatcher, Time time) {
+    Acquires(Dispatcher dispatcher) {
         this.dispatcher = dispatcher;
-        this.time = time;
+        this.time = dispatcher.time;
     }
 
     boolean isEmpty() {
@@ -69,21 +69,18 @@ final class Acquires implements Session.AcquireEvents {
         }
     }
 
-    @Override
-    public void sent(Call.Acquire call) {
+    void sent(Call.Acquire call) {
         if (!call.isPartial()) return;
         long waitLeft = call.waitEnd - time.now();
         if (call.isClaimed) {
             setTimer(call, waitLeft - REPEAT_MARGIN, () -> dispatcher.submit(setAside(call)));
         } else {
             // The next request follows the answer. A connection that owes that for too long is lost.
-            DisconnectReason silent = new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time");
-            setTimer(call, waitLeft + LATE_ANSWER_TIMEOUT, () -> call.session.end(silent));
+            setTimer(call, waitLeft + LATE_ANSWER_TIMEOUT, () -> call.session.end(DisconnectReason.OVERDUE));
         }
     }
 
-    @Override
-    public void granted(Call.Acquire call, Grant grant) {
+    void granted(Call.Acquire call, Grant grant) {
         if (call.state.after(AcquireState.Event.GRANTED) == AcquireState.Action.DELIVER) {
             end(call);
             call.answer.complete(grant);
@@ -94,14 +91,14 @@ final class Acquires implements Session.AcquireEvents {
         }
     }
 
-    @Override
-    public void grantIgnored(Call.Acquire call) {
+    /** An attempt that was set aside is granted. */
+    void grantIgnored(Call.Acquire call) {
         // Otherwise the next attempt replaces the grant, or the call's end withdraws it.
         if (call.withdrawal != null) withdraw(call);
     }
 
-    @Override
-    public void notGranted(Call.Acquire call, AcquireState.Event answer) {
+    /** {@code answer} is a {@code T} or a {@code B}. */
+    void notGranted(Call.Acquire call, AcquireState.Event answer) {
         if (answer == AcquireState.Event.TIMED_OUT && call.isPartial() && canRetry(call)) {
             dispatcher.submit(nextAttempt(call));
         } else {
@@ -109,8 +106,7 @@ final class Acquires implements Session.AcquireEvents {
         }
     }
 
-    @Override
-    public void denied(Call.Acquire call, Cause cause) {
+    void denied(Call.Acquire call, Cause cause) {
         if (cause == Cause.SILENT) {
             // The server only dropped it from the queue, so the next attempt is safe without retries too.
             call.wasQueued = true;
@@ -248,8 +244,7 @@ final class Acquires implements Session.AcquireEvents {
                 withdrawOnce(call);
                 call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.INDETERMINATE));
             }
-            case CLOSE_SESSION ->
-                    call.session.end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
+            case CLOSE_SESSION -> call.session.end(DisconnectReason.OVERDUE);
             case DELIVER, GIVE_BACK, REROUTE ->
                     throw new IllegalStateException(event + " is handled where it comes from");
         }

@@ -11,11 +11,11 @@ final class Acquisition extends Pending<Ticket> {
     Acquisition(Backend backend, Call.AcquireRequest request) {
         this.backend = backend;
         call = backend.acquire(request);
-        backend.holdings().warnIfBlocked(call, backend.time());
+        backend.holdings.warnIfBlocked(call, backend.time);
         call.answer.whenComplete(
                 (grant, failure) -> {
                     if (failure != null) {
-                        answer.completeExceptionally(backend.holdings().explain(request, failure));
+                        answer.completeExceptionally(backend.holdings.explain(request, failure));
                         return;
                     }
                     ticket = new Ticket(grant, backend);

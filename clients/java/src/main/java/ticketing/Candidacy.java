@@ -19,7 +19,7 @@ final class Candidacy extends Pending<Leadership> {
     }
 
     private void stand() {
-        acquisition = new Acquisition(backend, Call.AcquireRequest.starting(key, options, backend.time().now()));
+        acquisition = new Acquisition(backend, Call.AcquireRequest.starting(key, options, backend.time.now()));
         acquisition.answer.whenComplete(
                 (ticket, failure) -> {
                     if (failure != null) {

@@ -12,7 +12,6 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import javax.net.ssl.SSLContext;
 
@@ -189,7 +188,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     @Override
     public <T, E extends Exception> T withLock(String key, AcquireOptions options, Work<T, E> work)
             throws E, InterruptedException {
-        var request = Call.AcquireRequest.starting(key, options, backend.time().now()).scoped();
+        var request = Call.AcquireRequest.starting(key, options, backend.time.now()).scoped();
         Ticket ticket = Pending.await(backend, () -> new Acquisition(backend, request));
         T done;
         try {
@@ -325,16 +324,14 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     public void close() {
         closed.countDown();
         try {
-            backend.close().get();
+            Answers.await(backend.close());
         } catch (InterruptedException interrupted) {
             // The connections are closed in the background then.
             Thread.currentThread().interrupt();
-        } catch (ExecutionException impossible) {
-            throw new IllegalStateException(impossible);
         }
     }
 
     private Acquisition ticket(String key, AcquireOptions options) {
-        return new Acquisition(backend, Call.AcquireRequest.starting(key, options.forBareCall(), backend.time().now()));
+        return new Acquisition(backend, Call.AcquireRequest.starting(key, options.forBareCall(), backend.time.now()));
     }
 }

@@ -128,7 +128,7 @@ final class Connector implements Runnable {
 
     /** Pauses before the next dial. It does so in steps, so a lease never runs out during a long pause. */
     private void rest(int failures, double random) {
-        long started = dispatcher.time().now();
+        long started = dispatcher.time.now();
         long step = (long) (PAUSE_IN_USE_MS_MAX * (0.5 + 0.5 * random));
         try {
             for (long left = pauseMs(failures, random); left > 0; left -= step) {

@@ -5,6 +5,8 @@ package ticketing;
  * detail} is what a server or the system said, for people, or null.
  */
 record DisconnectReason(Kind kind, String detail) {
+    static final DisconnectReason OVERDUE = new DisconnectReason(Kind.LOST, "no answer in time");
+
     enum Kind {
         /** The connection was lost or can't be made. What was sent may have been done. */
         LOST,

@@ -21,13 +21,13 @@ import java.util.stream.Stream;
  * Gives each call to the connection of the node that leads, or queues it until there is one.
  *
  * <p>It is the one thing that callers and connections share. Its lock is held for a few steps on plain
- * data, and never while a thread waits for anything else.
+ * data, and never while a thread waits for anything else. Sessions report their events under that lock.
  *
  * <p>A call is in one place: in the queue, or with one connection. Queries are the exception: when
  * another node leads, they are tried there too, and the first answer counts. However often a token is released, that
  * ends at most one grant. {@link Acquires} decides what becomes of an acquire.
  */
-final class Dispatcher implements Backend, Session.Events {
+final class Dispatcher extends Backend {
     /** The most releases that can be under way: as many as the locks that a cluster can hold. */
     private static final int RELEASES_MAX = 65_536;
 
@@ -43,7 +43,6 @@ final class Dispatcher implements Backend, Session.Events {
     /** The longest time for which the JVM's exit waits: both steps of a release by name. A finish may take far longer. */
     private static final long EXIT_TIMEOUT = 2 * RELEASE_TIMEOUT;
 
-    private final Time time;
     private final Routes<Session> routes;
     private final IntConsumer dialNow;
 
@@ -74,7 +73,6 @@ final class Dispatcher implements Backend, Session.Events {
     private boolean isClosing;
     private boolean hasWarnedOfSingleMode;
     private int releases;
-    private final Holdings holdings = new Holdings();
     private long submittedAt;
 
     /** True once credentials have worked. Until then a refusal is a mistake in the settings. */
@@ -83,36 +81,28 @@ final class Dispatcher implements Backend, Session.Events {
     /** True once closing has ended the calls, and so started the releases that they cause. */
     private boolean isDraining;
 
-    /**
-     * {@code time} is made with this dispatcher's lock, which is the dispatcher itself. {@code dialNow} is
-     * told the index of a node that is said to lead and is worth dialling.
-     */
+    /** {@code dialNow} is told the index of a node that is said to lead and is worth dialling. */
     Dispatcher(List<String> addresses, int followedMax, Function<Object, Time> time, IntConsumer dialNow) {
-        this.time = time.apply(this);
+        super(time);
         this.routes = new Routes<>(addresses, followedMax, this::superseded);
         this.dialNow = dialNow;
         this.needsCluster = addresses.size() > 1 && !Set.copyOf(addresses).equals(Set.of(Environment.DEV_ADDRESSES));
-        this.acquires = new Acquires(this, this.time);
+        this.acquires = new Acquires(this);
         this.backlog = new Backlog(this.time, (query, timeout) -> ask(query, timeout, Function.identity()));
     }
 
     @Override
-    public Time time() {
-        return time;
-    }
-
-    @Override
-    public synchronized Call.Acquire acquire(Call.AcquireRequest request) {
+    synchronized Call.Acquire acquire(Call.AcquireRequest request) {
         return acquires.start(request);
     }
 
     @Override
-    public synchronized void abandon(Call.Acquire call) {
+    synchronized void abandon(Call.Acquire call) {
         acquires.abandon(call);
     }
 
     @Override
-    public synchronized CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout) {
+    synchronized CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout) {
         if (grant.claim() == null) return CompletableFuture.failedFuture(new UnsupportedException());
         byte[] key = Frames.keyBytes(grant.key());
         ObjLongConsumer<ByteBuffer> frame =
@@ -126,7 +116,7 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
-    public synchronized CompletableFuture<Listing> holders(String key, long version, Call.Query.Kind kind) {
+    synchronized CompletableFuture<Listing> holders(String key, long version, Call.Query.Kind kind) {
         byte[] keyBytes = Frames.keyBytes(key);
         int wait = version == 0 ? 0 : WATCH_WAIT_SECONDS;
         long timeout = kind == Call.Query.Kind.LOOKUP ? RELEASE_TIMEOUT : AcquireOptions.FOREVER.toNanos();
@@ -139,12 +129,12 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
-    public synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
+    synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
         return askToEnd(Call.Query.release(Call.Query.Kind.RELEASE, key, token), timeout);
     }
 
     @Override
-    public synchronized CompletableFuture<ReleaseOutcome> release(Grant grant, boolean isLost) {
+    synchronized CompletableFuture<ReleaseOutcome> release(Grant grant, boolean isLost) {
         if (grant.claim() == null) return Level1.release(this, grant, isLost);
         // The claim tells this grant from a later one with the same token, as after the restart of a single server.
         return withdraw(grant.key(), grant.token(), grant.claim())
@@ -169,7 +159,7 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
-    public synchronized CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token) {
+    synchronized CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token) {
         NameRelease release = new NameRelease(this, key, holder, token);
         CompletableFuture<ReleaseOutcome> outcome = release.start();
         nameReleases.add(outcome);
@@ -202,14 +192,13 @@ final class Dispatcher implements Backend, Session.Events {
         return askToEnd(query, RELEASE_TIMEOUT).whenComplete((outcome, failure) -> {
             if (failure == null) return;
             for (Session session : routes.sessions()) {
-                if (!session.queries.has(query::equals)) continue;
-                session.end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
+                if (session.queries.has(query::equals)) session.end(DisconnectReason.OVERDUE);
             }
         });
     }
 
     @Override
-    public synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
+    synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
         ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putStep(out, owner, step);
         Call.Query query = new Call.Query(step.kind().query, step.key(), Session.RELEASE_ANSWER_TIMEOUT, frame);
         query.attributes = step.attributes();
@@ -258,7 +247,7 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     private void releaseFailed(Call.Query query, Throwable failure) {
-        boolean isRefusal = failure instanceof TicketingException known && known.reason() == TicketingException.Reason.BUSY;
+        boolean isRefusal = Answers.hasReason(failure, TicketingException.Reason.BUSY);
         if (isRefusal || !backlog.add(query)) warnOfFailedRelease(query.key, failure);
         else Threads.warn("releasing " + query.key + " failed; retrying while the client is open: " + failure.getMessage());
     }
@@ -316,12 +305,7 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
-    public Holdings holdings() {
-        return holdings;
-    }
-
-    @Override
-    public synchronized void countJobs(int change) {
+    synchronized void countJobs(int change) {
         jobs += change;
         if (jobs == 0 && isDraining) drain();
     }
@@ -336,13 +320,13 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
-    public synchronized TicketingException obstacle() {
+    synchronized TicketingException obstacle() {
         TicketingException misconfiguration = routes.misconfiguration();
         return misconfiguration != null ? misconfiguration : routes.unreachableName();
     }
 
     @Override
-    public synchronized TicketingException outage() {
+    synchronized TicketingException outage() {
         ClockReading now = time.read();
         for (Session session : routes.sessions()) {
             if (session.hasServed) return null;
@@ -367,7 +351,7 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
-    public synchronized CompletableFuture<Void> close() {
+    synchronized CompletableFuture<Void> close() {
         if (!isClosing) {
             isClosing = true;
             backlog.close();
@@ -390,7 +374,7 @@ final class Dispatcher implements Backend, Session.Events {
 
     /** The node at {@code index} is connected. */
     synchronized Session connected(int index, Link link, long roundTrip) {
-        Session session = new Session(index, roundTrip, link, time, this, acquires);
+        Session session = new Session(index, roundTrip, link, this, acquires);
         routes.connected(index, session, time.now());
         sendQueued();
         if (closed.isDone()) session.end(new DisconnectReason(DisconnectReason.Kind.CLOSED));
@@ -407,13 +391,12 @@ final class Dispatcher implements Backend, Session.Events {
         sendQueued();
     }
 
-    @Override
-    public long nextOwner() {
+    long nextOwner() {
         return nextOwner++;
     }
 
-    @Override
-    public void fail(Call call, TicketingException failure) {
+    /** Ends a call that no connection has. */
+    void fail(Call call, TicketingException failure) {
         if (call instanceof Call.Acquire acquire) acquires.fail(acquire, failure);
         if (!(call instanceof Call.Query query)) return;
         boolean isUnknown = query.mayChangeState() && (query.wasTried || query.session != null);
@@ -424,13 +407,13 @@ final class Dispatcher implements Backend, Session.Events {
         query.answer.completeExceptionally(failure);
     }
 
-    @Override
-    public void suspected() {
+    /** A renewal is overdue, so the session is about to be closed. */
+    void suspected() {
         routes.hurry();
     }
 
-    @Override
-    public void foundDead(Session session) {
+    /** Replaces a connection whose probe got no answer. */
+    void foundDead(Session session) {
         Threads.warn("no reply to a probe for 5 s, reconnecting to " + routes.address(session.index));
         DisconnectReason replaced = new DisconnectReason(DisconnectReason.Kind.REPLACED, "no answer in time");
         session.end(replaced);
@@ -442,25 +425,27 @@ final class Dispatcher implements Backend, Session.Events {
         }
     }
 
-    @Override
-    public void replaceIfOutdated(Session session) {
+    /** Replaces an idle connection that has stayed silent after its keep-alive, if it is still outdated. */
+    void replaceIfOutdated(Session session) {
         if (!routes.isOutdated(session.index)) return;
         // Only this one: the others work, and a name server may have failed with the leader.
         session.end(new DisconnectReason(DisconnectReason.Kind.REPLACED, "no answer in time"));
     }
 
-    @Override
-    public void accepted(Session session) {
+    /** A frame shows that the node accepts the credentials. */
+    void accepted(Session session) {
         wasAccepted = true;
         routes.accepted(session.index);
     }
 
     /**
-     * Handles: single servers in one list of addresses. They share no locks, so two clients could each get a key from a
+     * A single server has granted an acquire, or with token 0 timed it out. If the client must not use such a server,
+     * this gives the grant back, fails the call and returns true.
+     *
+     * <p>Handles: single servers in one list of addresses. They share no locks, so two clients could each get a key from a
      * different one. The default list is exempt, because its first address is that of {@code ticketing serve} too.
      */
-    @Override
-    public boolean refuseSingleServer(Session session, Call.Acquire call, long token) {
+    boolean refuseSingleServer(Session session, Call.Acquire call, long token) {
         if (!needsCluster) return false;
         if (token != 0) {
             Call.Query release =
@@ -477,27 +462,22 @@ final class Dispatcher implements Backend, Session.Events {
         return true;
     }
 
-    @Override
-    public void strayGrant(String key, long token) {
-        release(key, token);
-    }
-
-    @Override
-    public void served(Session session) {
+    /** The first answer from the lock table came. */
+    void served(Session session) {
         routes.answered(session.index);
         sendQueued();
     }
 
-    @Override
-    public boolean leaderAnnounced(Session session, String address) {
+    /** The node announces a leader. Returns whether that may be this node. */
+    boolean leaderAnnounced(Session session, String address) {
         follow(address);
         dial(routes.leaderAnnounced(session.index, address, time.now()));
         sendQueued();
         return !routes.isOtherNode(session.index, address);
     }
 
-    @Override
-    public void refused(Session session, String address) {
+    /** The node refuses the session; the leader is at {@code address}, or null if it knows none. */
+    void refused(Session session, String address) {
         if (address == null) {
             routes.noLeaderKnown();
         } else {
@@ -506,13 +486,7 @@ final class Dispatcher implements Backend, Session.Events {
         }
     }
 
-    @Override
-    public void writable(Session session) {
-        sendQueued();
-    }
-
-    @Override
-    public void ended(Session session, DisconnectReason reason) {
+    void ended(Session session, DisconnectReason reason) {
         routes.disconnected(session.index, reason, time.now());
         List<Call> rerouted = new ArrayList<>(acquires.sessionEnded(session, reason));
         // A server that refuses the auth token has read nothing behind it, and one that does not lead has
@@ -562,7 +536,7 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     /** Gives the queued calls to the node that leads, if there is one and it takes them. */
-    private void sendQueued() {
+    void sendQueued() {
         if (queue.isEmpty() && renewals.isEmpty()) return;
         Routes.Route<Session> route = routes.choose(time.now());
         if (route.session() != null) {

@@ -37,7 +37,7 @@ final class Heartbeat {
 
     private final Session session;
     private final Time time;
-    private final Session.Events events;
+    private final Dispatcher dispatcher;
     private boolean isTicking;
     private boolean isPinging;
     private boolean isPingDue;
@@ -49,10 +49,10 @@ final class Heartbeat {
     /** True if no byte has arrived since the session became outdated. */
     private boolean isSilent;
 
-    Heartbeat(Session session, Time time, Session.Events events) {
+    Heartbeat(Session session, Dispatcher dispatcher) {
         this.session = session;
-        this.time = time;
-        this.events = events;
+        this.time = dispatcher.time;
+        this.dispatcher = dispatcher;
     }
 
     /** Appends a ping unless the session pings anyway, and starts the heartbeat. */
@@ -109,7 +109,7 @@ final class Heartbeat {
     private void awaitByte(int ticksLeft) {
         if (!isSilent) return;
         if (ticksLeft > 0) keepAliveTimer = time.after(TICK, () -> awaitByte(ticksLeft - 1));
-        else if (session.isIdle()) events.replaceIfOutdated(session);
+        else if (session.isIdle()) dispatcher.replaceIfOutdated(session);
     }
 
     private void tick() {
@@ -118,7 +118,7 @@ final class Heartbeat {
         isTicking = session.endReason == null && (hasAcquires || session.queries.hasWatches());
         if (!isTicking) return;
         if (++quietTicks >= PROBE_AFTER_TICKS + ANSWER_TICKS) {
-            events.foundDead(session);
+            dispatcher.foundDead(session);
             return;
         }
         isProbeDue |= quietTicks == PROBE_AFTER_TICKS;

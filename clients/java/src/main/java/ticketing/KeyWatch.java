@@ -64,7 +64,7 @@ final class KeyWatch {
             start();
         } else if (contactChanged != null && isPassing(failure)) {
             long pauseMs = Connector.pauseMs(++refusals, ThreadLocalRandom.current().nextDouble());
-            pause = backend.time().after(pauseMs * 1_000_000, this::start);
+            pause = backend.time.after(pauseMs * 1_000_000, this::start);
         } else {
             failed.accept(failure);
         }

@@ -20,7 +20,7 @@ final class Lease {
     /** Is completed once, and never after a release. What depends on it runs under the lock, and must not wait. */
     final CompletableFuture<Loss> loss = new CompletableFuture<>();
 
-    final Signal<Loss> lost = new Signal<>(loss, this::check);
+    final Signal lost = new Signal(loss, this::check);
 
     /** Is told of the loss too. It can be replaced, so that the lease does not keep a former owner reachable. */
     Consumer<Loss> owner = reason -> {};
@@ -72,7 +72,7 @@ final class Lease {
         this.grant = grant;
         this.backend = backend;
         heldSince = grant.since();
-        backend.holdings().add(this);
+        backend.holdings.add(this);
         grant.expired().thenRun(this::expire);
         checkLease();
     }
@@ -85,26 +85,23 @@ final class Lease {
 
     /** Returns whether the lost signal is due. This is for the client's own use, and lets a renewal's try continue. */
     boolean isLost() {
-        if (backend.time().now() >= marginAt) remaining();
-        return loss.isDone();
+        return remaining().isZero() && loss.isDone();
     }
 
     /** Returns whether it is lost, to a program that is about to act on the answer. Inside the margin it always is. */
     boolean check() {
-        if (backend.time().now() >= marginAt) checkedRemaining();
-        return loss.isDone();
-    }
-
-    /** Returns the time that remains, by the rule of {@link #check}. */
-    Duration checkedRemaining() {
-        synchronized (backend) {
-            return Duration.ofNanos(left(false));
+        if (backend.time.now() >= marginAt) {
+            synchronized (backend) {
+                // A renewal may have moved the margin since the last reading.
+                if (left() > 0 && backend.time.now() >= marginAt) expire();
+            }
         }
+        return loss.isDone();
     }
 
     /** Returns whether the lost signal came for another reason than a release. */
     boolean isLostBeforeRelease() {
-        return isLost() && loss.getNow(null) != Loss.RELEASED;
+        return loss.isDone() && loss.join() != Loss.RELEASED;
     }
 
     void warnIfHeld() {
@@ -146,7 +143,7 @@ final class Lease {
             if (left == 0) return CompletableFuture.failedFuture(endException());
             CompletableFuture<Duration> result = new CompletableFuture<>();
             // The server need not keep the lock beyond the maximum hold.
-            long lease = Math.max(1, Math.min(grant.lease(), holdLeft(backend.time().read())));
+            long lease = Math.max(1, Math.min(grant.lease(), holdLeft(backend.time.read())));
             int seconds = (int) AcquireOptions.wholeSeconds(Duration.ofNanos(lease));
             CompletableFuture<Backend.Renewal> renewal = backend.renew(grant, seconds, left);
             renewals.add(renewal);
@@ -176,19 +173,15 @@ final class Lease {
 
     /** Returns the ns that remain. It also records an expiry, so a later confirmation cannot revive the lock. */
     long left() {
-        return left(true);
-    }
-
-    private long left(boolean waitsForRenewal) {
         if (isEnded) return 0;
-        ClockReading now = backend.time().read();
+        ClockReading now = backend.time.read();
         long left = Math.min(grant.remaining(now), holdLeft(now));
         long lostIn = left - grant.margin();
         boolean isAtMaxHold = isAtMaxHold(now);
         // The grant promised time for one work budget, so the margin must not cut into that in a block, or at a maximum hold.
         if (isBlock || isAtMaxHold) lostIn = Math.max(lostIn, firstBudgetEnd - now.since(heldSince));
         marginAt = now.awake() + Math.min(left, lostIn);
-        if (waitsForRenewal && renewer != null && !isAtMaxHold) lostIn = Math.max(lostIn, renewer.signalDelay(now));
+        if (renewer != null && !isAtMaxHold) lostIn = Math.max(lostIn, renewer.signalDelay(now));
         lostIn = Math.min(left, lostIn);
         lostAt = now.awake() + lostIn;
         if (lostIn > 0) return left;
@@ -200,16 +193,16 @@ final class Lease {
     void startRenewing(AcquireOptions options) {
         if (isEnded) return;
         maxHold = options.maxHold().toNanos();
-        heldSince = backend.time().read();
+        heldSince = backend.time.read();
         startWork(options);
         renewer = new Renewer(this, backend, options);
         // The next check starts it, so a ticket that is released before then needs no timer for renewal.
-        if (Math.min(renewalDueIn(), lostAt - backend.time().now()) <= LEASE_CHECK_INTERVAL) checkLease();
+        if (Math.min(renewalDueIn(), lostAt - backend.time.now()) <= LEASE_CHECK_INTERVAL) checkLease();
     }
 
     /** Counts the first work budget from now. */
     void startWork(AcquireOptions options) {
-        firstBudgetEnd = backend.time().read().since(heldSince) + Math.max(options.workBudget().toNanos(), grant.margin());
+        firstBudgetEnd = backend.time.read().since(heldSince) + Math.max(options.workBudget().toNanos(), grant.margin());
     }
 
     void stopRenewing() {
@@ -219,7 +212,7 @@ final class Lease {
     /** Returns the ns until a renewal is due, or until the end if no renewal would add anything. */
     long renewalDueIn() {
         long left = left();
-        ClockReading now = backend.time().read();
+        ClockReading now = backend.time.read();
         return isAtMaxHold(now) ? left : grant.remaining(now) - grant.lease() + grant.renewalInterval();
     }
 
@@ -235,7 +228,7 @@ final class Lease {
     /** Stops all that keeps or observes the lock, without releasing it. */
     void end() {
         isEnded = true;
-        backend.holdings().remove(this);
+        backend.holdings.remove(this);
         stopRenewing();
         if (leaseCheck != null) leaseCheck.cancel();
         for (CompletableFuture<?> renewal : List.copyOf(renewals)) renewal.cancel(false);
@@ -244,8 +237,8 @@ final class Lease {
     private void expire() {
         if (isEnded) return;
         // A test can end a lease in memory before the maximum hold.
-        boolean isEarly = grant.expired().isDone() && holdLeft(backend.time().read()) > 0;
-        lose(!isEarly && isAtMaxHold(backend.time().read()) ? Loss.MAX_HOLD : Loss.EXPIRED);
+        boolean isEarly = grant.expired().isDone() && holdLeft(backend.time.read()) > 0;
+        lose(!isEarly && isAtMaxHold(backend.time.read()) ? Loss.MAX_HOLD : Loss.EXPIRED);
     }
 
     private void lose(Loss reason) {
@@ -274,8 +267,8 @@ final class Lease {
     private void checkLease() {
         if (leaseCheck != null) leaseCheck.cancel();
         if (left() == 0) return;
-        long delay = Math.min(lostAt - backend.time().now(), LEASE_CHECK_INTERVAL);
-        leaseCheck = backend.time().after(delay, this::checkLease);
+        long delay = Math.min(lostAt - backend.time.now(), LEASE_CHECK_INTERVAL);
+        leaseCheck = backend.time.after(delay, this::checkLease);
         if (renewer != null) renewer.start();
     }
 }

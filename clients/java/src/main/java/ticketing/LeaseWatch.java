@@ -17,8 +17,8 @@ final class LeaseWatch {
         LeaseWatch watch = new LeaseWatch(ticket);
         try {
             T value = work.run(ticket);
-            Unfinished rest = Unfinished.of(value);
-            await(ticket.lease, rest.futures());
+            Unfinished rest = new Unfinished(value);
+            await(ticket.lease, rest.futures);
             rest.refuseLazyValues();
             return value;
         } catch (Throwable failure) {

@@ -10,7 +10,5 @@ interface Link {
     void close();
 
     /** Closes, and discards any bytes that have not been delivered. */
-    default void reset() {
-        close();
-    }
+    void reset();
 }

@@ -21,7 +21,7 @@ import java.util.stream.Stream;
  * The backend of a {@link MemoryClient}. Completing a future can start another call, so each step leaves the table in
  * order before it does that.
  */
-final class MemoryTable implements Backend {
+final class MemoryTable extends Backend {
     /** A server's default limit on the waiters of a key. */
     private static final int WAITERS_MAX = 2048;
 
@@ -81,11 +81,9 @@ final class MemoryTable implements Backend {
         }
     }
 
-    private final Time time = new SystemTime(this);
     private final Map<String, Key> keys = new HashMap<>();
     private final Queue<TicketingException.Reason> failures = new ArrayDeque<>();
     private final MemoryJobs jobs = new MemoryJobs();
-    private final Holdings holdings = new Holdings();
 
     /** Starts at the clock, so that a store which outlives one client accepts the tokens of the next. */
     private long token = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
@@ -93,18 +91,12 @@ final class MemoryTable implements Backend {
     private int runningJobs;
     private boolean isClosed;
 
-    @Override
-    public Time time() {
-        return time;
+    MemoryTable() {
+        super(SystemTime::new);
     }
 
     @Override
-    public Holdings holdings() {
-        return holdings;
-    }
-
-    @Override
-    public synchronized Call.Acquire acquire(Call.AcquireRequest request) {
+    synchronized Call.Acquire acquire(Call.AcquireRequest request) {
         Call.Acquire call = new Call.Acquire(0, request);
         while (request.options().retry() && failures.peek() == TicketingException.Reason.INDETERMINATE
                 || call.isLasting() && failures.peek() == TicketingException.Reason.BUSY) {
@@ -126,13 +118,13 @@ final class MemoryTable implements Backend {
     }
 
     @Override
-    public synchronized void abandon(Call.Acquire call) {
+    synchronized void abandon(Call.Acquire call) {
         if (!call.answer.isDone()) fail(call, TicketingException.Reason.INDETERMINATE);
         else if (!call.answer.isCompletedExceptionally()) release(call.key, call.answer.join().token());
     }
 
     @Override
-    public synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
+    synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
         Frames.keyBytes(key);
         if (isClosed && runningJobs == 0) return closed();
         boolean wasHeld = free(key(key), token);
@@ -140,7 +132,7 @@ final class MemoryTable implements Backend {
     }
 
     @Override
-    public synchronized CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout) {
+    synchronized CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout) {
         if (isClosed && !grant.isJob()) return closed();
         Held held = key(grant.key()).holders.get(grant.token());
         if (held == null) return CompletableFuture.failedFuture(Cause.ENDED.exception());
@@ -150,14 +142,14 @@ final class MemoryTable implements Backend {
     }
 
     @Override
-    public synchronized CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token) {
+    synchronized CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token) {
         Held held = key(key).named(holder);
         // No grant has token 0.
         return release(key, held != null && (token == 0 || token == held.grant.token()) ? held.grant.token() : 0);
     }
 
     @Override
-    public synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
+    synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
         if (isClosed && step.kind() != Step.Kind.FINISH && step.kind() != Step.Kind.RETRY) return closed();
         if (step.kind() == Step.Kind.NAME_RUN) return answer(null, MemoryJobs.name(step.attributes()));
         Key key = key(step.key());
@@ -208,7 +200,7 @@ final class MemoryTable implements Backend {
     }
 
     @Override
-    public synchronized CompletableFuture<Listing> holders(String name, long version, Call.Query.Kind kind) {
+    synchronized CompletableFuture<Listing> holders(String name, long version, Call.Query.Kind kind) {
         Frames.keyBytes(name);
         if (isClosed) return closed();
         Key key = key(name);
@@ -220,7 +212,7 @@ final class MemoryTable implements Backend {
     }
 
     @Override
-    public synchronized CompletableFuture<Void> close() {
+    synchronized CompletableFuture<Void> close() {
         isClosed = true;
         for (Key key : List.copyOf(keys.values())) {
             // A server may have granted them in the same moment.
@@ -233,7 +225,7 @@ final class MemoryTable implements Backend {
     }
 
     @Override
-    public synchronized void countJobs(int change) {
+    synchronized void countJobs(int change) {
         runningJobs += change;
     }
 

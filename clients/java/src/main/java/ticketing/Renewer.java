@@ -34,14 +34,14 @@ final class Renewer {
         this.ticket = ticket;
         this.backend = backend;
         hasDefaultMargin = !options.hasChosenBudget();
-        watchAt = backend.time().now() + WATCH_DELAY;
+        watchAt = backend.time.now() + WATCH_DELAY;
     }
 
     /** Sets its timers, unless it has done so. */
     void start() {
         if (isStarted || isStopped) return;
         isStarted = true;
-        if (ticket.isExclusive) watchTimer = backend.time().after(Math.max(0, watchAt - backend.time().now()), this::watch);
+        if (ticket.isExclusive) watchTimer = backend.time.after(Math.max(0, watchAt - backend.time.now()), this::watch);
         renewIfDue();
     }
 
@@ -71,7 +71,7 @@ final class Renewer {
         if (dueIn > 0) {
             checkAfter(Math.min(dueIn, Lease.LEASE_CHECK_INTERVAL));
         } else {
-            if (triedAt == null) triedAt = backend.time().read();
+            if (triedAt == null) triedAt = backend.time.read();
             ticket.startRenewal()
                     .whenComplete(
                             (remaining, failure) -> {
@@ -83,7 +83,7 @@ final class Renewer {
     }
 
     private void checkAfter(long delay) {
-        if (!isStopped) renewalTimer = backend.time().after(delay, this::renewIfDue);
+        if (!isStopped) renewalTimer = backend.time.after(delay, this::renewIfDue);
     }
 
     private void watch() {
@@ -98,7 +98,7 @@ final class Renewer {
     private void watchEnded(Throwable failure) {
         // There may be room later. After a refusal the ticket does without.
         if (Answers.hasReason(failure, TicketingException.Reason.TOO_MANY_CALLS)) {
-            watchTimer = backend.time().after(ticket.grant.lease(), this::watch);
+            watchTimer = backend.time.after(ticket.grant.lease(), this::watch);
         }
     }
 }

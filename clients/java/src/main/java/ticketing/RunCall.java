@@ -50,7 +50,7 @@ final class RunCall {
         this.closed = closed;
         this.key = key;
         this.options = options;
-        calledAt = backend.time().read();
+        calledAt = backend.time.read();
         lock = options.lock();
         who = lock.label().isEmpty() ? PROCESS : lock.label();
         log = new RunLog(backend, warnedRuns, key);
@@ -76,7 +76,7 @@ final class RunCall {
         log.waitStarted();
         try {
             AcquireOptions waiting = lock.withLabel(who).withMaxWait(nameRun());
-            var request = Call.AcquireRequest.starting(key, waiting, backend.time().now()).forJob();
+            var request = Call.AcquireRequest.starting(key, waiting, backend.time.now()).forJob();
             return Pending.await(backend, () -> new Acquisition(backend, request));
         } catch (UnsupportedException refused) {
             throw refused.forCaller();
@@ -90,12 +90,12 @@ final class RunCall {
         RunNaming naming = options.naming;
         boolean isLocal = naming.schedule() == null;
         Instant now = Instant.now();
-        long started = backend.time().now();
+        long started = backend.time.now();
         name = isLocal ? naming.local(now) : naming.ask(backend, key, now, options.maxWait);
         Frames.checkRun(key, name.id());
         log.named(name.id());
         rememberSeconds = Objects.requireNonNullElse(options.rememberSeconds, name.rememberSeconds());
-        long sleep = name.early().minusNanos(backend.time().now() - started).toNanos();
+        long sleep = name.early().minusNanos(backend.time.now() - started).toNanos();
         if (sleep > 0 && closed.await(sleep, TimeUnit.NANOSECONDS)) {
             throw new TicketingException(TicketingException.Reason.CLOSED);
         }
@@ -110,7 +110,7 @@ final class RunCall {
 
     /** Returns the ns since the call began, or since its tick or period if it was early. */
     private long waited() {
-        return Math.max(0, backend.time().read().since(calledAt) - name.early().toNanos());
+        return Math.max(0, backend.time.read().since(calledAt) - name.early().toNanos());
     }
 
     /** Returns the reply with the run's record, or null if the work is to be done. */
@@ -203,8 +203,6 @@ final class RunCall {
         Step step = step(Step.Kind.FINISH, label(outcome), ticket, Attributes.NONE.with("outcome", outcome));
         CompletableFuture<Step.Result> answer;
         synchronized (backend) {
-            // This reads the clocks that count leases.
-            ticket.lease.left();
             if (ticket.lease.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
             // The finish releases the lock, so the ticket must end first.
             ticket.lease.end();
@@ -235,7 +233,7 @@ final class RunCall {
         } catch (InterruptedException interrupted) {
             // The work is done, so an interrupt must not cost the record in a short outage.
             synchronized (backend) {
-                Time.Timer grace = backend.time().after(Backend.RELEASE_TIMEOUT, () -> {
+                Time.Timer grace = backend.time.after(Backend.RELEASE_TIMEOUT, () -> {
                     refusal.complete("the call was interrupted before a leader answered");
                     answer.cancel(false);
                 });

@@ -41,7 +41,7 @@ final class RunLog {
     }
 
     private void scheduleLeaderCheck(int leaderlessSeconds) {
-        leaderCheck = backend.time().after(1_000_000_000L, () -> {
+        leaderCheck = backend.time.after(1_000_000_000L, () -> {
             TicketingException outage = backend.outage();
             int seconds = outage == null ? 0 : leaderlessSeconds + 1;
             if (seconds < LEADERLESS_SECONDS_MAX) scheduleLeaderCheck(seconds);

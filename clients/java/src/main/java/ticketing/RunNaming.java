@@ -55,16 +55,16 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
         Step step = new Step(Step.Kind.NAME_RUN, key, "-", "", 1, null, 0, asked);
         // It is retried like an acquire with this wait.
         AcquireOptions waiting = OnceOptions.LOCK.withMaxWait(Objects.requireNonNullElse(maxWait, NAMING_WAIT));
-        var request = Call.AcquireRequest.starting(key, waiting, backend.time().now());
+        var request = Call.AcquireRequest.starting(key, waiting, backend.time.now());
         for (int refusals = 1; ; refusals++) {
             try {
-                Step.Result named = Sticky.await(backend, step, request.deadline() - backend.time().now());
+                Step.Result named = Sticky.await(backend, step, request.deadline() - backend.time.now());
                 return read(named == null ? Attributes.NONE : named.attributes(), now);
             } catch (TicketingException failure) {
                 if (failure.refusal == null || !failure.refusal.isPassing() || request.isImmediate()) throw failure;
                 long pauseMs = Connector.pauseMs(refusals, ThreadLocalRandom.current().nextDouble());
-                Thread.sleep(Math.max(0, Math.min(pauseMs, (request.deadline() - backend.time().now()) / 1_000_000 + 1)));
-                if (backend.time().now() >= request.deadline()) throw failure;
+                Thread.sleep(Math.max(0, Math.min(pauseMs, (request.deadline() - backend.time.now()) / 1_000_000 + 1)));
+                if (backend.time.now() >= request.deadline()) throw failure;
             }
         }
     }

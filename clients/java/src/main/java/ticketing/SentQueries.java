@@ -34,7 +34,7 @@ final class SentQueries {
 
     private final Session session;
     private final Time time;
-    private final Session.Events events;
+    private final Dispatcher dispatcher;
 
     /** By owner. */
     private final Map<Long, Sent> sent = new LinkedHashMap<>();
@@ -51,10 +51,10 @@ final class SentQueries {
     /** The time at which a renewal was last answered. */
     private long renewedAt;
 
-    SentQueries(Session session, Time time, Session.Events events) {
+    SentQueries(Session session, Dispatcher dispatcher) {
         this.session = session;
-        this.time = time;
-        this.events = events;
+        this.time = dispatcher.time;
+        this.dispatcher = dispatcher;
     }
 
     boolean hasRoomFor(Call.Query call) {
@@ -63,7 +63,7 @@ final class SentQueries {
 
     /** Appends the frame of a query. */
     void put(ByteBuffer out, Call.Query call, ClockReading at) {
-        long owner = events.nextOwner();
+        long owner = dispatcher.nextOwner();
         Sent query = new Sent(call, at);
         query.overdue = time.after(call.patience, () -> suspect(query));
         (call.kind.answerType == Reply.Released.class ? releases : sent).put(owner, query);
@@ -165,7 +165,7 @@ final class SentQueries {
             query.call.answer.completeExceptionally(session.attributes.refusal());
         } else if (query.call.mayChangeState() && query.call.wasTried && denied.cause().isPassing()) {
             // A busy server has not looked at what an earlier try did.
-            events.fail(query.call, denied.cause().exception());
+            dispatcher.fail(query.call, denied.cause().exception());
         } else {
             query.call.answer.completeExceptionally(denied.cause().exception());
         }
@@ -179,11 +179,11 @@ final class SentQueries {
                 query.overdue = time.after(left, () -> suspect(query));
                 return;
             }
-            events.suspected();
+            dispatcher.suspected();
         }
         if (query.call.kind == Call.Query.Kind.WATCH && query.call.session == session) {
-            events.fail(query.call, new TicketingException(TicketingException.Reason.NO_LEADER));
+            dispatcher.fail(query.call, new TicketingException(TicketingException.Reason.NO_LEADER));
         }
-        session.end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
+        session.end(DisconnectReason.OVERDUE);
     }
 }

@@ -30,64 +30,6 @@ final class Session {
 
     private static final int REQUEST_BYTES_MAX = Attributes.BYTES_MAX + Frames.LEVEL_4_FRAME_BYTES_MAX;
 
-    /** What a session tells the dispatcher about its acquires. The dispatcher's lock is held then. */
-    interface AcquireEvents {
-        void sent(Call.Acquire call);
-
-        void granted(Call.Acquire call, Grant grant);
-
-        /** {@code answer} is a {@code T} or a {@code B}. */
-        void notGranted(Call.Acquire call, AcquireState.Event answer);
-
-        void denied(Call.Acquire call, Cause cause);
-
-        /** An attempt that was set aside is granted. */
-        void grantIgnored(Call.Acquire call);
-    }
-
-    /** What a session tells the dispatcher about all else. */
-    interface Events {
-        long nextOwner();
-
-        /** Ends a call that no connection has. */
-        void fail(Call call, TicketingException failure);
-
-        /** A renewal is overdue, so the session is about to be closed. */
-        void suspected();
-
-        /** Replaces a connection whose probe got no answer. */
-        void foundDead(Session session);
-
-        /** Replaces an idle connection that has stayed silent after its keep-alive, if it is still outdated. */
-        void replaceIfOutdated(Session session);
-
-        /** A frame shows that the node accepts the credentials. */
-        void accepted(Session session);
-
-        /**
-         * A single server has granted an acquire, or with token 0 timed it out. If the client must not use such a server,
-         * this gives the grant back, fails the call and returns true.
-         */
-        boolean refuseSingleServer(Session session, Call.Acquire call, long token);
-
-        /** There is a grant that belongs to no request. */
-        void strayGrant(String key, long token);
-
-        /** The first answer from the lock table came. */
-        void served(Session session);
-
-        /** The node announces a leader. Returns whether that may be this node. */
-        boolean leaderAnnounced(Session session, String address);
-
-        /** The node refuses the session; the leader is at {@code address}, or null if it knows none. */
-        void refused(Session session, String address);
-
-        /** The connection takes bytes again. */
-        void writable(Session session);
-
-        void ended(Session session, DisconnectReason reason);
-    }
-
     final int index;
 
     /** In ns; that of the handshake at first, then that of the newest release. */
@@ -117,8 +59,8 @@ final class Session {
 
     private final Link link;
     private final Time time;
-    private final Events events;
-    private final AcquireEvents acquireEvents;
+    private final Dispatcher dispatcher;
+    private final Acquires acquireEvents;
 
     /** The time at which the newest answered release was sent, or null. */
     ClockReading answered;
@@ -141,16 +83,16 @@ final class Session {
     /** The key of the release of token 0 that the next write begins with, or null. */
     private String dueCheck;
 
-    Session(int index, long roundTrip, Link link, Time time, Events events, AcquireEvents acquireEvents) {
+    Session(int index, long roundTrip, Link link, Dispatcher dispatcher, Acquires acquireEvents) {
         this.index = index;
         this.roundTrip = roundTrip;
         this.link = link;
-        this.time = time;
-        this.events = events;
+        this.time = dispatcher.time;
+        this.dispatcher = dispatcher;
         this.acquireEvents = acquireEvents;
-        queries = new SentQueries(this, time, events);
+        queries = new SentQueries(this, dispatcher);
         level1 = new Level1(this, time);
-        heartbeat = new Heartbeat(this, time, events);
+        heartbeat = new Heartbeat(this, dispatcher);
     }
 
     /** Sends the session's own frames, and calls from the front of {@code queue}, unless it is sending. */
@@ -173,11 +115,11 @@ final class Session {
             Call call = calls.next();
             if (call.needsLevel4() && !isLevel4) {
                 if (call instanceof Call.Query query && query.kind.awaitsLevel4()) continue;
-                failures.add(() -> events.fail(call, new UnsupportedException()));
+                failures.add(() -> dispatcher.fail(call, new UnsupportedException()));
             } else if (call instanceof Call.Query query && queries.hasRoomFor(query)) {
                 queries.put(out, query, at);
             } else if (call instanceof Call.Query) {
-                failures.add(() -> events.fail(call, new TicketingException(TicketingException.Reason.TOO_MANY_CALLS)));
+                failures.add(() -> dispatcher.fail(call, new TicketingException(TicketingException.Reason.TOO_MANY_CALLS)));
             } else if (call instanceof Call.Acquire acquire) {
                 // Its timer ends it in this moment.
                 if (acquire.request.deadline() <= now) continue;
@@ -210,8 +152,7 @@ final class Session {
         time.after(
                 patience,
                 () -> {
-                    if (!setAside.containsKey(owner)) return;
-                    end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
+                    if (setAside.containsKey(owner)) end(DisconnectReason.OVERDUE);
                 });
     }
 
@@ -244,7 +185,7 @@ final class Session {
     void written() {
         isWriting = false;
         if (!pinned.isEmpty()) write(pinned);
-        events.writable(this);
+        dispatcher.sendQueued();
         write(List.of());
     }
 
@@ -286,7 +227,7 @@ final class Session {
             setAside.values().forEach(call -> call.openAttempts--);
             acquires.values().stream().filter(call -> call.isClaimed).forEach(call -> call.openAttempts--);
         }
-        events.ended(this, reason);
+        dispatcher.ended(this, reason);
     }
 
     /** Returns the acquires without an answer. */
@@ -306,7 +247,7 @@ final class Session {
     }
 
     private void take(Reply reply) {
-        if (!(reply instanceof Reply.Refused)) events.accepted(this);
+        if (!(reply instanceof Reply.Refused)) dispatcher.accepted(this);
         if (reply instanceof Reply.Listed != queries.isListing()) {
             end(new DisconnectReason(DisconnectReason.Kind.PROTOCOL, "a list of holders has the wrong length"));
         } else if (reply instanceof Reply.Listed listed) {
@@ -318,14 +259,14 @@ final class Session {
         } else if (reply instanceof Reply.NotGranted refused) {
             AcquireState.Event answer = refused.isBusy() ? AcquireState.Event.BUSY : AcquireState.Event.TIMED_OUT;
             takeRefusal(refused.owner(), refused.key(), true, call -> {
-                boolean isRefused = !refused.isBusy() && !hasAnnounced && events.refuseSingleServer(this, call, 0);
+                boolean isRefused = !refused.isBusy() && !hasAnnounced && dispatcher.refuseSingleServer(this, call, 0);
                 if (!isRefused) acquireEvents.notGranted(call, answer);
             });
         } else if (reply instanceof Reply.Answer answer) {
             if (queries.take(answer)) {
                 served();
             } else if (answer instanceof Reply.Denied && attributes.refusal() != null) {
-                takeRefusal(answer.owner(), answer.key(), true, call -> events.fail(call, attributes.refusal()));
+                takeRefusal(answer.owner(), answer.key(), true, call -> dispatcher.fail(call, attributes.refusal()));
             } else if (answer instanceof Reply.Denied denied) {
                 Cause cause = denied.cause();
                 boolean isSettled = cause != Cause.REPEATED;
@@ -338,7 +279,7 @@ final class Session {
             else endUnasked();
         } else if (reply instanceof Reply.Leader leader) {
             hasAnnounced = true;
-            mayHaveLed |= events.leaderAnnounced(this, leader.address());
+            mayHaveLed |= dispatcher.leaderAnnounced(this, leader.address());
         } else if (reply instanceof Reply.Moved moved) {
             endRefused(moved.address());
         } else if (reply instanceof Reply.Refused refused) {
@@ -367,7 +308,7 @@ final class Session {
         queries.take(new Reply.Released(false, 0, Frames.HELLO_KEY));
         answered = before;
         if (!isNegotiated()) probe();
-        events.writable(this);
+        dispatcher.sendQueued();
     }
 
     private void takeGranted(Reply.Granted granted) {
@@ -376,9 +317,10 @@ final class Session {
         if (older != null) {
             acquireEvents.grantIgnored(older);
         } else if (call == null) {
-            events.strayGrant(granted.key(), granted.token());
+            // The grant belongs to no request.
+            dispatcher.release(granted.key(), granted.token());
             return;
-        } else if (hasAnnounced || !events.refuseSingleServer(this, call, granted.token())) {
+        } else if (hasAnnounced || !dispatcher.refuseSingleServer(this, call, granted.token())) {
             acquireEvents.granted(call, grantOf(call, granted));
         }
         served();
@@ -417,7 +359,7 @@ final class Session {
     }
 
     private void endRefused(String leader) {
-        events.refused(this, leader);
+        dispatcher.refused(this, leader);
         // Only a node that announced itself can have served.
         end(
                 new DisconnectReason(
@@ -427,6 +369,6 @@ final class Session {
     private void served() {
         if (hasServed) return;
         hasServed = true;
-        events.served(this);
+        dispatcher.served(this);
     }
 }

@@ -37,7 +37,7 @@ final class SetAcquisition extends Pending<TicketSet> {
         this.backend = backend;
         this.keys = keys;
         this.options = options;
-        deadline = Call.AcquireRequest.starting(keys.get(0), options, backend.time().now()).deadline();
+        deadline = Call.AcquireRequest.starting(keys.get(0), options, backend.time.now()).deadline();
         acquireNext();
     }
 
@@ -46,7 +46,7 @@ final class SetAcquisition extends Pending<TicketSet> {
         // An earlier key is renewed while the call waits. A maximum hold counts from each key's own grant.
         boolean isAsAsked = options.renew() || held.size() == keys.size() - 1;
         AcquireOptions step = isAsAsked ? options : options.withWorkBudget(Duration.ZERO).withRenew();
-        long now = backend.time().now();
+        long now = backend.time.now();
         // If the wait is used up, the other keys may still be free.
         Call.AcquireRequest request =
                 now < deadline

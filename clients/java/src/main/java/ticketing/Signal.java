@@ -1,32 +1,38 @@
 package ticketing;
 
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.function.BooleanSupplier;
 
 /**
- * Hands users futures of one event. Each user may cancel or complete its own, so they cannot all share one. But a
+ * Reports the loss of a ticket or a set of tickets, and notes whether the program has seen it. Every result that can show a
+ * loss passes through here. A program that knows of the loss has dealt with it, so {@code close()} throws only if it does not.
+ *
+ * <p>Users get futures of that event. Each user may cancel or complete its own, so they cannot all share one. But a
  * loop that only polls must not fill the heap, so a future on which nothing depends is handed out again.
  */
-final class Signal<T> {
-    private final CompletableFuture<T> event;
+final class Signal {
+    private final CompletableFuture<Loss> event;
 
-    /** Reads the clock, and completes the event if it is due. */
-    private final Runnable check;
+    /** Reads the clock, completes the event if it is due, and returns whether it has happened. */
+    private final BooleanSupplier check;
 
     private final List<UserFuture> futures = new ArrayList<>();
     private int pruneAt;
     private volatile boolean isRaised;
-    private boolean wasTakenAfterEvent;
+    private volatile boolean wasReported;
 
     /**
      * A future that notes whether the program has seen its result. {@link CompletableFuture#anyOf} reads a result
      * without calling any method. So the result counts as seen, unless the program has only checked for it too early.
      */
-    private final class UserFuture extends CompletableFuture<T> {
+    private final class UserFuture extends CompletableFuture<Loss> {
         /** True after a poll or a wait, until the program takes this future again or chains a stage to it. */
         private volatile boolean wasChecked;
 
@@ -41,7 +47,7 @@ final class Signal<T> {
             return getNumberOfDependents() > 0 || wasRead || !wasChecked;
         }
 
-        void deliver(T value) {
+        void deliver(Loss value) {
             if (getNumberOfDependents() > 0) wasRead = true;
             complete(value);
         }
@@ -49,30 +55,30 @@ final class Signal<T> {
         @Override
         public boolean isDone() {
             wasChecked = true;
-            check.run();
+            check.getAsBoolean();
             // The pool may not have delivered it yet.
             if (isRaised) deliver(event.join());
             return !isPending() && read(true);
         }
 
         @Override
-        public T getNow(T valueIfAbsent) {
+        public Loss getNow(Loss valueIfAbsent) {
             return isDone() ? join() : valueIfAbsent;
         }
 
         @Override
-        public T join() {
+        public Loss join() {
             return read(super.join());
         }
 
         @Override
-        public T get() throws InterruptedException, ExecutionException {
+        public Loss get() throws InterruptedException, ExecutionException {
             wasChecked = true;
             return read(super.get());
         }
 
         @Override
-        public T get(long timeout, TimeUnit unit) throws InterruptedException, ExecutionException, TimeoutException {
+        public Loss get(long timeout, TimeUnit unit) throws InterruptedException, ExecutionException, TimeoutException {
             wasChecked = true;
             try {
                 return read(super.get(timeout, unit));
@@ -91,7 +97,7 @@ final class Signal<T> {
 
         /** A stage that is chained to another future and to this one starts here. */
         @Override
-        public CompletableFuture<T> toCompletableFuture() {
+        public CompletableFuture<Loss> toCompletableFuture() {
             wasChecked = false;
             return this;
         }
@@ -102,15 +108,44 @@ final class Signal<T> {
         }
     }
 
-    Signal(CompletableFuture<T> event, Runnable check) {
+    Signal(CompletableFuture<Loss> event, BooleanSupplier check) {
         this.event = event;
         this.check = check;
         event.thenAccept(this::raise);
     }
 
-    synchronized CompletableFuture<T> future() {
+    boolean isLost() {
+        boolean isLost = check.getAsBoolean();
+        if (isLost) wasReported = true;
+        return isLost;
+    }
+
+    /** Waits for a renewal. */
+    Duration await(CompletableFuture<Duration> renewal) throws InterruptedException {
+        try {
+            Duration remaining = Answers.await(renewal);
+            if (remaining.isZero()) wasReported = true;
+            return remaining;
+        } catch (LockLostException lost) {
+            wasReported = true;
+            throw lost;
+        }
+    }
+
+    /** Returns the future of a renewal for users. */
+    CompletableFuture<Duration> async(CompletableFuture<Duration> renewal) {
+        CompletableFuture<Duration> noted =
+                renewal.whenComplete(
+                        (remaining, failure) -> {
+                            Throwable cause = failure instanceof CompletionException ? failure.getCause() : failure;
+                            if (cause == null ? remaining.isZero() : cause instanceof LockLostException) wasReported = true;
+                        });
+        return Answers.apart(noted, Threads.ANSWERS);
+    }
+
+    synchronized CompletableFuture<Loss> future() {
         if (event.isDone()) {
-            wasTakenAfterEvent = true;
+            wasReported = true;
             return event.copy();
         }
         UserFuture newest = futures.isEmpty() ? null : futures.get(futures.size() - 1);
@@ -127,12 +162,12 @@ final class Signal<T> {
         return newest;
     }
 
-    /** Returns whether the event has happened, and has reached the program through one of these futures. */
+    /** Returns whether the event has happened, and has reached the program. */
     synchronized boolean wasSeen() {
-        return wasTakenAfterEvent || isRaised && futures.stream().anyMatch(UserFuture::wasSeen);
+        return wasReported || isRaised && futures.stream().anyMatch(UserFuture::wasSeen);
     }
 
-    private synchronized void raise(T value) {
+    private synchronized void raise(Loss value) {
         prune();
         isRaised = true;
         for (UserFuture future : futures) Threads.LEASES.execute(() -> future.deliver(value));

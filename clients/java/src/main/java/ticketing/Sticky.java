@@ -22,10 +22,10 @@ final class Sticky {
         Brief(Backend backend, Call.AcquireRequest request) {
             this.backend = backend;
             call = backend.acquire(request);
-            backend.holdings().warnIfBlocked(call, backend.time());
+            backend.holdings.warnIfBlocked(call, backend.time);
             call.answer.whenComplete((grant, failure) -> {
                 if (failure == null) answer.complete(call);
-                else answer.completeExceptionally(backend.holdings().explain(request, failure));
+                else answer.completeExceptionally(backend.holdings.explain(request, failure));
             });
         }
 
@@ -41,7 +41,7 @@ final class Sticky {
             throw new IllegalArgumentException("a sticky lock takes neither renewal nor a work budget");
         }
         Step byName = byName(key, holder, options.label(), lease, options.limit());
-        Time time = backend.time();
+        Time time = backend.time;
         AcquireOptions brief = options.withLease(SHORT_LEASE).withRetry();
         Call.AcquireRequest request = Call.AcquireRequest.starting(key, brief, time.now()).forName(holder);
         for (long timeout = request.deadline() - time.now(); ; timeout = stepTimeout(request, time)) {
@@ -112,7 +112,7 @@ final class Sticky {
         Call.Acquire call = null;
         try {
             call = Pending.await(backend, () -> new Brief(backend, request));
-            return await(backend, byName.converting(call.answer.join()), stepTimeout(request, backend.time()));
+            return await(backend, byName.converting(call.answer.join()), stepTimeout(request, backend.time));
         } catch (InterruptedException interrupted) {
             if (call != null) backend.abandon(call);
             throw interrupted;

@@ -18,15 +18,12 @@ public final class Ticket implements AutoCloseable {
     /** Timers refer only to this, so a ticket that the program has dropped can be collected. */
     final Lease lease;
 
-    private final LossReport report;
-
     /** Is set before the work of a run gets the ticket. */
     volatile Run run;
 
     /** This needs the backend's lock. */
     Ticket(Grant grant, Backend backend) {
         lease = new Lease(grant, backend);
-        report = new LossReport(lease.lost);
         CLEANER.register(this, lease::warnIfHeld);
     }
 
@@ -62,7 +59,8 @@ public final class Ticket implements AutoCloseable {
      * hold, and is zero once the lock is lost or a release has started.
      */
     public Duration remaining() {
-        return report.remaining(lease.checkedRemaining());
+        Duration remaining = lease.remaining();
+        return isLost() ? Duration.ZERO : remaining;
     }
 
     /**
@@ -70,7 +68,7 @@ public final class Ticket implements AutoCloseable {
      * left. It reads the clock and allocates nothing, so a loop may call it.
      */
     public boolean isLost() {
-        return report.isLost(lease.check());
+        return lease.lost.isLost();
     }
 
     /**
@@ -94,12 +92,12 @@ public final class Ticket implements AutoCloseable {
      *     other reason the lease is as it was
      */
     public Duration renew() throws InterruptedException {
-        return report.await(lease.startRenewal());
+        return lease.lost.await(lease.startRenewal());
     }
 
     /** Renews the lease as {@link #renew} does, without waiting. */
     public CompletableFuture<Duration> renewAsync() {
-        return report.async(lease.startRenewal());
+        return lease.lost.async(lease.startRenewal());
     }
 
     /**
@@ -136,7 +134,7 @@ public final class Ticket implements AutoCloseable {
     @Override
     public void close() {
         refuseInBlock();
-        close(List.of(this), report);
+        close(List.of(this), lease.lost);
     }
 
     /** Once the block has released its lock, a release only returns that outcome. */
@@ -146,9 +144,9 @@ public final class Ticket implements AutoCloseable {
                 + " withLock or once, interrupt it, or use a bare acquire");
     }
 
-    static void close(List<Ticket> tickets, LossReport report) {
+    static void close(List<Ticket> tickets, Signal lost) {
         // This comes first, because the program cannot have seen a loss that only the release notices.
-        boolean wasSeen = report.wasSeen();
+        boolean wasSeen = lost.wasSeen();
         List<Ticket> open = tickets.stream().filter(ticket -> ticket.lease.released == null).toList();
         open.stream().map(Ticket::startRelease).toList().forEach(Answers::beforeExit);
         if (wasSeen) return;

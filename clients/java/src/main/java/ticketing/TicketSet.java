@@ -7,7 +7,6 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.function.Predicate;
 
 /** Several locks that are held together. It is lost when any of them is; the others are then no longer renewed. */
 public final class TicketSet implements AutoCloseable {
@@ -16,20 +15,16 @@ public final class TicketSet implements AutoCloseable {
 
     private final Backend backend;
     final List<Ticket> tickets;
-    private final List<Lease> leases;
-    private final Signal<Loss> lost;
-    private final LossReport report;
+    private final Signal lost;
 
     /** This needs the backend's lock. */
     TicketSet(Backend backend, List<Ticket> tickets) {
         this.backend = backend;
         this.tickets = List.copyOf(tickets);
         List<Lease> leases = tickets.stream().map(ticket -> ticket.lease).toList();
-        this.leases = leases;
         CompletableFuture<Loss> loss = new CompletableFuture<>();
         // The leases refer to the signal, so it must not refer to this set, or forgotten tickets would not be collected.
-        lost = new Signal<>(loss, () -> isAny(leases, Lease::check));
-        report = new LossReport(lost);
+        lost = new Signal(loss, () -> checkEach(leases));
         loss.thenRun(() -> leases.forEach(Lease::stopRenewing));
         for (Lease lease : leases) lease.owner = loss::complete;
     }
@@ -50,28 +45,29 @@ public final class TicketSet implements AutoCloseable {
 
     /** Returns the time for which all locks are surely still held. */
     public Duration remaining() {
-        return report.remaining(leases.stream().map(Lease::checkedRemaining).min(Comparator.naturalOrder()).orElseThrow());
+        Duration remaining = shortestRemaining();
+        return isLost() ? Duration.ZERO : remaining;
     }
 
     /** Returns whether any lock is lost, see {@link Ticket#isLost}. */
     public boolean isLost() {
-        return report.isLost(isAny(leases, Lease::check));
+        return lost.isLost();
     }
 
     /** Returns a future that is completed when any lock is lost, see {@link Ticket#lost}. */
     public CompletableFuture<Loss> lost() {
-        isAny(leases, Lease::check);
+        isLost();
         return lost.future();
     }
 
     /** Renews each lock, see {@link Ticket#renew}. */
     public Duration renew() throws InterruptedException {
-        return report.await(startRenewal());
+        return lost.await(startRenewal());
     }
 
     /** Renews the locks as {@link #renew} does, without waiting. */
     public CompletableFuture<Duration> renewAsync() {
-        return report.async(startRenewal());
+        return lost.async(startRenewal());
     }
 
     /** Releases all locks, see {@link Ticket#release}. {@code RELEASED} means that each was held until then. */
@@ -87,7 +83,7 @@ public final class TicketSet implements AutoCloseable {
     /** Releases the locks in the background, and throws after a loss that the program has not seen: see {@link Ticket#close}. */
     @Override
     public void close() {
-        Ticket.close(tickets, report);
+        Ticket.close(tickets, lost);
     }
 
     @Override
@@ -102,13 +98,13 @@ public final class TicketSet implements AutoCloseable {
     }
 
     Duration shortestRemaining() {
-        return leases.stream().map(Lease::remaining).min(Comparator.naturalOrder()).orElseThrow();
+        return tickets.stream().map(ticket -> ticket.lease.remaining()).min(Comparator.naturalOrder()).orElseThrow();
     }
 
-    /** Allocates nothing. */
-    private static boolean isAny(List<Lease> leases, Predicate<Lease> isLost) {
+    /** Returns whether any is lost, and allocates nothing. */
+    private static boolean checkEach(List<Lease> leases) {
         for (int index = 0; index < leases.size(); index++) {
-            if (isLost.test(leases.get(index))) return true;
+            if (leases.get(index).check()) return true;
         }
         return false;
     }
@@ -118,7 +114,7 @@ public final class TicketSet implements AutoCloseable {
         synchronized (backend) {
             for (Ticket ticket : tickets) worst = worst.thenCombine(ticket.startRelease(), TicketSet::worse);
         }
-        return isAny(leases, Lease::isLost) ? worst.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : worst;
+        return isLost() ? worst.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : worst;
     }
 
     private static ReleaseOutcome worse(ReleaseOutcome one, ReleaseOutcome other) {

@@ -3,7 +3,6 @@ package ticketing;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
-import java.util.Collections;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture.AsynchronousCompletionTask;
@@ -18,9 +17,7 @@ import java.util.stream.BaseStream;
  * <p>Handles: work that runs after the release or never, and is reported as a success. Only types are examined, so no
  * result is consumed.
  */
-record Unfinished(List<Future<?>> futures, List<Object> lazyValues) {
-    private static final Unfinished NOTHING = new Unfinished(Collections.emptyList(), Collections.emptyList());
-
+final class Unfinished {
     /** The number of finished elements after which a list counts as an ordinary result, so that a long one costs nothing. */
     private static final int FINISHED_ELEMENTS_MAX = 16;
 
@@ -44,6 +41,9 @@ record Unfinished(List<Future<?>> futures, List<Object> lazyValues) {
         }
     };
 
+    final List<Future<?>> futures = new ArrayList<>();
+    private final List<Object> lazyValues = new ArrayList<>();
+
     /** The work has returned a lazy value. */
     static final class Refusal extends IllegalArgumentException {
         private static final long serialVersionUID = 1L;
@@ -57,22 +57,21 @@ record Unfinished(List<Future<?>> futures, List<Object> lazyValues) {
     }
 
     /** Examines a result, or the elements of a list, set or array. */
-    static Unfinished of(Object result) {
-        if (result == null) return NOTHING;
-        Unfinished found = NOTHING.with(result);
-        if (found != NOTHING) return found;
+    Unfinished(Object result) {
+        add(result);
+        if (result == null || !isEmpty()) return;
         try {
             int examined = 0;
             for (Object element : elementsOf(result)) {
-                found = isPeriodic(element) ? found.withRefused(element) : found.with(element);
-                if (++examined == FINISHED_ELEMENTS_MAX && found == NOTHING) break;
+                if (isPeriodic(element)) lazyValues.add(element);
+                else add(element);
+                if (++examined == FINISHED_ELEMENTS_MAX && isEmpty()) break;
             }
         } catch (RuntimeException unreadable) {
             // A view of a collection that another thread changes, or whose session is closed. The work itself has not failed.
         }
         // The work has given up on these, as invokeAll does at its timeout.
-        if (found != NOTHING) found.futures.removeIf(Future::isCancelled);
-        return found;
+        futures.removeIf(Future::isCancelled);
     }
 
     /** Leaves out other libraries' collections, because reading one may run an ORM's query. */
@@ -80,7 +79,7 @@ record Unfinished(List<Future<?>> futures, List<Object> lazyValues) {
         if (result instanceof Object[] array) return Arrays.asList(array);
         String type = result.getClass().getName();
         boolean isPlain = type.startsWith("java.util.") || type.startsWith("com.google.common.collect.");
-        return isPlain && (result instanceof List || result instanceof Set) ? (Collection<?>) result : Collections.emptyList();
+        return isPlain && (result instanceof List || result instanceof Set) ? (Collection<?>) result : List.of();
     }
 
     /** A periodic task never succeeds, so a wait for a list of them, as from {@code shutdownNow}, would keep the lock for ever. */
@@ -88,29 +87,16 @@ record Unfinished(List<Future<?>> futures, List<Object> lazyValues) {
         return value instanceof RunnableScheduledFuture<?> task && task.isPeriodic() && !task.isDone();
     }
 
-    private Unfinished with(Object value) {
+    private void add(Object value) {
         // The Runnable that runAsync or supplyAsync gives to a pool is a Future that never completes, even if it is run.
-        if (value == null || value instanceof AsynchronousCompletionTask) return this;
-        if (value instanceof CompletionStage<?> stage) return withAwaited(stage.toCompletableFuture());
-        if (value instanceof Future<?> future) return withAwaited(future);
-        return IS_LAZY.get(value.getClass()) ? withRefused(value) : this;
+        if (value == null || value instanceof AsynchronousCompletionTask) return;
+        if (value instanceof CompletionStage<?> stage) futures.add(stage.toCompletableFuture());
+        else if (value instanceof Future<?> future) futures.add(future);
+        else if (IS_LAZY.get(value.getClass())) lazyValues.add(value);
     }
 
-    private Unfinished withAwaited(Future<?> future) {
-        Unfinished found = modifiable();
-        found.futures.add(future);
-        return found;
-    }
-
-    private Unfinished withRefused(Object value) {
-        Unfinished found = modifiable();
-        found.lazyValues.add(value);
-        return found;
-    }
-
-    /** Keeps an ordinary result free of allocations. */
-    private Unfinished modifiable() {
-        return this == NOTHING ? new Unfinished(new ArrayList<>(), new ArrayList<>()) : this;
+    private boolean isEmpty() {
+        return futures.isEmpty() && lazyValues.isEmpty();
     }
 
     void refuseLazyValues() {

@@ -109,12 +109,12 @@ public class CloseTest {
 
     public void testALossStaysSeenWhileItsCallbackIsDelivered() {
         for (int round = 0; round < 50_000; round++) {
-            CompletableFuture<String> event = new CompletableFuture<>();
-            Signal<String> signal = new Signal<>(event, () -> {});
-            CompletableFuture<String> lost = signal.future();
+            CompletableFuture<Loss> event = new CompletableFuture<>();
+            Signal signal = new Signal(event, event::isDone);
+            CompletableFuture<Loss> lost = signal.future();
             CompletableFuture<Void> callback = lost.thenRun(() -> {});
             Check.that(!lost.isDone(), "it is held");
-            event.complete("lost");
+            event.complete(Loss.EXPIRED);
             // The limit keeps a busy machine from spinning through a time slice in each round.
             for (int look = 0; look < 1_000 && !callback.isDone(); look++) Check.that(signal.wasSeen(), "it is seen");
             callback.join();
