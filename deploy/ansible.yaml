@@ -6,12 +6,24 @@
   become: true
   gather_facts: false
   serial: 1
+  tags: always
   tasks:
     - name: See whether the node is ready
       ansible.builtin.command: ticketing health
       register: health
       changed_when: false
       failed_when: false
+
+    # A node that runs, but does not respond where its settings say, may be serving. Restart or stop it by hand.
+    # One that keeps failing at its start is not active between its attempts.
+    - name: Check that it responds, or is down
+      ansible.builtin.shell: ticketing health --live || ! systemctl is-active ticketing
+      when: health.rc != 0
+      register: responds
+      until: responds.rc == 0
+      retries: 5
+      delay: 2
+      changed_when: false
 
     # To repair a node that is down, run the play with `--limit` for that node.
     - name: Check that the cluster can spare it
@@ -25,9 +37,9 @@
     - name: Copy the package
       ansible.builtin.copy: {src: ticketing.deb, dest: /var/cache/ticketing.deb, mode: "0644"}
 
-    # An upgrade restarts the node.
+    # A new version restarts the node, if it accepts the node's settings.
     - name: Install the package
-      ansible.builtin.apt: {deb: /var/cache/ticketing.deb}
+      ansible.builtin.apt: {deb: /var/cache/ticketing.deb, allow_downgrade: true}
 
     # The unit sets these two modes at each start, so any others would be a change in every run.
     - name: Protect the secrets
@@ -61,15 +73,48 @@
       delay: 2
       changed_when: false
 
-# The first node forms the cluster, and each node remembers it. After a loss of all data, this fails.
-- name: Form the cluster, once
+# Empty nodes look the same at a first start and after a loss of all data, so only `--tags first-start` runs this.
+- name: Form the cluster
   hosts: all
   become: true
   gather_facts: false
-  order: sorted
-  serial: 1
+  tags: [never, first-start]
   tasks:
-    - name: Bootstrap
+    # Only one node can form it, and the others refuse.
+    - name: Try on every node
       ansible.builtin.command: ticketing bootstrap --json
       register: bootstrap
       changed_when: bootstrap.rc == 0 and (bootstrap.stdout | from_json).created
+      failed_when: false
+
+    # Each node leaves its marker, with which it refuses to form a cluster again.
+    - name: Retry where it was refused
+      ansible.builtin.command: ticketing bootstrap
+      when: bootstrap.rc != 0
+      changed_when: false
+
+- name: Check that there is a cluster
+  hosts: all
+  become: true
+  gather_facts: false
+  tags: always
+  tasks:
+    - block:
+        # Not `health`, which fails during the quarantine after a restore.
+        - name: Find the leader
+          ansible.builtin.command: ticketing status --json
+          register: status
+          until: (status.stdout | from_json).nodes[0].status.leader | default(none) is string
+          retries: 20
+          delay: 3
+          changed_when: false
+          failed_when: false
+          check_mode: false
+      rescue:
+        - name: Stop without a cluster
+          ansible.builtin.fail:
+            msg: >-
+              This node knows no leader, and no new cluster was formed. `ticketing status` on it shows why.
+              If the cluster has run before, start its nodes with their data. If that is lost, restore a backup with
+              `ticketing snapshot restore`, as docs/operations/RECOVERY.md shows.
+              Add `--tags first-start` only if it has never run: tokens start at 1, and no lock is held.

@@ -113,6 +113,50 @@ class Systemd(Runbooks, unittest.TestCase):
                 repeat(node, "systemctl show ticketing | grep -x ExecMainStatus=64" if error else "ticketing health")
             self.assertIn("run this as root", node.run("! sudo --user nobody ticketing config check 2>&1"))
 
+    def test_config_check_finds_the_settings_that_systemd_drops(self) -> None:
+        situations = [
+            ("export MAX_WAITERS=99", "line 1: .*MAX_WAITERS=VALUE"),
+            ("# A comment\nMAX_WAITERS: 99", "line 2: .*MAX_WAITERS=VALUE"),
+            ("\ufeffMAX_WAITERS=99", "line 1: .*byte order mark"),
+            ("\ufeff# MAX_WAITERS=1\nexport LANG=C\nMAX_WAITERS=99\nexport MAX_WAITERS", None),
+        ]
+        with Network() as network:
+            node = network.machine("node")
+            node.run(ONE_NODE)
+            for content, error in situations:
+                with self.subTest(content):
+                    node.write("/etc/default/ticketing", content + "\n")
+                    node.run("systemctl restart ticketing")
+                    repeat(node, "ticketing health")
+                    self.assertEqual(node.succeeds("grep -az ^MAX_WAITERS=99 /proc/$(pgrep -xo ticketing)/environ"), not error)
+                    said = node.run("ticketing config check 2>&1 && echo 0 || echo $?")
+                    self.assertRegex(said, f"/etc/default/ticketing, {error}.*\n64$" if error else "\n0$")
+                    # The node works without the line, and so do the commands for it.
+                    node.run("ticketing bootstrap")
+
+    def test_root_finds_the_node_at_any_admin_address(self) -> None:
+        with Network() as network:
+            node = network.machine("node")
+            node.run(ONE_NODE)
+            for bind in ("127.0.0.1:9000", "0.0.0.0:7225", "$(hostname -i):9000"):
+                with self.subTest(bind):
+                    node.run(f"echo ADMIN_BIND={bind} >>/etc/ticketing/node/ticketing.env; systemctl restart ticketing")
+                    repeat(node, "ticketing bootstrap")
+                    node.run("timeout 60 sh -c 'until ticketing health && ticketing status; do sleep 0.5; done'")
+            for command in ("ticketing health --admin 127.0.0.1:1", "ADMIN_BIND=127.0.0.1:1 ticketing health"):
+                self.assertIn("127.0.0.1:1", node.run(f"! {command} 2>&1"))
+
+    def test_the_default_addresses_need_no_root_no_token_and_no_unit_in_use(self) -> None:
+        check = "ticketing health && ticketing status"
+        with Network() as network:
+            node = network.machine("node")
+            node.run(f"{ONE_NODE}; systemctl start ticketing")
+            repeat(node, f"sudo --user nobody sh -c '{check}'")
+            node.run(f"rm /etc/ticketing/node/admin-token; {check}")
+            node.run("echo ADMIN_BIND=127.0.0.1:9000 >>/etc/ticketing/node/ticketing.env")
+            node.run("systemctl disable --now ticketing; systemd-run --setenv HOME=/root ticketing dev")
+            repeat(node, check)
+
     def test_config_check_follows_links_sandboxes_and_environment_files(self) -> None:
         fresh = r"""systemctl stop ticketing
             rm -rf /etc/ticketing/node /etc/letsencrypt /etc/locks /etc/systemd/system/ticketing.service.d
