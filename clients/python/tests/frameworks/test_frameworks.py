@@ -30,6 +30,13 @@ PATIENCE = 120
 
 
 @pytest.fixture
+def next_tokens(ticketing_client):
+    """The tokens of the server's next grants, one for each call."""
+    with ticketing_client.lock("probe", wait=PATIENCE) as ticket:
+        return range(ticket.token + 1, ticket.token + 1 + CALLS)
+
+
+@pytest.fixture
 def start(ticketing_server, tmp_path):
     """Starts a module in a process group of its own, with the server in its environment."""
     environment = {
@@ -63,7 +70,7 @@ def start(ticketing_server, tmp_path):
         ("gunicorn wsgi_app:app --preload --worker-class gevent --bind fd://{}", "worker"),
     ],
 )
-def test_every_request_gets_the_lock(start, command, place):
+def test_every_request_gets_the_lock(start, next_tokens, command, place):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
         start(command.format(listener.fileno()), listener.fileno())
@@ -73,15 +80,15 @@ def test_every_request_gets_the_lock(start, command, place):
             return response.read().decode()
 
     with ThreadPoolExecutor(CALLS) as pool:
-        assert set(pool.map(request, range(CALLS))) == {f"{place} {token + 1}" for token in range(CALLS)}
+        assert set(pool.map(request, range(CALLS))) == {f"{place} {token}" for token in next_tokens}
 
 
-def test_every_task_of_a_prefork_worker_gets_the_lock(start, tmp_path):
+def test_every_task_of_a_prefork_worker_gets_the_lock(start, next_tokens, tmp_path):
     start("celery --app celery_app worker --pool prefork --concurrency 2 --without-mingle --without-gossip")
     until = time.monotonic() + PATIENCE
     while len(list(tmp_path.glob("*.done"))) < CALLS and time.monotonic() < until:
         time.sleep(0.05)
-    assert {file.stem for file in tmp_path.glob("*.done")} == {f"worker-{token + 1}" for token in range(CALLS)}
+    assert {file.stem for file in tmp_path.glob("*.done")} == {f"worker-{token}" for token in next_tokens}
 
 
 @pytest.mark.parametrize(
