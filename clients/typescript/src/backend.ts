@@ -131,7 +131,7 @@ export interface Backend {
   readonly held: HeldGrants;
   /** True once {@link close} has been called. */
   readonly isClosing: boolean;
-  /** A grant that arrives after the call was cancelled is released. */
+  /** A call that is cancelled is answered with an error, and a grant that still arrives is released. */
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel;
   /** Extends or ends the grant, according to the server's answer. Without one `answer` gets an error. */
   renew(grant: Grant, timeoutMs: number, answer: Answer<undefined>): Cancel;

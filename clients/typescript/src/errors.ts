@@ -62,10 +62,9 @@ export class TicketingError extends Error {
 
   /** `detail` is what a server or the system said about it, for people. `message` replaces the code's. */
   constructor(code: ErrorCode, detail?: string, message: string = MEANINGS[code].message) {
-    const { definitive } = MEANINGS[code];
     super(detail === undefined ? message : `${message}: ${detail}`);
     this.code = code;
-    this.definitive = definitive;
+    this.definitive = MEANINGS[code].definitive;
   }
 }
 

@@ -27,6 +27,17 @@ test("at needs rememberMs, before anything is locked", async () => {
   }
 });
 
+test("a job that was aborted and has lost its lock reports the loss, whatever the abort's reason", async () => {
+  for (const reason of [null, "deploy", new Error("deploy")]) {
+    const [client, shutdown] = [new MemoryClient({ logger: { debug() {}, warn() {} } }), new AbortController()];
+    const call = client.once("k", { ...RUN, signal: shutdown.signal }, () => {
+      shutdown.abort(reason);
+      client.expire("k");
+    });
+    await assert.rejects(call, { code: "lock_lost", message: /the lease expired/ });
+  }
+});
+
 test("a period that would outlast its record is refused, and the longest one is not", async () => {
   const [client, perMs] = [new MemoryClient(), 366 * 86_400_000];
   await assert.rejects(client.once("k", { perMs: perMs + 1000 }, nothing), /RangeError: perMs .* 366 days/);

@@ -1,6 +1,6 @@
 /** The client of one server or cluster: its settings are checked here, and its calls begin here. */
 
-import { acquire, holding } from "../call/acquiring.js";
+import { acquire, holding, retryIfLate } from "../call/acquiring.js";
 import type { OnceOptions } from "../call/job.js";
 import { type OnceOutcome, once } from "../call/once.js";
 import { type StickyOptions, acquireSticky, byName } from "../call/sticky.js";
@@ -213,15 +213,8 @@ export class BaseClient {
     const hasDefaultMargin = typeof options.workBudgetMs !== "number";
     const workBudgetMs = Math.min(graceMs, leaseMs / 2);
     const all = { ...options, leaseMs, workBudgetMs, label, waitMs: Infinity, retry: true, renew: true };
-    for (;;) {
-      try {
-        const planned = { ...plan(all, time.now()), graceMs, hasDefaultMargin };
-        return await acquire(Leadership, [checkKey(key)], planned, backend, time);
-      } catch (error) {
-        // The process may have been paused as the grant arrived.
-        if (!(error instanceof TicketingError && error.code === "insufficient_lease")) throw error;
-      }
-    }
+    const planned = { ...plan(all, time.now()), graceMs, hasDefaultMargin };
+    return retryIfLate(() => acquire(Leadership, [checkKey(key)], planned, backend, time), planned, time, Infinity);
   }
 
   /** Returns the holders of a lock, the oldest first. They may be outdated: only a ticket proves a lock. */

@@ -153,18 +153,17 @@ class MemoryTable implements Backend {
     }
     const lock = this.lock(request.key);
     const waitMs = request.deadline - systemTime.now();
-    const leave = (error?: TicketingError) => {
+    const leave = (code: "timeout" | "closed") => {
       if (!lock.waiters.delete(waiter)) return;
       waiter.timer.cancel();
-      if (error) answer(error);
+      answer(new TicketingError(code));
       this.serve(lock);
     };
-    const timeOut = () => leave(new TicketingError("timeout"));
-    const waiter = { request, answer, timer: systemTime.after(waitMs, timeOut) };
+    const waiter = { request, answer, timer: systemTime.after(waitMs, () => leave("timeout")) };
     lock.waiters.add(waiter);
     this.serve(lock);
-    if (request.isImmediate) timeOut();
-    return () => leave();
+    if (request.isImmediate) leave("timeout");
+    return () => leave("closed");
   }
 
   renew(grant: Grant, _timeoutMs: number, answer: Answer<undefined>): Cancel {

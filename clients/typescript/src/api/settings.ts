@@ -170,11 +170,10 @@ function checkAddress(address: string): string {
   throw new RangeError(`not an address of the form host:port: ${JSON.stringify(address)}`);
 }
 
-function checkTls(tls: TlsOptions): TlsOptions {
+function checkTls(tls: TlsOptions): void {
   createSecureContext({ ...tls });
   // Node.js ignores authorities that it cannot parse, and then trusts no server.
   for (const pem of [tls.ca || []].flat()) new X509Certificate(pem);
-  return tls;
 }
 
 function parseAddresses(list: string): string[] {

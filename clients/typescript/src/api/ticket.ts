@@ -48,8 +48,6 @@ export class Hold {
   private timer: Timer | undefined;
   private renewals: Renewal[] = [];
   private renewalDelay: Timer | undefined;
-  /** True once a leader has resigned, which gives the lost signal. */
-  private isGivenUp = false;
   /** True while the work of a block or a job runs. */
   [isInWork] = false;
   private released: Promise<ReleaseOutcome> | undefined;
@@ -82,12 +80,12 @@ export class Hold {
    */
   get loss(): Loss | undefined {
     this.ask();
-    return this.isGivenUp ? "released" : this.lapse;
+    return this.lapse;
   }
 
-  /** The loss that came before any release. */
-  private get lapse(): Loss | undefined {
-    if (!this.released) this.lost ??= this.grants.find(isLost);
+  /** The loss that came before any release. Unlike {@link loss}, it leaves a renewal its try after a stall. */
+  protected get lapse(): Loss | undefined {
+    if (!this.released) this.lost ??= this.grants.find((grant) => grant.loss);
     return this.lost?.loss;
   }
 
@@ -230,13 +228,6 @@ export class Hold {
     for (const renewal of this.renewals.splice(0)) renewal.stop();
   }
 
-  /** Gives the lost signal just before a release, so that no work continues beside the next holder. */
-  protected giveUp(): void {
-    if (this.released || this.lapse) return;
-    this.isGivenUp = true;
-    this.checkLease();
-  }
-
   private ask(): void {
     if (!this.released) for (const grant of this.grants) grant.holderAsks();
   }
@@ -250,11 +241,10 @@ export class Hold {
     this.timer?.cancel();
     const ms = this.released ? 0 : Math.min(LEASE_CHECK_MS, ...this.grants.map((grant) => grant.untilLostMs()));
     if (ms > 0) this.timer = this.time.after(ms, this.check, "background");
-    if (!this.over || this.isSignalled || !(this.isGivenUp || this.lapse)) return;
+    if (!this.over || this.isSignalled || !this.lapse) return;
     // First, because aborting reads `aborted`.
     this.isSignalled = true;
-    const message = this.isGivenUp ? LOSSES.released : undefined;
-    this.over.abort(new LockLostError("lease_over", this.lossText(), message));
+    this.over.abort(new LockLostError("lease_over", this.lossText()));
   }
 
   private lossText(): string | undefined {
@@ -323,19 +313,23 @@ export class TicketSet extends Hold {
 
 /** A won election, which renews itself. */
 export class Leadership extends Ticket {
+  private hasResigned = false;
+
+  override get loss(): Loss | undefined {
+    return this.hasResigned ? "released" : super.loss;
+  }
+
   /** Aborts {@link signal}, and then lets the next candidate lead. */
   resign(): Promise<ReleaseOutcome> {
     return this.release();
   }
 
   override release(): Promise<ReleaseOutcome> {
-    this.giveUp();
+    this.hasResigned ||= !this.lapse;
+    // The lost signal comes first, so that no work continues beside the next leader.
+    if (this.hasResigned) this[abortWork](new LockLostError("lease_over", undefined, LOSSES.released));
     return super.release();
   }
-}
-
-function isLost(grant: Grant): boolean {
-  return grant.loss !== undefined;
 }
 
 /** Returns the outcome of several releases: the worst among them. */

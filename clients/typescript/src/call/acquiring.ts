@@ -110,6 +110,18 @@ export function acquire<H extends Hold>(
   });
 }
 
+/** Repeats an acquire whose grant has too little left, because the process may have been paused as it arrived. */
+export async function retryIfLate<H>(start: () => Promise<H>, { request }: Plan, time: Time, retriesMax: number) {
+  for (let retries = 0; ; retries += 1) {
+    try {
+      return await start();
+    } catch (error) {
+      const isLate = error instanceof TicketingError && error.code === "insufficient_lease";
+      if (!isLate || retries === retriesMax || request.isImmediate || time.now() >= request.deadline) throw error;
+    }
+  }
+}
+
 /** Does `work`, and releases the locks. It ends as the work did, unless they were lost. */
 export async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
   let done: T;
@@ -124,7 +136,8 @@ export async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T |
     await hold.release().catch(() => {});
     const isAbort = (error as Error | undefined)?.name === "AbortError";
     if (!isAbort || !hold.loss) throw error;
-    throw Object.assign(new LockLostError("lock_lost", undefined, hold.signal.reason.message), { cause: error });
+    const lost = await hold.finish().catch((loss) => loss);
+    throw Object.assign(lost, { cause: error });
   }
   hold[isInWork] = false;
   for (const grant of hold[grantsOf]) grant.workEnded();

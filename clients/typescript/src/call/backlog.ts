@@ -62,7 +62,6 @@ export class Backlog {
     const query: Query = {
       key,
       op: "d",
-      isLasting: true,
       isBacklogged: true,
       frame: (owner) => withdrawFrame(owner, next.token, secret, key),
       answer: (reply) => {

@@ -78,8 +78,8 @@ export interface Query {
   readonly waitMs?: number;
   /** The time without an answer after which the connection is suspect. */
   readonly patienceMs?: number;
-  /** True if it outlasts a refused token or certificate. */
-  readonly isLasting: boolean;
+  /** True if a refused token or certificate ends it. Other queries wait for the end of a rotation. */
+  readonly failsOnDistrust?: boolean;
   /** The grant of a renewal. */
   readonly renews?: Grant;
   /** True for a withdrawal, a finish or a step of a release. It outlasts any outage, and closing waits for it. */

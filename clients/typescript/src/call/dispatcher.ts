@@ -63,7 +63,7 @@ export interface DispatcherOptions {
 }
 
 export class Dispatcher implements SessionEvents, Attempts {
-  private readonly routes: Routes<Session>;
+  readonly routes: Routes<Session>;
   /** The calls that no connection has, in the order of their arrival. */
   private queue = new Set<Call>();
   private readonly queryQueue = new Set<QueryCall>();
@@ -159,10 +159,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     }
     const call = new ReleaseCall(key, token, answer, grant);
     this.releases.add(call);
-    call.timer = this.time.after(timeoutMs, () => {
-      if (call.session) call.wasTried = true;
-      this.failRelease(call, this.unserved());
-    });
+    call.timer = this.time.after(timeoutMs, () => this.failRelease(call, this.unserved()));
     this.submit(call);
   }
 
@@ -182,10 +179,6 @@ export class Dispatcher implements SessionEvents, Attempts {
 
   isIdle(): boolean {
     return [this.acquisitions, this.acquires, this.releases, this.queries].every(({ size }) => size === 0);
-  }
-
-  isWellConnected(): boolean {
-    return this.routes.isWellConnected();
   }
 
   keepOpenFor(job: Grant): () => void {
@@ -218,15 +211,6 @@ export class Dispatcher implements SessionEvents, Attempts {
     return this.closed;
   }
 
-  address(index: number): string {
-    return this.routes.address(index);
-  }
-
-  /** Drops a followed address that cannot be dialled, unless it is needed. Returns whether it did. */
-  stopFollowing(index: number): boolean {
-    return this.routes.stopFollowing(index);
-  }
-
   /** The node at `index` is connected. */
   connected(index: number, link: Link, roundTripMs: number): Session {
     const session = new Session(index, roundTripMs, link, this.time, this);
@@ -239,10 +223,6 @@ export class Dispatcher implements SessionEvents, Attempts {
   unreachable(index: number, reason: DisconnectReason): void {
     this.routes.disconnected(index, reason, this.time.now());
     this.sendQueued();
-  }
-
-  setMute(index: number, isMute: boolean): void {
-    this.routes.setMute(index, isMute);
   }
 
   acquireSent(call: AcquireCall): void {
@@ -259,7 +239,7 @@ export class Dispatcher implements SessionEvents, Attempts {
       return this.happen(call, answer.code === "timeout" ? "timed_out" : "busy", answer);
     }
     if (react(call.state, "granted") === "deliver") {
-      this.endAcquire(call);
+      this.endCall(call);
       return call.answer(answer);
     }
     // First, so that a client that is being closed waits for it.
@@ -300,7 +280,8 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   foundDead(session: Session): void {
-    this.options.logger?.warn(`ticketing: no reply to a probe for 5 s, reconnecting to ${this.address(session.index)}`);
+    const address = this.routes.address(session.index);
+    this.options.logger?.warn(`ticketing: no reply to a probe for 5 s, reconnecting to ${address}`);
     const replaced = { kind: "replaced", detail: "no answer in time" } as const;
     session.end(replaced);
     // A firewall that forgot one connection has probably forgotten all, unless another one has brought news
@@ -314,12 +295,12 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   foundLeading(session: Session): void {
-    this.leaderNamed(session, this.address(session.index), this.routes.leaderSession());
+    this.leaderNamed(session, this.routes.address(session.index), this.routes.leaderSession());
     this.sendQueued();
   }
 
   releaseAnswered(call: ReleaseCall, outcome: ReleaseOutcome): void {
-    this.endRelease(call);
+    this.endCall(call);
     call.answer(outcome);
   }
 
@@ -355,7 +336,7 @@ export class Dispatcher implements SessionEvents, Attempts {
 
   singleServerError({ index }: Session): TicketingError | undefined {
     if (!this.options.needsCluster) return undefined;
-    const problem = `${this.address(index)} is a single server, which shares no locks with the other addresses`;
+    const problem = `${this.routes.address(index)} is a single server, which shares no locks with the other addresses`;
     return new InvalidArgumentError("unsupported", "list only that one, or run a cluster", problem);
   }
 
@@ -495,7 +476,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     if (!this.wasAccepted) return false;
     if (call instanceof ReleaseCall) return call.token !== 0n;
     if (call instanceof AcquireCall) return call.request.retries && isDistrust(failure);
-    return call.query.isRelease || call.query.isBacklogged || (call.query.isLasting && isDistrust(failure));
+    return call.query.isRelease || call.query.isBacklogged || (!call.query.failsOnDistrust && isDistrust(failure));
   }
 
   /** Gives the queued calls to the node that leads, if there is one and it takes them. `added` is a new one. */
@@ -525,7 +506,7 @@ export class Dispatcher implements SessionEvents, Attempts {
       case "fail_unserved":
         return this.failAcquire(call, this.unserved());
       case "forget":
-        return this.endAcquire(call);
+        return this.endCall(call);
       case "await_refusal": {
         call.state = "late";
         const roundTripMs = call.sent?.session.roundTripMs ?? 0;
@@ -567,32 +548,26 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   private failAcquire(call: AcquireCall, error: TicketingError): void {
-    this.endAcquire(call);
+    this.endCall(call);
     call.answer(error);
   }
 
   private failRelease(call: ReleaseCall, error: TicketingError): void {
-    this.endRelease(call);
+    this.endCall(call);
     // Token 0 changes nothing, so its outcome is never unknown.
     if (call.token === 0n) return call.answer(error);
-    const failure = call.wasTried ? new TicketingError("indeterminate") : error;
+    const failure = call.wasTried || call.session ? new TicketingError("indeterminate") : error;
     call.answer(failure);
     const release = `releasing ${JSON.stringify(call.key)} with token ${call.token}`;
     const continues = this.backlog.add(call.grant?.claim, call.token);
     this.options.logger?.warn(failureText(release, failure, continues));
   }
 
-  private endAcquire(call: AcquireCall): void {
+  private endCall(call: AcquireCall | ReleaseCall): void {
     call.timer?.cancel();
     this.queue.delete(call);
-    this.acquires.delete(call);
-    this.endIfIdle();
-  }
-
-  private endRelease(call: ReleaseCall): void {
-    call.timer?.cancel();
-    this.queue.delete(call);
-    this.releases.delete(call);
+    if (call instanceof AcquireCall) this.acquires.delete(call);
+    else this.releases.delete(call);
     this.endIfIdle();
   }
 
@@ -630,19 +605,14 @@ export class Dispatcher implements SessionEvents, Attempts {
     if (this.isClosed) return;
     this.isClosed = true;
     this.routeTimer?.cancel();
-    for (const call of [...this.releases]) {
-      if (call.session) call.wasTried = true;
-      this.failRelease(call, new TicketingError("closed"));
-    }
+    for (const call of [...this.releases]) this.failRelease(call, new TicketingError("closed"));
     for (const call of [...this.queries]) this.queryAnswered(call, new TicketingError("closed"));
     for (const session of this.routes.sessions()) session.end({ kind: "closed" });
     this.options.closed?.();
   }
 
   newOwner(): bigint {
-    const owner = this.nextOwner;
-    this.nextOwner += 1n;
-    return owner;
+    return this.nextOwner++;
   }
 }
 

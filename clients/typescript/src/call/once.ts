@@ -21,7 +21,7 @@ import { numberOf } from "../connection/frames.js";
 import { LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { type Time, type Timer, elapsed } from "../lease/time.js";
-import { acquire, holding } from "./acquiring.js";
+import { acquire, holding, retryIfLate } from "./acquiring.js";
 import { BUSY_PAUSE_MS_FIRST, BUSY_PAUSE_MS_MAX } from "./acquisition.js";
 import { type OnceOptions, type RunRecord, cut, named, planRun } from "./job.js";
 
@@ -70,7 +70,8 @@ export async function once<T>(
   if (record.naming) [record, planned] = await nameRun(record, planned, options, backend, time);
   if (record.earlyMs > 0) await pause(Math.max(0, started + record.earlyMs - time.now()) + TIMER_SLACK_MS, signal);
   const stopChecking = warnWithoutLeader(record, planned.request.deadline, backend, time);
-  const ticket = await acquireJob(key, planned, backend, time).finally(stopChecking);
+  const acquireJob = () => acquire(Ticket, [key], planned, backend, time);
+  const ticket = await retryIfLate(acquireJob, planned, time, LATE_GRANTS_MAX).finally(stopChecking);
   const grant = ticket[grantsOf][0] as Grant;
   /** True from the begin until the outcome is recorded. */
   let isOpen = false;
@@ -246,19 +247,6 @@ function timeAttributes({ ticks, grace }: RunRecord): Attributes {
 
 function runOf({ name, due }: RunRecord, { attempt, last_success: lastSuccess }: Attributes): Run {
   return { id: name, attempt: numberOf(attempt), lastSuccess, due: due === undefined ? due : new Date(due * 1000) };
-}
-
-async function acquireJob(key: string, planned: Plan, backend: Backend, time: Time): Promise<Ticket> {
-  const { isImmediate, deadline } = planned.request;
-  for (let lateGrants = 0; ; lateGrants += 1) {
-    try {
-      return await acquire(Ticket, [key], planned, backend, time);
-    } catch (error) {
-      // The process may have been paused as the grant arrived.
-      const isLate = error instanceof TicketingError && error.code === "insufficient_lease";
-      if (!isLate || lateGrants === LATE_GRANTS_MAX || isImmediate || time.now() >= deadline) throw error;
-    }
-  }
 }
 
 /** A queued acquire gets no reply, so only a request of its own tells a long run from an outage. */

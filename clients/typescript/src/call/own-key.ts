@@ -26,13 +26,9 @@ export function acquireKey(request: AcquireRequest, answer: Answer<Grant>, backe
     backend.logger?.warn(`ticketing: an acquire is waiting: ${cause()}`);
   };
   const timer = own && time.after(WARN_AFTER_MS, warn, "background");
-  const cancel = backend.acquire(request, (result) => {
+  return backend.acquire(request, (result) => {
     timer?.cancel();
     const isOwnFault = result instanceof TicketingError && result.code === "timeout" && ownGrant();
     answer(isOwnFault ? new TicketingError("timeout", cause()) : result);
   });
-  return () => {
-    timer?.cancel();
-    cancel();
-  };
 }

@@ -26,7 +26,6 @@ export function renewal(grant: Grant, answer: Answer<undefined>): Query {
     key,
     op: "k",
     renews: grant,
-    isLasting: true,
     patienceMs: (leaseMs - marginMs) / 3,
     frame: (owner) => renewFrame(lease, owner, token, claim.secret, key),
     replied(reply, since) {
@@ -42,7 +41,6 @@ export function withdrawal(claim: Claim, backlog: Backlog, logger: Logger | unde
   return {
     key,
     op: "d",
-    isLasting: true,
     isRelease: true,
     frame: (owner) => withdrawFrame(owner, 0n, claim.secret, key),
     answer(reply) {
@@ -61,7 +59,7 @@ export function poll(key: string, version: bigint, limits: PollLimits, answer: A
     key,
     op: "h",
     waitMs: waitSeconds * 1000,
-    isLasting: timeoutMs === undefined,
+    failsOnDistrust: timeoutMs !== undefined,
     isReadOnly: true,
     ...(contactMs && { contact: { ms: contactMs, dueMs: version === 0n ? 0 : waitSeconds * 1000 } }),
     // Only an answer counts as contact with a new leader, and the long poll of a quiet key would bring none.
@@ -76,7 +74,6 @@ export function lookUp(release: Command, logger: Logger | undefined, answer: Ans
   return {
     key,
     op: "S",
-    isLasting: true,
     isRelease: true,
     isReadOnly: true,
     frame: (owner) => lookUpFrame(owner, key, name),
@@ -104,7 +101,6 @@ export function execution<Op extends Query["op"]>(command: Command, op: Op, answ
   return {
     key: command.key,
     op,
-    isLasting: true,
     isRelease: command.op === "x" || command.step === Step.Finish,
     mustNotBeLate: command.op === "x",
     isReadOnly,

@@ -42,7 +42,7 @@ export class Connector {
     private readonly logger: Logger,
     private readonly isInDemand: () => boolean,
   ) {
-    this.address = dispatcher.address(index);
+    this.address = dispatcher.routes.address(index);
   }
 
   /** Keeps the address connected until {@link stop} is called, or it is not followed any more. */
@@ -66,7 +66,7 @@ export class Connector {
       } else {
         reason = dialled;
         this.dispatcher.unreachable(this.index, reason);
-        this.isStopped ||= this.dispatcher.stopFollowing(this.index);
+        this.isStopped ||= this.dispatcher.routes.stopFollowing(this.index);
       }
       if (this.isStopped || this.dispatcher.isClosed) return;
       // A node that stays down is reported once. A refusal is part of every change of leader.
@@ -75,14 +75,14 @@ export class Connector {
       const isReported = message === logged || reason.kind === "replaced";
       this.logger[isReported || isRefusal(reason) ? "debug" : "warn"](message);
       logged = message;
-      await this.rest(pauseMs(failures, Math.random()));
+      await this.rest(pauseMs(failures));
       if (isDistrust(reason)) this.dispatcher.reread();
       failures += 1;
     }
   }
 
   private dial(): Promise<Connection | DisconnectReason> {
-    const setMute = (isMute: boolean) => this.dispatcher.setMute(this.index, isMute);
+    const setMute = (isMute: boolean) => this.dispatcher.routes.setMute(this.index, isMute);
     this.dialling = new Dial(this.address, this.options, this.time, setMute);
     return this.dialling.result;
   }
@@ -153,7 +153,7 @@ export class Connector {
       const afterStep = () => {
         leftMs -= stepMs;
         if (leftMs <= 0) end();
-        else if (this.dispatcher.isWellConnected()) step();
+        else if (this.dispatcher.routes.isWellConnected()) step();
         else if (this.isInDemand()) end();
         else this.pause = { timer: after(leftMs, end), end, isIdle: true };
       };
@@ -162,9 +162,9 @@ export class Connector {
   }
 }
 
-/** Returns the pause after this many failures. `random` is from 0, for the shortest, to 1. */
-export function pauseMs(failures: number, random: number): number {
-  if (failures === 0) return PAUSE_FIRST_MS * random;
+/** Returns a random pause after this many failures. */
+function pauseMs(failures: number): number {
+  if (failures === 0) return PAUSE_FIRST_MS * Math.random();
   const full = Math.min(PAUSE_MS_MAX, PAUSE_FIRST_MS * 2 ** (failures - 1));
-  return full * (0.5 + 0.5 * random);
+  return full * (0.5 + 0.5 * Math.random());
 }

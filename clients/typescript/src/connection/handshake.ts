@@ -7,6 +7,8 @@ import type { DisconnectReason } from "../errors.js";
 /** The longest line of the handshake in bytes, without its newline. */
 const LINE_BYTES_MAX = 256;
 
+const NO_CHALLENGE = { failure: { kind: "protocol", detail: "no challenge came" } } as const;
+
 /** The result of reading what a server sends before it gets a proof. */
 export type Challenge =
   | { readonly nonce: string }
@@ -17,19 +19,14 @@ export type Challenge =
 /** Reads the challenge, or the error that a server sends instead of it or behind it. */
 export function readChallenge(bytes: Buffer): Challenge {
   const end = bytes.indexOf("\n");
-  if (end < 0) {
-    const isTooLong = bytes.length > LINE_BYTES_MAX;
-    return isTooLong ? { failure: { kind: "protocol", detail: "no challenge came" } } : undefined;
-  }
+  if (end < 0) return bytes.length > LINE_BYTES_MAX ? NO_CHALLENGE : undefined;
   const line = bytes.toString("latin1", 0, end);
   const rest = bytes.toString("latin1", end + 1);
   const nonce = /^SHA-256 ([A-Za-z0-9_-]{8})$/.exec(line)?.[1];
   if (nonce !== undefined && rest === "") return { nonce };
   // A server that stops says so without waiting for the answer to its challenge.
   const reason = /^E([ -~]+)\n?$/.exec(nonce === undefined ? line : rest)?.[1];
-  return reason === undefined
-    ? { failure: { kind: "protocol", detail: "no challenge came" } }
-    : { failure: { kind: "lost", detail: reason } };
+  return reason === undefined ? NO_CHALLENGE : { failure: { kind: "lost", detail: reason } };
 }
 
 /** Returns the line that proves the auth token against the nonce. */

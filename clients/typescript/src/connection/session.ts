@@ -30,7 +30,7 @@ import {
 import { Heartbeat } from "./heartbeat.js";
 import { Adapter } from "../level1.js";
 import { Grant } from "../lease/grant.js";
-import { type ClockReading, type Time, type Timer, elapsed, later } from "../lease/time.js";
+import { type ClockReading, type Time, type Timer, elapsed } from "../lease/time.js";
 
 /** The time that a server has to answer a request that does not wait, before the connection is lost. */
 const RELEASE_ANSWER_MS_MAX = 6500;
@@ -81,7 +81,7 @@ export interface SessionEvents {
   /** The node refuses the session; the leader is at `address`, if it knows one. */
   refused(session: Session, address: string | undefined): void;
   /** The connection takes bytes again. */
-  writable(session: Session): void;
+  writable(): void;
   ended(session: Session, reason: DisconnectReason): void;
 }
 
@@ -227,7 +227,7 @@ export class Session {
   /** The bytes of the last write are sent. */
   written(): void {
     this.isWriting = false;
-    this.events.writable(this);
+    this.events.writable();
     this.write();
   }
 
@@ -398,7 +398,7 @@ export class Session {
   private setLevel(level: number): void {
     if (level <= this.level) return;
     this.level = level;
-    this.events.writable(this);
+    this.events.writable();
   }
 
   private takeGrant(reply: Reply & { readonly op: "g" }): void {
@@ -490,7 +490,7 @@ export class Session {
   private takeReleased(sent: SentRelease | undefined, isReleased: boolean): void {
     if (!sent) throw new MalformedFrame("an answer without a request");
     this.forgetRelease(sent);
-    this.answered = later(sent.at, this.answered);
+    if (!this.hasAnsweredSince(sent.at)) this.answered = sent.at;
     if (sent.call) {
       const ended = sent.wasTriedBefore ? "over" : "not_current";
       this.events.releaseAnswered(sent.call, isReleased ? "released" : ended);

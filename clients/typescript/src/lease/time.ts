@@ -72,8 +72,3 @@ export function elapsed(since: ClockReading, now: ClockReading): number {
   const always = now.always - since.always;
   return always > awake + PRECISION_MS ? always + PRECISION_MS : awake;
 }
-
-/** Returns the later one of two readings. */
-export function later(one: ClockReading, other: ClockReading | undefined): ClockReading {
-  return other !== undefined && other.awake > one.awake ? other : one;
-}
