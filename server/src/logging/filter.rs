@@ -10,7 +10,8 @@ use tracing_subscriber::filter::{Directive, LevelFilter};
 
 use crate::input::text;
 
-/// The filter when `RUST_LOG` is not set. The node itself reports an error that stops openraft.
+/// The filter when `RUST_LOG` is not set. openraft logs some normal events as errors, so it is off.
+/// The node itself reports an error that stops openraft.
 const DEFAULT: &str = "info,openraft=off";
 
 /// The crates whose lines make up the log.

@@ -36,6 +36,8 @@
 //! - An attacker behind a good client's address shares the slots of that address. Above *slots
 //!   divided by grace period* connections a second, newcomers from there get in by luck.
 //! - Accepting costs processor time, and a full link loses packets. That is a firewall's task.
+//! - A connection that is not established takes under 4 kB of memory. With TLS it also needs
+//!   buffers, and its handshake costs a key exchange and a signature.
 //!
 //! An IPv6 address counts by its first 64 bits, since one host can use all addresses behind them.
 

@@ -66,20 +66,21 @@ fn an_empty_variable_counts_as_not_set() {
     });
 }
 
-/// The names of metrics that stand at the beginning of a row of a table.
+/// The metrics that the manual names, without those that need an identities file.
 fn documented() -> BTreeSet<String> {
     let manual = manual("reference/METRICS.md");
-    let rows = manual.lines().filter_map(|line| line.strip_prefix("| `"));
-    let names = rows.filter_map(|row| row.split(['`', '{']).next());
+    let (general, _) = manual.split_once("\n## Identities\n").expect("a heading");
+    let quoted = general.split('`').skip(1).step_by(2);
+    let names = quoted.filter_map(|code| code.split('{').next());
     let is_metric = |name: &&str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     let names: Vec<String> = names.filter(is_metric).map(str::to_owned).collect();
     let set: BTreeSet<String> = names.iter().cloned().collect();
-    assert_eq!(set.len(), names.len(), "each has one row");
+    assert_eq!(set.len(), names.len(), "each is named once");
     set
 }
 
 #[test]
-fn the_manual_has_a_row_for_every_metric_and_no_other() {
+fn the_manual_names_every_metric_and_no_other() {
     // A leader that has made a snapshot and purged its log shows everything that there is.
     let tls = TlsFiles::new(&Authority::new());
     let flags = [&tls.for_peers("require")[..], &["--snapshot-entries", "16"]].concat();
@@ -103,6 +104,6 @@ fn the_manual_has_a_row_for_every_metric_and_no_other() {
     let gone: Vec<_> = known.difference(&shown).collect();
     assert!(
         missing.is_empty() && gone.is_empty(),
-        "without a row: {missing:?}; rows about nothing: {gone:?}"
+        "not in the manual: {missing:?}; only in the manual: {gone:?}"
     );
 }

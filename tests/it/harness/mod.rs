@@ -1,4 +1,18 @@
 //! Processes, and a client that speaks in bytes.
+//!
+//! `cargo test` must pass for an ordinary user on a busy machine, which `.ci/run newcomer` checks.
+//! These are the usual differences from ours:
+//!
+//! | the machine | what a test does |
+//! |---|---|
+//! | stalls for a second or two | keeps the election timeout [`STEADY`], which [`Cluster`] sets. It passes [`DEFAULT_TIMERS`] only if it waits for many timeouts |
+//! | has a busy disk | keeps the data of `dev`, whose timers are fixed, in `/dev/shm` if 1 GiB is free there |
+//! | is slow to bind a port or write a log | uses `Server::start`, which waits for all ports, and `logs`, which waits for a line |
+//! | has a soft limit of 1,024 open files | reserves a port, or calls `open_files::raise_limit`. The hard limit must be at least 4,096 |
+//! | has `TICKETING_…` variables, or a space in the path | starts shells with `detached_shell`, and quotes paths |
+//! | has bash as `sh`, or the Rust coreutils | avoids what only dash or GNU does |
+//! | lacks a program | names it in `programs.rs`, and so fails at once with that name |
+//! | is about to reach a full hour | calls [`avoid_ticks`] before a scheduled job |
 
 pub(crate) mod browser;
 pub(crate) mod claims;

@@ -9,6 +9,8 @@
 //!
 //! A `B` for an acquire that was proven to be in its queue is a violation at any load: limits turn
 //! an acquire away on arrival or never, so no waiter loses its place to a later one.
+//!
+//! Misses: a limit that is applied too early while many requests are unanswered.
 
 use super::fault_reach::SETTLE_NS;
 use super::violation::Violation;

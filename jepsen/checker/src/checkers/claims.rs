@@ -8,6 +8,8 @@
 //!
 //! That a stale attempt replaces nothing is checked by `exclusion`, that a replacement has a new
 //! token by `token_order`, and that a withdrawn grant frees its key by `holding` and `lost_wakeup`.
+//!
+//! Misses: a wrong 410 in reply to an HTTP release.
 
 use super::tenures::{Tenures, names};
 use super::violation::Violation;

@@ -9,6 +9,8 @@
 //! lease later. An acquire or a renewal of a live client whose outcome is unknown may arrive at any
 //! time, so nothing is judged after one. Nor is a wait judged if a fault reached the quorum, or a
 //! node that had to notice the dead.
+//!
+//! Misses: waiters without a witness.
 
 use super::fault_reach::{Period, periods};
 use super::violation::{Violation, ms};

@@ -16,6 +16,8 @@
 //! that ends so shows nothing. If that happened to most of them, the answers would be late for no
 //! reason. A client that was idle may not know yet that its connection was lost in an earlier
 //! fault, so it must have been quiet for [`IDLE_NS_MAX`] before the call.
+//!
+//! Misses: calls during a leader change, and an occasional wait that ends with an unknown outcome.
 
 use super::fault_reach::only_slows;
 use super::quiet::QuietPeriods;

@@ -5,6 +5,8 @@
 //! its answer ([`Tenures::held_until`]). Sound, because tokens are drawn in the order of the grants
 //! and a grant is answered after it was made: all of them held the key at that moment. No
 //! tolerance: all moments are of one clock, the one that servers count with.
+//!
+//! Misses: a lease that expires early by less than a round trip.
 
 use super::tenures::Tenures;
 use super::violation::{Violation, ms};

@@ -20,6 +20,8 @@
 //! one node, called [`APART_NS_MIN`] or more after each other in quiet times, the earlier one
 //! nearly always arrives first: in real runs one pair of 650 was turned round. If more than
 //! [`TURNED_PERCENT_MAX`] are, and not just a few, the service turns them.
+//!
+//! Misses: a few swapped waiters whose order of arrival cannot be proven.
 
 use super::answers::EARLY_NS_MAX;
 use super::quiet::QuietPeriods;

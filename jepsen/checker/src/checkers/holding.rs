@@ -15,6 +15,8 @@
 //! token. To take the needs in order of their upper ends, and to give each the least token, finds
 //! tokens for all if there are enough. A shared grant may stand beside an older one, so only
 //! exclusive grants are lower bounds.
+//!
+//! Misses: a lease that lasts too long after a disturbance, which restarts the count.
 
 use std::collections::BTreeMap;
 

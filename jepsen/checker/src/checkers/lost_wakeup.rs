@@ -6,6 +6,8 @@
 //!
 //! Readers do not wait for each other. For them a key is free while no other kind of acquire holds
 //! it or waits for it.
+//!
+//! Misses: a free permit beside a held one.
 
 use super::hold_times::HoldTimes;
 use super::quiet::QuietPeriods;

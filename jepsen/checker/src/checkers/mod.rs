@@ -2,7 +2,7 @@
 //! a correct service), and histories written by hand that prove it, good ones and bad ones.
 //!
 //! Checkers are pure: a [`History`] in, [`Violation`]s out. A new one is a file, a line in
-//! [`CHECKERS`], a row in docs/internals/CHECKERS.md, and a patch in `jepsen/bugs` that it finds.
+//! [`CHECKERS`], its name in docs/internals/FAULTS.md, and a patch in `jepsen/bugs` that it finds.
 //! A run in which nothing was hit or nothing happened is no violation, but worthless: [`validity`]
 //! finds that out.
 

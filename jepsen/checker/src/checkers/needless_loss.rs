@@ -12,6 +12,8 @@
 //!   Probes at such a node do not count until then.
 //! - A crowd must not take the connections that a holder needs. While one is there, a probe also
 //!   counts if the witness was turned away and had to use its old connection.
+//!
+//! Misses: a chance to renew that lasted under 1 s, and holders without a witness.
 
 use std::collections::BTreeMap;
 

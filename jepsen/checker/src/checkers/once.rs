@@ -5,6 +5,8 @@
 //! Runs are ordered by their tokens, so a runner that stands still is never blamed for starting
 //! late. Sound, because a record is written under its runner's grant, and so before any greater
 //! token of the job is granted. Work counts as an overlap only while its ticket was valid.
+//!
+//! Misses: an overlap with work that was cancelled or killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,6 +8,8 @@
 //!
 //! [`Tenures`] says what is sure. That a renewed grant lasts as long as was promised is checked by
 //! `exclusion`.
+//!
+//! Misses: the maximum hold.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,8 @@
 //!   hash, at any time of the run. (A node that is given a new state, by a snapshot, shows the hash
 //!   of that one.)
 //! - After all faults are taken back, all nodes come to the same index.
+//!
+//! Misses: a difference between two polls, which are 0.3 s apart.
 
 use std::collections::BTreeMap;
 

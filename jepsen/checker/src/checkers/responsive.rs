@@ -3,6 +3,8 @@
 //! A sync on the thread of Raft would hold up heartbeats and votes, and strangers that kept their
 //! slots would keep clients out. Sound, because that thread waits for no disk, strangers give way,
 //! and a time counts only if no other fault reached the node and the machine was not busy.
+//!
+//! Misses: the difference between a full server and an unresponsive one.
 
 use super::fault_reach::{SETTLE_NS, periods};
 use super::quiet::QuietPeriods;

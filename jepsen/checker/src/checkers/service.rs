@@ -10,6 +10,8 @@
 //!
 //! The same holds for each official client alone: its calls don't end without a leader for so long.
 //!
+//! Misses: starvation of a single key, or of a client that uses the protocol directly.
+//!
 //! [`fault_reach`]: super::fault_reach
 
 use std::collections::BTreeMap;

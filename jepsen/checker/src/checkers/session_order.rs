@@ -3,6 +3,8 @@
 //! Sound, because the protocol promises that a session is told what the lock table decides in the
 //! order in which it was decided, and because tokens are drawn in that order. (A client rests on
 //! it: an answered release of no token shows it that a lease behind it begins later.)
+//!
+//! Misses: the order of grants relative to releases, and the sessions of the official client.
 
 use std::collections::BTreeMap;
 

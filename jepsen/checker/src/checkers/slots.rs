@@ -3,6 +3,8 @@
 //!
 //! Two grants count as current together by the rules of `exclusion` and `sticky`, and it is sound
 //! for their reasons: the one with the smaller token surely held the key at the other's answer.
+//!
+//! Misses: a slot that is not the lowest free one.
 
 use std::collections::BTreeMap;
 

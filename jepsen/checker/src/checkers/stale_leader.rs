@@ -3,6 +3,8 @@
 //! Sound, because a node does so only for an election timeout after a quorum has answered it, and
 //! no quorum answers it once a later term has a leader. The time counts only while the node is seen
 //! without a break, since a process that was stopped may find old answers when it goes on.
+//!
+//! Misses: a further delay of less than 0.7 s.
 
 use std::collections::BTreeMap;
 

@@ -13,6 +13,9 @@
 //!
 //! A release without a token can end any grant of its name until it, or a repeat of it, has an
 //! answer. It cannot end a later one, however late its frames arrive.
+//!
+//! Misses: a lock that expires late or that a cancelled call leaves behind, the maximum hold, and
+//! an HTTP release without a token.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //! Sound, because Raft elects at most one leader in a term (Election Safety, section 5.2 of
 //! <https://raft.github.io/raft.pdf>), and because a node reads its role and its term at one
 //! moment. A leader that does not know yet that it was deposed leads an earlier term.
+//!
+//! Misses: a leader that is deposed between two polls.
 
 use std::collections::BTreeMap;
 

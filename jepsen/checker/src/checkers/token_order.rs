@@ -8,6 +8,8 @@
 //!   answered, no more tokens below it are missing than such acquires had been called.
 //!   Only a token floor skips tokens: those from the last known one up to the floor. An unlisted
 //!   call counts as [`TOKENS_PER_UNLISTED_CALL`] acquires of unknown outcome.
+//!
+//! Misses: a gap that an acquire with an unknown outcome could explain.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,8 @@
 //! It is judged if its arrival is proven while an exclusive holder surely had the key. Sound,
 //! because no waiter was being granted then, and one leader served from that arrival to its grant.
 //! Only a first attempt counts as a waiter, since a later one may replace its claim's grant.
+//!
+//! Misses: queues behind shared holders, and a library or the HTTP API that drops the urgency.
 
 use super::tenures::Tenures;
 use super::violation::{Judged, Violation};

@@ -5,6 +5,8 @@
 //! - If it has been quiet since the watcher's poll began, the list is at most [`STALE_NS_MAX`] old:
 //!   it has every grant that surely held the key all that time, and none that had surely ended
 //!   before. A holder that no client received is known by its label.
+//!
+//! Misses: delays in the official client, until it has been quiet for 40 s.
 
 use std::collections::BTreeMap;
 

@@ -36,13 +36,13 @@ pub(super) fn add(page: &mut Page, driver: &DriverReport) {
     );
     page.histogram(
         "ticketing_acquire_wait_seconds",
-        "From the arrival of an acquire to its grant; only of those that were granted.",
+        "Time from acquire to grant. It starts again if a waiter loses its place in the queue.",
         &metrics.waits,
         Unit::Nanos,
     );
     page.histogram(
         "ticketing_lock_hold_seconds",
-        "From a grant to its release or the end of its lease, as seen by the node that granted it.",
+        "Time from a grant to its end, over all renewals. Earlier leaders' grants are left out.",
         &metrics.holds,
         Unit::Nanos,
     );
@@ -159,7 +159,7 @@ fn gauges(page: &mut Page, driver: &DriverReport) {
     );
     page.gauge(
         "ticketing_sticky_grants",
-        "Sticky grants, records of runs and reservations for them; at most 16,384.",
+        "Sticky grants, records of runs and reservations. Above 16,384, only a reserve is left.",
         driver.table.sticky_grants,
     );
     page.gauge(
@@ -169,12 +169,12 @@ fn gauges(page: &mut Page, driver: &DriverReport) {
     );
     page.gauge(
         "ticketing_watches",
-        "Watches that wait on this node for a change of holders.",
+        "Watches that wait on this node. Identical HTTP polls through one follower count once.",
         gauges.watches,
     );
     page.labelled_gauge(
         "ticketing_requests_in_flight",
-        "Requests that were put to the lock table or the log and are not answered.",
+        "Proposed requests without an answer. Renewals and withdrawals count as releases.",
         "kind",
         [
             ("acquire", gauges.acquires_in_flight),

@@ -3,7 +3,7 @@
 //! Metrics are plain numbers where things happen (in the coordinator, the driver, the node, the
 //! log); here, and only here, they get names. The page is made anew for each scrape from one
 //! [report](super::report), so there is no registry. To add one, count it where it happens, name it
-//! here, and describe it in docs/reference/METRICS.md; a test compares the two.
+//! here with a help text, and list it in docs/reference/METRICS.md; a test compares the two.
 //!
 //! The size of the page depends on the numbers of members, identities and scheduled [jobs] only. No
 //! other label takes its values from clients.

@@ -34,7 +34,7 @@ pub(super) fn add(page: &mut Page, raft: &RaftReport, active: bool) {
 pub(super) fn add_locks(page: &mut Page, table: &Summary) {
     page.gauge(
         "ticketing_active_keys",
-        "Keys that are held, as of the newest applied entry.",
+        "Grants, as of the newest applied entry. A shared key counts once for each holder.",
         table.active_keys,
     );
     page.counter(

@@ -13,6 +13,10 @@
 //!
 //! Any node may report, and it may lag. Sound, because a node that has applied a grant has also
 //! applied all that was answered before that grant's call, and only that is demanded of it.
+//!
+//! Misses: the admin route, warnings and reasons, keys with permits, the order of runs before
+//! format version 5, and a leader with a wrong clock, which the scenario `skewed-clocks` covers. It
+//! also accepts `interrupted` for a failed run that was retried.
 
 mod calls;
 mod order;
