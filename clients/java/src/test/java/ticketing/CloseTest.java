@@ -19,7 +19,7 @@ public class CloseTest {
     private record Held(
             BooleanSupplier isLost,
             Supplier<Duration> remaining,
-            Supplier<CompletableFuture<?>> lost,
+            Supplier<CompletableFuture<Loss>> lost,
             Runnable lose,
             Runnable close) {}
 
@@ -29,7 +29,7 @@ public class CloseTest {
 
     /** What a program does with the future of the loss. */
     private interface Use {
-        void of(CompletableFuture<?> lost) throws Exception;
+        void of(CompletableFuture<Loss> lost) throws Exception;
     }
 
     private static final Use NOTHING = lost -> {};
@@ -37,7 +37,7 @@ public class CloseTest {
 
     private static Program using(Use before, Use after) {
         return held -> {
-            CompletableFuture<?> lost = held.lost.get();
+            CompletableFuture<Loss> lost = held.lost.get();
             before.of(lost);
             held.lose.run();
             after.of(lost);
@@ -121,9 +121,9 @@ public class CloseTest {
         }
     }
 
-    @SuppressWarnings("unchecked")
-    private static boolean hasResult(CompletableFuture<?> future) {
-        return !"none".equals(((CompletableFuture<Object>) future).getNow("none"));
+    /** These leases only expire, so any other reason is the default. */
+    private static boolean hasResult(CompletableFuture<Loss> future) {
+        return future.getNow(Loss.REFUSED) != Loss.REFUSED;
     }
 
     public void testCloseThrowsIfTheProgramOnlyCheckedBeforeTheLoss() throws Exception {
