@@ -127,11 +127,10 @@ def lead(name: str) -> None:
                 log.info("leading")
                 while not stopping.wait(1) and not term.loss:
                     send_receipts({term.key: term.token})
-        except ticketing.Closed:
-            return
         except Exception:
-            log.exception("not leading")
-            stopping.wait(1)
+            if not stopping.is_set():
+                log.exception("not leading")
+                stopping.wait(1)
 
 
 def send_receipts(tokens: Mapping[str, int]) -> None:
