@@ -125,6 +125,12 @@ OF_WRAPPERS |= {
         ("-c 'timeout 600 JOB; exit'", "still holds the key"),
     ]
 }
+# The default --kill-after leaves enough time for each cleanup.
+OF_WRAPPERS |= {
+    row._replace(kill_after=None): result
+    for row, result in OF_WRAPPERS.items()
+    if result == CLEANS_UP and row.place == "cron" and row.stop in ("--max-hold", "TERM")
+}
 
 
 class Stops(unittest.TestCase):
@@ -141,7 +147,7 @@ class Stops(unittest.TestCase):
     def check(self, table: dict[Row, str], at_a_time: int) -> None:
         with ThreadPoolExecutor(at_a_time) as pool:
             results = zip(table, pool.map(observe, table))
-            wrong = [f"{row.words} [{row.stop}, {row.place}]: {result}" for row, result in results if result != table[row]]
+            wrong = [f"{row.words} [{row.stop}, {row.place}, {row.kill_after}]: {result}" for row, result in results if result != table[row]]
         self.assertFalse(len(wrong), "\n" + "\n".join(wrong))
 
     def test_each_cleanup_that_finishes_unwrapped_finishes_wrapped_and_nothing_outlives_a_lease(self) -> None:

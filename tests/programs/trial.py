@@ -41,7 +41,8 @@ class Row(NamedTuple):
     stop: str
     place: str = "cron"
     # `su` takes 2 s to exit, and much longer under load. If KILL finds the first process alive, daemons get it too.
-    kill_after: int = 8
+    # So a row with None, for the default, checks only the cleanup and not the daemon.
+    kill_after: int | None = 8
     job: Job = Job()
 
 
@@ -79,7 +80,9 @@ class Trial(contextlib.ExitStack):
         await_that("the server listens", lambda: listens(port))
         stop = self.row.stop
         limit = f"--max-hold={LEASE}" if stop == "--max-hold" else f"--lease={LEASE}"
-        once = self.start_job(f"ticketing once -q {address} --id=1 --remember=1h {limit} --kill-after={self.row.kill_after} job {self.words}")
+        if self.row.kill_after is not None:
+            limit += f" --kill-after={self.row.kill_after}"
+        once = self.start_job(f"ticketing once -q {address} --id=1 --remember=1h {limit} job {self.words}")
         if once.poll() is not None:
             return f"exits {once.returncode} before the job is ready"
 
@@ -119,7 +122,8 @@ class Trial(contextlib.ExitStack):
             result += ", shutdown cut short"
         if (self.folder / "continued").exists():
             result += ", next line ran"
-        if (self.away / "daemon").exists() and self.start("flock", "--nonblock", "daemon", "true").wait() == 0:
+        checks_daemon = self.row.kill_after is not None and (self.away / "daemon").exists()
+        if checks_daemon and self.start("flock", "--nonblock", "daemon", "true").wait() == 0:
             result += ", daemon killed"
         return result
 
