@@ -576,6 +576,35 @@ class Asyncio(Cases):
         await self.cancel(("locked", "lock"), lazy, TypeError)
         await self.cancel(("once",), lazy, asyncio.CancelledError)
 
+    async def end_after_an_older_cancellation(self, end: Callable[[Any], Any], result: Any) -> None:
+        async def work(ticket: Any) -> None:
+            self.ticket = ticket
+            await asyncio.Event().wait()
+
+        async def clean_up() -> Any:
+            asyncio.current_task().cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+            return await self.wrap(work)()
+
+        call = asyncio.ensure_future(clean_up())
+        await until(lambda: self.ticket)
+        await end(call)
+        await self.expect(call, result, None)
+
+    async def test_loss_raises__after_an_older_cancellation(self) -> None:
+        for _ in self.each(FORMS):
+            await self.end_after_an_older_cancellation(lambda _: self.pass_time(30), ticketing.LockLost)
+
+    async def test_resign__after_an_older_cancellation(self) -> None:
+        def cancel_and_resign(call: asyncio.Future[Any]) -> Any:
+            call.cancel()
+            return self.ticket.resign()
+
+        for end, result in ((lambda _: self.ticket.resign(), None), (cancel_and_resign, asyncio.CancelledError)):
+            for _ in self.each(("elect",)):
+                await self.end_after_an_older_cancellation(end, result)
+
     async def test_future__of_asyncio(self) -> None:
         for _ in self.each(DECORATORS):
             tasks: list[asyncio.Future[Any]] = []

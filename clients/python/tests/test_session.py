@@ -52,7 +52,7 @@ class Cancellation(unittest.IsolatedAsyncioTestCase):
 
 class Backlog(unittest.IsolatedAsyncioTestCase):
     async def test_a_late_answer_closes_only_a_connection_that_is_silent(self):
-        connection = mock.Mock(replies=0, new_owner=lambda: 1)
+        connection = mock.Mock(replies=0)
         timers = mock.Mock()
         _queries.Queries(connection, timers).poll(b"a", 0, 0)
         for replies, closes in ((1, 0), (2, 0), (2, 1)):

@@ -42,7 +42,7 @@ from ._backend import Holder, ReleaseOutcome, StickyGrant
 from ._call.deferred import completed
 from ._call.job import Job, OnceOptions
 from ._call.once import OnceCall, Recorded
-from ._call.request import Options, check_key, check_keys, check_seconds
+from ._call.request import Options, check_seconds
 from ._errors import Closed, Indeterminate, LockTimeout, NotRecorded
 from ._lease.grant import Loss
 from ._runner import Call, Runner
@@ -131,11 +131,7 @@ class Client:
         ends the block earlier: see :attr:`Ticket.loss`. A child that is forked in the block leaves the release to its
         parent."""
         start = self._client._acquire_for_block
-
-        async def acquire() -> _ticket.Ticket:
-            return await start(_ticket.Ticket, [check_key(key)], wait, lease, work_budget, options)
-
-        return self._hold(Ticket, acquire)
+        return self._hold(Ticket, lambda: start(_ticket.Ticket, [key], wait, lease, work_budget, options))
 
     def locked(
         self,
@@ -263,11 +259,7 @@ class Client:
     ) -> contextlib.AbstractContextManager[TicketSet]:
         """Like :meth:`lock`, for the locks of :meth:`acquire_all`."""
         start, names = self._client._acquire_for_block, _listed(keys)
-
-        async def acquire() -> _ticket.TicketSet:
-            return await start(_ticket.TicketSet, check_keys(names), wait, lease, work_budget, options)
-
-        return self._hold(TicketSet, acquire)
+        return self._hold(TicketSet, lambda: start(_ticket.TicketSet, names, wait, lease, work_budget, options))
 
     def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
         """Waits until this caller leads, see :meth:`ticketing.Client.elect`. This client cannot tell that its caller
@@ -287,12 +279,8 @@ class Client:
         client ends a thread's wait with :class:`ticketing.Closed`. ``on_contact`` is called in the thread that
         iterates."""
         events = self._client._watch(key)
-
-        async def take() -> list[Holder] | bool:
-            return await events.__anext__()
-
         while True:
-            event = self._runner.run(take)
+            event = self._runner.run(events.__anext__)
             if not isinstance(event, bool):
                 yield event
             elif on_contact is not None:
@@ -323,7 +311,7 @@ class Client:
         try:
             return wrap(self._runner, call.run())
         except BaseException:
-            call.undo(_give_back)
+            call.undo(_ticket.Hold._release_in_background)
             raise
 
     def _hold(
@@ -346,7 +334,7 @@ class Client:
             if ticket is not None:
                 ticket._ticket._is_in_block = False
             if os.getpid() == process:
-                call.undo(_give_back)
+                call.undo(_ticket.Hold._release_in_background)
                 # The garbage collector raises GeneratorExit in any thread, also in the one that must answer.
                 if ticket is not None and not isinstance(error, GeneratorExit):
                     ticket._finish()
@@ -492,7 +480,3 @@ def _check_decorated(function: object) -> None:
 def _listed(keys: Iterable[str]) -> Iterable[str]:
     """Reads a lazy iterable in the caller's thread. In the client's thread it could delay renewals."""
     return keys if isinstance(keys, str) else list(keys)
-
-
-def _give_back(ticket: _ticket.Hold) -> None:
-    ticket._release_in_background()

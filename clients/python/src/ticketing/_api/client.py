@@ -149,20 +149,20 @@ class Client:
         Only the end of the block releases its ticket. Locks are not reentrant: a block that waits for its own key logs
         a warning, and without a limit it waits for ever.
         """
-        start = self._acquire_for_block
-        return _block(lambda: start(Ticket, [_request.check_key(key)], wait, lease, work_budget, options))
+        return _block(lambda: self._acquire_for_block(Ticket, [key], wait, lease, work_budget, options))
 
-    def _acquire_for_block(
+    async def _acquire_for_block(
         self,
         kind: type[_acquiring.AnyHold],
-        keys: list[bytes],
+        keys: Iterable[str],
         wait: float | None,
         lease: float | None,
         work_budget: float | None,
         options: Options,
-    ) -> Coroutine[Any, Any, _acquiring.AnyHold]:
+    ) -> _acquiring.AnyHold:
+        names = _request.check_keys(keys)
         request = _request.check_block(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
-        return _acquiring.acquire(kind, self._binding, keys, request)
+        return await _acquiring.acquire(kind, self._binding, names, request)
 
     def locked(
         self,
@@ -189,7 +189,7 @@ class Client:
                 async with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
-                        return await _complete(function, args, kwargs)
+                        return await awaited(await function(*args, **kwargs))
                     finally:
                         _CURRENT_TICKET.reset(outer)
 
@@ -228,10 +228,13 @@ class Client:
 
             @functools.wraps(function)
             async def run_once(*args: Any, **kwargs: Any) -> Any:
+                async def work() -> Any:
+                    return await awaited(await function(*args, **kwargs), is_job=True)
+
                 run, can_wait = OnceCall(self._binding, job, job.run_of(*args, **kwargs)), True
                 try:
                     with run.in_progress():
-                        return await _run_job(job, run, lambda: _complete(function, args, kwargs, is_job=True))
+                        return await _run_job(job, run, work)
                 except GeneratorExit:
                     can_wait = False
                     raise
@@ -313,8 +316,7 @@ class Client:
         **options: Unpack[Options],
     ) -> _Block[TicketSet]:
         """Like :meth:`lock`, for the locks of :meth:`acquire_all`."""
-        start = self._acquire_for_block
-        return _block(lambda: start(TicketSet, _request.check_keys(keys), wait, lease, work_budget, options))
+        return _block(lambda: self._acquire_for_block(TicketSet, keys, wait, lease, work_budget, options))
 
     async def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
         """Waits, without a limit and across failovers, until this caller leads. ``label`` tells the others who that
@@ -415,7 +417,7 @@ class _Block(contextlib._AsyncGeneratorContextManager[_acquiring.AnyHold]):
         @functools.wraps(function)
         async def run_locked(*args: Any, **kwargs: Any) -> Any:
             async with _block(start):
-                return await _complete(function, args, kwargs)
+                return await awaited(await function(*args, **kwargs))
 
         (start,) = self.args
         return cast(AsyncFunction, run_locked)
@@ -429,12 +431,6 @@ async def _holding(start: Callable[[], Awaitable[_acquiring.AnyHold]]) -> AsyncG
     ticket = await start()
     async with Holding(ticket):
         yield ticket
-
-
-async def _complete(
-    function: Callable[..., Awaitable[Any]], args: tuple[Any, ...], kwargs: dict[str, Any], *, is_job: bool = False
-) -> Any:
-    return await awaited(await function(*args, **kwargs), is_job=is_job)
 
 
 def current_ticket() -> Ticket:

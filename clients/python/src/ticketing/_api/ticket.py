@@ -323,7 +323,6 @@ class Leadership(Ticket):
     """A won election, which renews itself. ``async with`` runs a block like :meth:`Client.lock`, and then resigns."""
 
     _has_resigned = False
-    _holding: Holding | None = None
 
     @property
     def loss(self) -> Loss | None:
@@ -338,7 +337,7 @@ class Leadership(Ticket):
 
     async def _resign(self, caller: object) -> ReleaseOutcome:
         self._check_process("release")
-        if self._holding is not None:
+        if self._is_in_block:
             self._holding.stop_for(caller)
         return await self._end()
 
@@ -350,9 +349,7 @@ class Leadership(Ticket):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> bool | None:
-        holding, self._holding = self._holding, None
-        assert holding is not None
-        return await holding.__aexit__(kind, error, traceback)
+        return await self._holding.__aexit__(kind, error, traceback)
 
     def _release_once(
         self, release: Callable[[], asyncio.Future[ReleaseOutcome]] | None = None
@@ -391,7 +388,7 @@ class Holding:
     def __init__(self, ticket: Hold) -> None:
         task = asyncio.current_task()
         assert task is not None
-        self._ticket, self._task, self._process = ticket, task, os.getpid()
+        self._ticket, self._task = ticket, task
         self._is_cancelled = False
         self._earlier_cancellations = _cancellations(task)
         # An enclosing `once` tells its work's own cancellations from the caller's by their context.
@@ -409,8 +406,9 @@ class Holding:
         self._alarm.cancel()
         # It refers to this object.
         del self._alarm
-        is_interrupted = self._is_cancelled and not _uncancel(self._task) and isinstance(error, asyncio.CancelledError)
-        if os.getpid() != self._process:
+        is_only_ours = self._is_cancelled and _uncancel(self._task) <= self._earlier_cancellations
+        is_interrupted = is_only_ours and isinstance(error, asyncio.CancelledError)
+        if os.getpid() != ticket._process:
             return False
         if error is not None:
             ticket._release_in_background()
@@ -476,8 +474,6 @@ def _cancel_again(task: asyncio.Task[Any], older: int, message: object = None) -
         _uncancel(task)
 
 
-def _uncancel(task: asyncio.Task[Any]) -> bool:
-    """Undoes one cancellation. Returns whether there is another one, which is not ours. Before Python 3.11 that is
-    not known."""
-    uncancel = getattr(task, "uncancel", None)
-    return uncancel is not None and uncancel() > 0
+def _uncancel(task: Any) -> int:
+    """Withdraws one cancellation, and returns :func:`_cancellations`."""
+    return int(task.uncancel()) if hasattr(task, "uncancel") else 0

@@ -85,17 +85,10 @@ def _give_back(grant: Grant) -> None:
     grant.claim.grant_unused(grant.token)
 
 
-def _abandon(acquiring: asyncio.Future[Grant]) -> None:
-    """Cancels an acquire that runs in a task of its own. If it succeeds all the same, its grant is given back."""
-
-    def ended(_: object) -> None:
-        if not acquiring.cancelled() and acquiring.exception() is None:
-            _give_back(acquiring.result())
-
-    if acquiring.cancel():
-        acquiring.add_done_callback(ended)
-    else:
-        ended(acquiring)
+def _give_back_result(acquiring: asyncio.Future[Grant]) -> None:
+    """An acquire that runs in a task of its own may succeed although it is cancelled."""
+    if not acquiring.cancelled() and acquiring.exception() is None:
+        _give_back(acquiring.result())
 
 
 async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, request: Request) -> Grant:
@@ -117,7 +110,8 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
             raise LockLost(earlier._explain("an earlier key was lost while waiting for the next one"))
         return acquiring.result()
     except (Exception, asyncio.CancelledError):
-        _abandon(acquiring)
+        acquiring.cancel()
+        acquiring.add_done_callback(_give_back_result)
         raise
     finally:
         lost.cancel()

@@ -36,7 +36,6 @@ class Cancellation:
         #: Set once the caller has cancelled.
         self.is_requested = False
         self._message: object = None
-        self._has_returned = False
 
     async def watch(self, work: Awaitable[Any]) -> Any:
         """Awaits the work. If it returns although the caller has cancelled, this raises ``CancelledError``."""
@@ -45,9 +44,6 @@ class Cancellation:
             value = await self._drive(self._settled(work).__await__())
         except LazyResult:
             if not self.is_requested:
-                raise
-        except asyncio.CancelledError:
-            if not (self.is_requested and self._has_returned):
                 raise
         finally:
             # The garbage collector ends abandoned work in another context. That must not look like a failed run.
@@ -65,8 +61,11 @@ class Cancellation:
         except Exception:
             await asyncio.sleep(0)
             raise
-        self._has_returned = True
-        await asyncio.sleep(0)
+        try:
+            await asyncio.sleep(0)
+        except asyncio.CancelledError:
+            if not self.is_requested:
+                raise
         return value
 
     @types.coroutine

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import itertools
 from collections.abc import Callable
 from typing import Optional, Protocol
 
@@ -18,6 +19,9 @@ from .timers import Timer, Timers
 
 #: Seconds after which a connection is closed on which a request that does not wait has no answer.
 ANSWER_TIMEOUT = 6.5
+
+#: Numbers the requests of all sessions.
+OWNERS = itertools.count(1)
 
 #: The server's reply. None tells the caller to try the next leader.
 Answer = _eager.Future[Optional[wire.Reply]]
@@ -36,8 +40,6 @@ class Connection(Protocol):
     #: The number of replies so far.
     replies: int
     heartbeat: Heartbeat
-
-    def new_owner(self) -> int: ...
 
     def write(self, frame: bytes) -> None: ...
 
@@ -80,7 +82,7 @@ class Queries:
         return [query.command for query in self._sent.values() if query.command and query.command.op == "x"]
 
     def renew(self, grant: Grant) -> Answer:
-        sent_at, owner, lease_s = clock.now(), self._connection.new_owner(), grant.next_lease_s()
+        sent_at, owner, lease_s = clock.now(), next(OWNERS), grant.next_lease_s()
 
         def apply(reply: wire.Reply) -> None:
             if reply.op == "k":
@@ -101,18 +103,18 @@ class Queries:
         def apply(_: wire.Reply) -> None:
             claim.is_withdrawing = False
 
-        owner = self._connection.new_owner()
+        owner = next(OWNERS)
         frame = wire.encode_withdraw(owner, token, claim.secret, claim.key)
         return self._send(owner, claim.key, frame, "d", apply).answer
 
     def poll(self, key: bytes, version: int, wait_s: int) -> Answer:
-        owner = self._connection.new_owner()
+        owner = next(OWNERS)
         frame = wire.encode_watch(wait_s, owner, version, key)
         self._connection.heartbeat.start()
         return self._send(owner, key, frame, "h", lambda _: None, wait_s).answer
 
     def command(self, command: wire.Command) -> Answer:
-        owner, op = self._connection.new_owner(), "d" if command.op == "x" else command.op.upper()
+        owner, op = next(OWNERS), "d" if command.op == "x" else command.op.upper()
         frame = wire.encode_attributes(command.attributes) + command.encode(owner)
         query = self._send(owner, command.key, frame, op, lambda _: None)
         query.command = command

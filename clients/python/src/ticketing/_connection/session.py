@@ -23,8 +23,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import enum
-import itertools
 import math
 import socket
 from collections import deque
@@ -38,7 +38,7 @@ from .._lease import clock
 from .._lease.grant import Grant
 from . import sockets, wire
 from .heartbeat import Heartbeat
-from .queries import ANSWER_TIMEOUT, Queries, named_refusal, refusal
+from .queries import ANSWER_TIMEOUT, OWNERS, Queries, named_refusal, refusal
 from .timers import Timer, Timers
 
 #: The longest round trip, in seconds, for which a caller waits after its deadline.
@@ -57,9 +57,6 @@ REPEAT_AHEAD = 5.0
 #: The size of a session's read buffer. Without one, asyncio allocates 256 KiB for each read, which the C library
 #: often maps and unmaps: three system calls and two page faults for a reply of 30 bytes.
 READ_BYTES_MAX = 64 * 1024
-
-#: Numbers the requests of all sessions.
-_OWNERS = itertools.count(1)
 
 
 class EndReason(enum.Enum):
@@ -140,24 +137,17 @@ class SessionOwner(Protocol):
     def release_in_background(self, key: bytes, token: int) -> None: ...
 
 
+@dataclasses.dataclass
 class _Acquire:
-    def __init__(
-        self,
-        claim: Claim,
-        request: Request,
-        sent_at: clock.Reading,
-        due: float,
-        answer: _eager.Future[Grant | Refused],
-    ) -> None:
-        self.claim = claim
-        self.request = request
-        self.sent_at = sent_at
-        #: The time at which the server's wait is over, by the loop's clock.
-        self.due = due
-        self.answer = answer
-        #: True once the wait is over: a grant that comes now is given back.
-        self.is_late = False
-        self.timer: Timer | asyncio.TimerHandle | None = None
+    claim: Claim
+    request: Request
+    sent_at: clock.Reading
+    #: The time at which the server's wait is over, by the loop's clock.
+    due: float
+    answer: _eager.Future[Grant | Refused]
+    #: True once the wait is over: a grant that comes now is given back.
+    is_late: bool = False
+    timer: Timer | asyncio.TimerHandle | None = None
 
     def stop_timer(self) -> None:
         if self.timer is not None:
@@ -165,7 +155,7 @@ class _Acquire:
 
 
 class _Release:
-    def __init__(self, answer: asyncio.Future[ReleaseAnswer] | None, timer: asyncio.TimerHandle) -> None:
+    def __init__(self, answer: asyncio.Future[ReleaseAnswer], timer: asyncio.TimerHandle) -> None:
         self.answer = answer
         self.timer = timer
         self.sent_at = clock.now()
@@ -417,7 +407,7 @@ class Session(asyncio.BufferedProtocol):
         if not releases:
             del self._releases[token, key]
         self._round_trip = clock.passed(release.sent_at)
-        if release.answer is not None and not release.answer.done():
+        if not release.answer.done():
             release.answer.set_result(answer)
         return release.sent_at
 
@@ -426,12 +416,12 @@ class Session(asyncio.BufferedProtocol):
     def negotiate(self) -> None:
         """Asks for the level, unless that was done."""
         if not self._has_sent_hello:
-            self._send_release(wire.HELLO_KEY, 0, None)
+            self.release(wire.HELLO_KEY, 0)
 
     async def acquire(self, claim: Claim, request: Request) -> Grant | Refused:
         """Sends one attempt. The server counts whole seconds, so its answer can come up to a second after the
         deadline."""
-        now, sent_at, owner = self._loop.time(), clock.now(), self.new_owner()
+        now, sent_at, owner = self._loop.time(), clock.now(), next(OWNERS)
         left = request.deadline - now
         wait_s = 0 if request.is_immediate else max(1, math.ceil(min(left, wire.WAIT_SECONDS_MAX)))
         if self.level1.is_needed:
@@ -512,9 +502,6 @@ class Session(asyncio.BufferedProtocol):
         calls = self._acquires.values()
         return any(call.answer.done() and call.claim.is_abandoned for call in calls)
 
-    def new_owner(self) -> int:
-        return next(_OWNERS)
-
     def suspect(self, replies: int, patience: float) -> None:
         self._owner.suspect(self)
         # A new connection helps if only this one is dead. It would end the acquires here as unknown, so a short lease
@@ -538,15 +525,12 @@ class Session(asyncio.BufferedProtocol):
     def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseAnswer]:
         """Releases a grant."""
         answer: asyncio.Future[ReleaseAnswer] = self._loop.create_future()
-        self._send_release(key, token, answer)
-        return answer
-
-    def _send_release(self, key: bytes, token: int, answer: asyncio.Future[ReleaseAnswer] | None) -> None:
         # The host may be gone, or the process may have been stopped.
         timer = self._loop.call_later(ANSWER_TIMEOUT, self.end_as_silent)
         self._releases.setdefault((token, key), deque()).append(_Release(answer, timer))
         self._has_sent_hello |= (token, key) == (0, wire.HELLO_KEY)
         self.write(wire.encode_release(token, key))
+        return answer
 
     def superseded(self) -> None:
         """Another node leads: the releases may be tried there as well. However often a token is released,
@@ -558,7 +542,7 @@ class Session(asyncio.BufferedProtocol):
         self.queries.hand_back()
         for releases in self._releases.values():
             for release in releases:
-                if release.answer is not None and not release.answer.done():
+                if not release.answer.done():
                     release.answer.set_result(ReleaseAnswer.UNANSWERED)
 
     # Writing, and the end.
@@ -624,7 +608,7 @@ class Session(asyncio.BufferedProtocol):
         for releases in self._releases.values():
             for release in releases:
                 release.timer.cancel()
-                if release.answer is not None and not release.answer.done():
+                if not release.answer.done():
                     release.answer.set_result(answer)
         self._releases.clear()
         for waiter in (self.opened, self.ended):
