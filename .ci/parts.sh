@@ -521,11 +521,14 @@ part_recipes() {
     install jq jq || true
     install faketime faketime || true
     install sqlite3 sqlite3 || true
+    install go golang-go || true
+    install /usr/share/gocode/src/github.com/lib/pq/go.mod golang-github-lib-pq-dev || true
+    install /usr/share/gocode/src/github.com/robfig/cron/go.mod golang-github-robfig-cron-dev || true
     install /usr/share/zoneinfo/UTC tzdata
     python_tools django django==5.2.20 'psycopg[binary]==3.3.11'
     # Last, because the tests run in its Python.
-    python_tools boto3 boto3==1.43.11 confluent-kafka==2.16.2
-    run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents
+    python_tools documents boto3==1.43.11 confluent-kafka==2.16.2 'psycopg[binary]==3.3.11' apscheduler==3.11.4 pytest==9.2.0
+    run env SERVER_BINARY="$server" SEED="$seed" python3 -B -m unittest discover --verbose --start-directory tests/documents
 }
 
 # They are compiled here, and not run: no figure of a shared machine is a verdict.

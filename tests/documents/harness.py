@@ -14,11 +14,11 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
-from init_cluster import InitCluster
+from init_cluster import InitCluster, sourced
 from servers import BINARY, PATIENCE, ROOT, await_that, free_port, listens, running
 
 # The tests import these from here, because only this module knows where they are.
-__all__ = ["BINARY", "PATIENCE", "ROOT", "InitCluster", "await_that", "free_port", "listens", "running"]
+__all__ = ["BINARY", "PATIENCE", "ROOT", "InitCluster", "await_that", "free_port", "listens", "running", "sourced"]
 
 # With the default timers, a test machine that is overloaded keeps no leader.
 PATIENT_TIMERS = ("CLUSTER_ELECTION_TIMEOUT_MS=5000", "CLUSTER_HEARTBEAT_MS=600")
@@ -74,12 +74,11 @@ def said(*command, **options):
     return ended.stdout.strip()
 
 
-class ServerTest(unittest.TestCase):
-    """A test with three nodes from `init` and a folder of its own."""
+class FolderTest(unittest.TestCase):
+    """A test with a folder of its own, and with `ticketing` in its environment's path."""
 
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.cluster = self.enterContext(InitCluster())
         (self.folder / "ticketing").symlink_to(BINARY)
         self.environment = {"PATH": f"{self.folder}:/usr/bin:/bin"}
 
@@ -99,6 +98,14 @@ class ServerTest(unittest.TestCase):
         client = [str(programs / "psql"), "-XAtq", "-h", str(self.folder), "-U", "postgres"]
         await_that("the database answers", lambda: run(*client, input="SELECT 1;").returncode == 0)
         return client
+
+
+class ServerTest(FolderTest):
+    """A test that also has three nodes from `init`."""
+
+    def setUp(self):
+        super().setUp()
+        self.cluster = self.enterContext(InitCluster())
 
     def acquire(self, key, lease):
         """Returns the token of a new grant. On a busy machine a short lease can be over before it is printed."""

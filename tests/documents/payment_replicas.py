@@ -1,0 +1,108 @@
+"""Builds the services of docs/guide/payments, and runs them as replicas."""
+
+import http.client
+import importlib.util
+import os
+import re
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from harness import PATIENCE, ROOT, await_that, free_port, require, said
+
+SOURCES = ROOT / "docs/guide/payments"
+PYTHON_ENVIRONMENT = {"PYTHONPATH": str(ROOT / "clients/python/src"), "PYTHONDONTWRITEBYTECODE": "1"}
+
+# Debian's copies of the modules that payments.go imports, so that its build needs no module proxy.
+GO_MODULES = {
+    "github.com/lib/pq@v1.0.0": Path("/usr/share/gocode/src/github.com/lib/pq"),
+    "github.com/robfig/cron/v3@v3.0.0": Path("/usr/share/gocode/src/github.com/robfig/cron"),
+}
+
+
+def python_service() -> list[str]:
+    """Returns the command that starts a replica, without the port."""
+    require("psycopg or APScheduler", importlib.util.find_spec("psycopg") and importlib.util.find_spec("apscheduler"))
+    return [sys.executable, str(SOURCES / "payments.py")]
+
+
+def go_service(folder: Path) -> list[str]:
+    """Likewise. The file has no module of its own, so the linters of Go run here too."""
+    require("Go, lib/pq or robfig/cron", shutil.which("go") and all(map(Path.is_dir, GO_MODULES.values())))
+    module, library = folder / "go", ROOT / "clients/go"
+    module.mkdir()
+    shutil.copy(SOURCES / "payments.go", module)
+    options = {"cwd": module, "env": os.environ | {"GOPROXY": "off"}}
+    said("go", "mod", "init", "payments", **options)
+    for version, path in (GO_MODULES | {f"{(library / 'go.mod').read_text().split()[1]}@v0.0.0": library}).items():
+        said("go", "mod", "edit", f"-require={version}", f"-replace={version}={path}", **options)
+    assert said("gofmt", "-d", ".", **options) == "", "payments.go needs gofmt"
+    said("go", "vet", **options)
+    said("go", "build", "-buildvcs=false", **options)
+    return [str(module / "payments")]
+
+
+def create_database(psql: list[str], name: str) -> dict[str, str]:
+    """Makes a database with the page's schema, and returns the variables that select it."""
+    said(*psql, "-c", f"CREATE DATABASE {name} ENCODING UTF8 TEMPLATE template0")
+    said(*psql, "-v", "ON_ERROR_STOP=1", "-f", SOURCES / "schema.sql", name)
+    return {"PGDATABASE": name, "PGSSLMODE": "disable"}
+
+
+class Replica:
+    """One replica, which keeps its port and its log when it is restarted. PostgreSQL knows it by its name."""
+
+    def __init__(self, name: str, command: list[str], environment: dict[str, str], folder: Path) -> None:
+        self.name, self.port, self.log = name, free_port(), folder / f"{name}.log"
+        self.command = [*command, str(self.port)]
+        self.environment = environment | PYTHON_ENVIRONMENT | {"PGAPPNAME": name}
+        self.process: subprocess.Popen[bytes] | None = None
+        self.started = 0.0
+
+    def start(self) -> None:
+        self.started = time.monotonic()
+        with self.log.open("a") as log:
+            self.process = subprocess.Popen(self.command, env=self.environment, stdout=log, stderr=log)
+        await_that(f"{self.name} answers", lambda: self.has_ended() or self.request("GET", "/leads"))
+        assert not self.has_ended(), self.log.read_text()
+
+    def has_ended(self) -> bool:
+        return self.process.poll() is not None
+
+    def await_clean_exit(self) -> None:
+        await_that(f"{self.name} exits after TERM", self.has_ended)
+        assert self.process.returncode == 0, f"{self.name} exited with {self.process.returncode}"
+
+    def stop(self) -> None:
+        self.process.terminate()
+        self.await_clean_exit()
+
+    def kill(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def request(self, method: str, path: str) -> tuple[int, str] | None:
+        """Returns the status and the text, or None if there was no reply."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        try:
+            connection.request(method, path)
+            reply = connection.getresponse()
+            return reply.status, reply.read().decode().strip()
+        except (OSError, http.client.HTTPException):
+            return None
+        finally:
+            connection.close()
+
+    def leads(self) -> bool:
+        return self.request("GET", "/leads") == (200, "yes")
+
+    def nights_begun(self) -> list[str]:
+        return re.findall(r"charging the fees of (\S+Z)", self.log.read_text())
+
+    def has_lost_a_lock_of_its_job(self, account: str) -> bool:
+        """Looks for the library's warning, since the latest job began."""
+        since = self.log.read_text().rpartition("charging the fees")[2]
+        return bool(re.search(rf"lost ('|key=)(fees|account/{account})\b", since))
