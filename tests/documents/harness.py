@@ -14,11 +14,11 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
-from init_cluster import InitCluster, sourced
-from servers import BINARY, PATIENCE, ROOT, await_that, free_port, listens, running
+from init_cluster import InitCluster
+from servers import BINARY, PATIENCE, ROOT, Cluster, await_that, free_port, listens, running
 
 # The tests import these from here, because only this module knows where they are.
-__all__ = ["BINARY", "PATIENCE", "ROOT", "InitCluster", "await_that", "free_port", "listens", "running", "sourced"]
+__all__ = ["BINARY", "PATIENCE", "ROOT", "Cluster", "InitCluster", "await_that", "free_port", "listens", "running"]
 
 # With the default timers, a test machine that is overloaded keeps no leader.
 PATIENT_TIMERS = ("CLUSTER_ELECTION_TIMEOUT_MS=5000", "CLUSTER_HEARTBEAT_MS=600")

@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from harness import BINARY, PATIENCE, InitCluster, await_that, listens, run, sourced
+from harness import BINARY, Cluster, await_that, listens, run
 from payment_replicas import Replica
 
 # The job takes the accounts in order, so it has accounts left to lock after the one at which it is held.
@@ -67,15 +67,15 @@ class Payment:
 class Trial:
     """`db` and `holder` are connections to the service's database. The first commits each statement."""
 
-    def __init__(self, name: str, command: list[str], environment: dict[str, str], folder: Path, cluster: InitCluster, seed: int):
+    def __init__(self, name: str, command: list[str], environment: dict[str, str], folder: Path, cluster: Cluster, seed: int):
         import psycopg
 
         self.cluster, self.seed, self.random = cluster, seed, random.Random(seed)
-        environment = environment | cluster.client_settings | {"FEE_SCHEDULE": "* * * * *"}
+        environment = environment | {"TICKETING_ADDRS": ",".join(cluster.addresses), "FEE_SCHEDULE": "* * * * *"}
         self.replicas = [Replica(f"{name}-{number}", command, environment, folder) for number in range(3)]
         address = {"host": environment["PGHOST"], "user": environment["PGUSER"], "dbname": environment["PGDATABASE"]}
         self.db, self.holder = psycopg.connect(**address, autocommit=True), psycopg.connect(**address)
-        self.operator = sourced(cluster.directory / "operator/env.sh")
+        self.operator = {"TICKETING_ADMIN_ADDRS": ",".join(f"127.0.0.1:{port}" for port in cluster.admin_ports)}
         self.payments: list[Payment] = []
         self.recorded: set[str] = set()
         # How often each night had begun when its runner got TERM.
@@ -171,18 +171,17 @@ class Trial:
         return night
 
     def restart_until_a_job_is_held(self, replicas: list[Replica]) -> Replica:
-        """Returns the runner, which may just have got TERM."""
-        until = time.monotonic() + PATIENCE
-        while not (runner := self.runner()):
-            assert time.monotonic() < until, "no replica has started the job"
-            self.pause(3)
+        """Returns the runner, which may just have got TERM. Stops at the next tick, or a late night could lose all its callers."""
+        tick = time.time() // 60 * 60 + 60
+        while not self.runner() and time.time() < tick:
             replica = self.random.choice(replicas)
             self.terminate(replica)
             await_that(f"{replica.name} exits after TERM", lambda it=replica: it.has_ended() or self.runner() is it)
             if replica.has_ended():
                 replica.await_clean_exit()
                 replica.start()
-        return runner
+            self.pause(3)
+        return await_that("a job is held", self.runner, pause=0.2)
 
     def kill_the_leading_node(self) -> None:
         node = self.cluster.leader()

@@ -15,8 +15,8 @@ from harness import (
     BINARY,
     PATIENT_TIMERS,
     ROOT,
+    Cluster,
     FolderTest,
-    InitCluster,
     await_that,
     block,
     free_port,
@@ -120,7 +120,8 @@ class Services(FolderTest):
     def test_three_replicas_of_each_keep_their_books_through_deploys_crashes_and_an_outage(self) -> None:
         trials = {}
         for name, command in self.commands.items():
-            cluster = InitCluster("--open-admin")
+            # Without TLS, whose handshakes can time out for minutes on an overloaded machine.
+            cluster = Cluster()
             cluster.environment |= dict(setting.split("=") for setting in PATIENT_TIMERS)
             environment = self.environment | create_database(self.psql, name)
             trials[name] = Trial(name, command, environment, self.folder, self.enterContext(cluster), SEED)
