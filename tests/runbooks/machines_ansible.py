@@ -15,8 +15,8 @@ PACKAGES = ("ansible-core", "openssh-server", "python3-apt")
 FIRST_START, PLAY = pages.sections("deploy/README.md")["With Ansible"]
 [CRONTAB] = re.findall(r"(?s)```text\n(# /etc/cron.d/.*?)```", (ROOT / "deploy/README.md").read_text())
 
-# Pipelining only saves time.
-CONFIG = "[defaults]\nhost_key_checking = false\n[ssh_connection]\npipelining = true\n"
+# A busy machine needs the long timeout. Pipelining only saves time.
+CONFIG = f"[defaults]\nhost_key_checking = false\ntimeout = {PATIENCE}\n[ssh_connection]\npipelining = true\n"
 STARTED = "systemctl show --value --property ExecMainStartTimestampMonotonic ticketing"
 # It leaves nothing of a node, like a new installation of the machine.
 WIPE = "dpkg --purge ticketing"
