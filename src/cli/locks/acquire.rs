@@ -173,19 +173,18 @@ async fn acquire_sticky(
     })?;
     args.request.warn_if_volatile(request.client, "this lock");
     request.client.close().await;
-    let lease = Some(lease).filter(|lease| *lease != FOREVER && grant.remaining.is_some());
     Ok(print_grant(
         key,
         grant.token,
         args.printed_slot(grant.slot),
-        lease,
+        Some(lease),
         grant.remaining,
         args.format.get(),
     )?)
 }
 
 /// Prints a grant of which `remaining` is left, or that has no end. `lease` is the one that was
-/// asked for, if that is known and finite.
+/// asked for, if that is known.
 pub(super) fn print_grant(
     key: &str,
     token: Token,
@@ -196,6 +195,7 @@ pub(super) fn print_grant(
 ) -> io::Result<()> {
     // Rounded down, to the millisecond.
     let remaining = remaining.map(|left| Duration::from_millis(left.as_millis() as u64));
+    let lease = lease.filter(|lease| *lease != FOREVER && remaining.is_some());
     let lease = lease.map(|lease| lease.as_secs());
     let remaining_seconds = remaining.map(|left| left.as_secs_f64());
     // By the wall clock, which may jump: for people. Programs count from `remaining`.

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::{Error, FOREVER, Token};
+use client::{Error, Token};
 use wire::HolderName;
 
 use super::acquire::{GrantFormat, print_grant};
@@ -65,16 +65,13 @@ async fn renew_sticky(args: &RenewArgs, holder: &str) -> Result<(), CliError> {
     match client.renew_sticky(key, holder, args.lease).await {
         Ok(grant) => {
             warn_if_volatile(&client, "this lock");
-            let lease = args
-                .lease
-                .filter(|lease| *lease != FOREVER && grant.remaining.is_some());
             Ok(print_grant(
                 key,
                 grant.token,
                 grant
                     .slot
                     .filter(|_| args.format.get() == GrantFormat::Json),
-                lease,
+                args.lease,
                 grant.remaining,
                 args.format.get(),
             )?)

@@ -100,32 +100,22 @@ pub(crate) struct LaunchArgs {
     command: Vec<OsString>,
 }
 
-impl LaunchArgs {
-    /// The arguments for a child of the calling process.
-    pub(super) fn new(policy: EndPolicy, lease_end: SharedInstant, command: &[OsString]) -> Self {
-        Self {
-            parent: getpid().as_raw_nonzero().get(),
-            lease_end,
-            end_duration: policy.end_duration(),
-            command: command.to_vec(),
-        }
-    }
-
-    /// Returns the process to start.
-    pub(super) fn into_process(self) -> Command {
-        let mut process = own_binary("ticketing-lock-launch");
-        process
-            .arg(NAME)
-            .args(["--parent", &self.parent.to_string()])
-            .args(["--lease-end", &self.lease_end.to_string()])
-            .args([
-                "--end-duration",
-                &self.end_duration.as_secs_f64().to_string(),
-            ])
-            .arg("--")
-            .args(self.command);
-        process
-    }
+/// Returns a child of the calling process that gets these [`LaunchArgs`].
+pub(super) fn process(
+    policy: EndPolicy,
+    lease_end: SharedInstant,
+    command: &[OsString],
+) -> Command {
+    let end_duration = policy.end_duration().as_secs_f64();
+    let mut process = own_binary("ticketing-lock-launch");
+    process
+        .arg(NAME)
+        .args(["--parent", &getpid().as_raw_nonzero().to_string()])
+        .args(["--lease-end", &lease_end.to_string()])
+        .args(["--end-duration", &end_duration.to_string()])
+        .arg("--")
+        .args(command);
+    process
 }
 
 /// Becomes the command; returns only if it can't.

@@ -17,7 +17,7 @@ use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd};
 use super::leftovers::Leftovers;
 use super::process_tree;
-use super::supervisor::SupervisorArgs;
+use super::supervisor;
 use crate::cli::exit::{EXIT_FAILURE, EXIT_LEASE_OVER, signal_code};
 use crate::cli::signals::{Received, Signals, stop_ignoring_children};
 
@@ -56,8 +56,7 @@ impl<'a> SupervisedCommand<'a> {
         command: &[OsString],
     ) -> io::Result<Self> {
         let (lease_end, in_job) = (lease_end(tickets), has_terminal());
-        let mut process =
-            SupervisorArgs::new(policy, signal, lease_end, !in_job, command).into_process();
+        let mut process = supervisor::process(policy, signal, lease_end, !in_job, command);
         let (channel, stdin) = Channel::open(io::stdin())?;
         process.stdin(stdin);
         Ok(Self {

@@ -31,7 +31,7 @@ use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_sig
 use super::channel::{Channel, Ending, Report, Update};
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd, parse_seconds};
-use super::launch::LaunchArgs;
+use super::launch;
 use super::leftovers::Leftovers;
 use super::lifecycle::{CommandEffect, CommandEvent, Lifecycle};
 use super::process_table::{Process, SUPERVISOR_NAME};
@@ -74,43 +74,30 @@ pub(crate) struct SupervisorArgs {
     command: Vec<OsString>,
 }
 
+/// Returns a child of the calling process that gets these [`SupervisorArgs`].
+pub(super) fn process(
+    policy: EndPolicy,
+    signal: Signal,
+    lease_end: SharedInstant,
+    own_group: bool,
+    command: &[OsString],
+) -> Command {
+    let mut process = own_binary("ticketing-lock-supervisor");
+    process
+        .arg(NAME)
+        .args(["--parent", &getpid().as_raw_nonzero().to_string()])
+        .args(["--lease-end", &lease_end.to_string()])
+        .args(["--kill-after", &policy.kill_after.as_secs_f64().to_string()])
+        .args(["--signal", &signal.as_raw().to_string()])
+        .args(["--on-lease-end", policy.on_lease_end.name()]);
+    if own_group {
+        process.arg("--own-group");
+    }
+    process.arg("--").args(command);
+    process
+}
+
 impl SupervisorArgs {
-    /// The arguments for a child of the calling process.
-    pub(super) fn new(
-        policy: EndPolicy,
-        signal: Signal,
-        lease_end: SharedInstant,
-        own_group: bool,
-        command: &[OsString],
-    ) -> Self {
-        Self {
-            parent: getpid().as_raw_nonzero().get(),
-            lease_end,
-            kill_after: policy.kill_after,
-            on_lease_end: policy.on_lease_end,
-            signal,
-            own_group,
-            command: command.to_vec(),
-        }
-    }
-
-    /// Returns the process to start.
-    pub(super) fn into_process(self) -> Command {
-        let mut process = own_binary("ticketing-lock-supervisor");
-        process
-            .arg(NAME)
-            .args(["--parent", &self.parent.to_string()])
-            .args(["--lease-end", &self.lease_end.to_string()])
-            .args(["--kill-after", &self.kill_after.as_secs_f64().to_string()])
-            .args(["--signal", &self.signal.as_raw().to_string()])
-            .args(["--on-lease-end", self.on_lease_end.name()]);
-        if self.own_group {
-            process.arg("--own-group");
-        }
-        process.arg("--").args(self.command);
-        process
-    }
-
     fn policy(&self) -> EndPolicy {
         EndPolicy {
             on_lease_end: self.on_lease_end,
@@ -174,10 +161,9 @@ impl Supervisor {
         })?;
         let started = SharedInstant::now();
         let lifecycle = Lifecycle::new(&args.policy(), args.lease_end.remaining());
-        let launch = LaunchArgs::new(args.policy(), args.lease_end, &args.command);
         let (to_parent, stdin) = Channel::from_stdin()?;
         let (to_launch, stdin) = Channel::open(stdin)?;
-        let mut launch = launch.into_process();
+        let mut launch = launch::process(args.policy(), args.lease_end, &args.command);
         launch.stdin(stdin);
         let processes = ProcessTree::start(launch, args.own_group)?;
         // Not before: a command without a group of its own must start in that of `ticketing lock`,
