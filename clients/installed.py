@@ -42,6 +42,9 @@ FRAMEWORKS += ["apscheduler==3.11.4", "django==5.2.20", "gevent==26.9.0", "event
 #: Git 3.0 defaults to SHA-256 and reftable, with which Go 1.19 cannot fetch a module.
 GIT_FORMATS = {"GIT_DEFAULT_HASH": "sha1", "GIT_DEFAULT_REF_FORMAT": "files"}
 
+#: Runs a service, sends it TERM once it has printed a line, and ends with its exit code.
+UNTIL_FIRST_LINE = 'exec 3< <(exec "$@"); read -r line <&3 && echo "$line" && kill $! && cat <&3 && wait $!'
+
 #: Debian's Maven plugins, with which no registry is needed.
 DEBIAN_MAVEN = Path("/usr/share/maven-repo")
 
@@ -229,7 +232,7 @@ def check_rust(project: Project) -> None:
         bin = [{{ name = "example", path = "example.rs" }}]
         profile.dev.debug = false
         dependencies.ticketing-client.path = "{source("rust")}"
-        dependencies.tokio = {{ version = "1", features = ["macros", "rt"] }}
+        dependencies.tokio = {{ version = "1", features = ["macros", "rt", "signal"] }}
     """)
     for name in ("Cargo.lock", "rust-toolchain.toml"):
         shutil.copy(ROOT / name, project.folder)
@@ -238,7 +241,10 @@ def check_rust(project: Project) -> None:
             calls = "".join(f"{name}(&client).await?;" for name in re.findall(r"(?m)^async fn (\w+)", code))
             code += '#[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Error> {'
             code += f"let client = ticketing_client::ClientBuilder::from_env()?.build()?; {calls} Ok(()) }}"
-        project.run_example(code, "example.rs", "cargo", "run", "--quiet", "--target-dir", project.cache, "--")
+        command: list[str | Path] = ["cargo", "run", "--quiet", "--target-dir", project.cache, "--"]
+        if "SignalKind::terminate" in code:
+            command = ["bash", "-c", UNTIL_FIRST_LINE, "bash", *command]
+        project.run_example(code, "example.rs", *command)
 
 
 CHECKS = {"go": check_go, "java": check_java, "python": check_python, "rust": check_rust, "typescript": check_typescript}
