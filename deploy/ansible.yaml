@@ -104,11 +104,11 @@
         - name: Find the leader
           ansible.builtin.command: ticketing status --json
           register: status
-          until: (status.stdout | from_json).nodes[0].status.leader | default(none) is string
+          failed_when: (status.stdout | from_json).nodes[0].status.leader | default(none) is not string
+          until: status is succeeded
           retries: 20
           delay: 3
           changed_when: false
-          failed_when: false
           check_mode: false
       rescue:
         - name: Stop without a cluster
