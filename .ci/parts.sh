@@ -214,7 +214,7 @@ part_python_client() {
     fi
     # The oldest supported version, whose tasks do not count their cancellations.
     if conda_python 3.9; then
-        run env -C clients/python "$python" -B -m unittest "${for_each_version[@]}"
+        run env -C clients/python "$python" -B -m unittest --verbose "${for_each_version[@]}"
     fi
 }
 

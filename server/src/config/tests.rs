@@ -131,7 +131,7 @@ fn without_peers_no_setting_of_a_cluster_is_ignored() {
     refused(&forgotten, &line(named));
     let others = [
         "bind", "port", "max-", "auth-", "ident", "allow-", "tls-", "http-", "admin-", "log-",
-        "history",
+        "history", "single-",
     ];
     for setting in SETTINGS {
         let is_for_all = others.iter().any(|prefix| setting.flag.starts_with(prefix));
