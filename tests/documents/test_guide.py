@@ -45,6 +45,8 @@ class Guide(unittest.TestCase):
 
     def test_each_command_prints_what_the_page_shows(self):
         pages = {path.name: path.read_text() for path in (ROOT / "docs/guide").glob("*.md")}
+        # Its commands need its service, which `test_services` starts.
+        del pages["SERVICES.md"]
         pages = {name: page for name, page in pages.items() if parse(page)}
         self.assertLessEqual({"JOBS.md", "LOCKS.md", "CONCEPTS.md"}, pages.keys())
         # Side by side, because they mostly wait for leases.
