@@ -58,11 +58,18 @@
       ansible.builtin.command: ticketing config check
       changed_when: false
 
-    - name: Start the node, or restart it with new settings
+    # An earlier run may have stopped at that check, with the new package installed and the old version running.
+    - name: See which binary the node runs
+      ansible.builtin.shell: readlink /proc/$(systemctl show --value --property MainPID ticketing)/exe || true
+      register: binary
+      changed_when: false
+      check_mode: false
+
+    - name: Start the node, or restart it with what has changed
       ansible.builtin.systemd:
         name: ticketing
         enabled: true
-        state: "{{ 'restarted' if folder is changed else 'started' }}"
+        state: "{{ 'restarted' if folder is changed or '(deleted)' in binary.stdout else 'started' }}"
 
     - name: Wait until it is ready again
       ansible.builtin.command: ticketing health

@@ -120,6 +120,17 @@ class Ansible(unittest.TestCase):
                 self.assertNotEqual(node.run(STARTED), start)
             self.check_is_frozen()
 
+        # Settings that the play does not copy stop an upgrade, and the next run completes it.
+        first, starts = self.nodes[0], self.starts()
+        first.run("echo export MAX_WAITERS=99 >>/etc/ticketing/ticketing.env")
+        self.operator.write("ticketing.deb", next_revision())
+        self.assertEqual(steps("Check the settings|Start", self.play(succeeds=False)), [("Check the settings", "fatal")])
+        self.assertEqual(self.starts(), starts)
+        first.run("sed -i /^export/d /etc/ticketing/ticketing.env")
+        self.assertEqual([result for _, result in steps("Start", self.play())], ["changed", "ok", "ok"])
+        self.assertFalse(set(self.starts()) & set(starts))
+        self.check_is_frozen()
+
     def test_no_node_restarts_while_another_is_down_whatever_its_admin_address(self) -> None:
         self.prepare(HOSTS)
         first, _, third = self.nodes
