@@ -159,7 +159,8 @@ part_next_version() {
 # A rolling upgrade from the released server, and the rollback. The next version plays the older formats.
 part_released_version() {
     run tests/it/next_version/build
-    if tests/it/released_version/build; then
+    # The second is the last release whose command line speaks the protocol levels of those formats.
+    if tests/it/released_version/build && tests/it/released_version/build b11b5691; then
         # Each upgrade keeps a core busy, and must end within a lease.
         end_to_end released_version 2
     else

@@ -37,8 +37,21 @@ pub(crate) fn next_version() -> PathBuf {
 
 /// The path of the server of the last release.
 pub(crate) fn released_version() -> PathBuf {
-    let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name("ticketing-1ba05607");
-    assert!(path.exists(), "run tests/it/released_version/build first");
+    release_of("1ba05607")
+}
+
+/// The path of the last command line that speaks protocol levels 2 and 3.
+pub(crate) fn caller_of_old_levels() -> PathBuf {
+    release_of("b11b5691")
+}
+
+fn release_of(commit: &str) -> PathBuf {
+    let name = format!("ticketing-{commit}");
+    let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name(name);
+    assert!(
+        path.exists(),
+        "run `tests/it/released_version/build {commit}` first"
+    );
     path
 }
 

@@ -3,8 +3,8 @@
 //! `build` makes that server from the history of the repository. These tests guard every format
 //! that two builds share: the data directory, Raft's messages, snapshots and control requests.
 //!
-//! Only the last release is built. For the switch from older formats, which stored data still
-//! needs, a current server plays an older one.
+//! Only the last release runs as a server. For the switch from older formats, which stored data
+//! still needs, a current server plays an older one, and an older command line calls it.
 
 mod encryption;
 mod jobs;
@@ -18,7 +18,9 @@ use client::Error;
 
 use crate::harness::clients::Clients;
 use crate::harness::holder::Holder;
-use crate::harness::process::{binary, clean, older_format, released_version};
+use crate::harness::process::{
+    binary, caller_of_old_levels, clean, older_format, released_version,
+};
 use crate::harness::{
     Cluster, DEFAULT_TIMERS, Frame, SETTLE, Server, acquire, eventually, release,
 };
@@ -90,10 +92,9 @@ fn upgrade_for_good(cluster: &mut Cluster) {
 #[test]
 #[ignore = "needs the released version"]
 fn jobs_and_slots_begin_at_the_switch_and_include_those_of_released_clients() {
-    let released = released_version();
-    let old = || clean(Command::new(&released));
+    let old = || clean(Command::new(caller_of_old_levels()));
     let mut cluster = start_released(&older_format(3));
-    // Only the released command line runs jobs and takes permits at level 3.
+    // Only the older command line runs jobs and takes permits at level 3.
     let assert_each_skips_the_other = |cluster: &Cluster, id: &str| {
         let new = || if id == "after" { binary() } else { old() };
         for (key, programs) in [("old", [old(), new()]), ("new", [new(), old()])] {

@@ -1,6 +1,6 @@
 //! Upgrades from the formats that offer protocol level 2 or 3.
 //!
-//! The current library takes only plain locks there, so the released command line holds the others.
+//! The current library takes only plain locks there, so an older command line holds the others.
 
 use std::process::Command;
 
@@ -12,11 +12,11 @@ use super::{
     upgrade_for_good,
 };
 use crate::harness::holder::Holder;
-use crate::harness::process::{clean, older_format, released_version};
+use crate::harness::process::{caller_of_old_levels, clean, older_format};
 use crate::harness::{Cluster, SETTLE, eventually};
 use crate::recovery::{await_status, kill_all, start_clients};
 
-/// The released command line, which holds the key `renewed` under a claim.
+/// The older command line, which holds the key `renewed` under a claim.
 struct ReleasedCaller {
     addresses: String,
     /// It has the claim file.
@@ -40,7 +40,7 @@ impl ReleasedCaller {
     /// Repeats the line until it succeeds, and returns its output.
     fn call(&self, line: &str) -> String {
         eventually(line, SETTLE, || {
-            let mut command = clean(Command::new(released_version()));
+            let mut command = clean(Command::new(caller_of_old_levels()));
             command.args(line.split(' ')).current_dir(&self.folder);
             let ended = command.env("TICKETING_ADDRS", &self.addresses).output();
             let ended = Some(ended.expect("it starts")).filter(|ended| ended.status.success())?;
