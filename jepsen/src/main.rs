@@ -11,7 +11,7 @@
 //! ```
 //!
 //! It sees the service as a user does: client, processes, network. It never names the server's
-//! consensus or storage. docs/internals/TESTING.md says how to use it.
+//! consensus or storage. docs/internals/FAULTS.md says how to use it.
 //!
 //! In order of reading:
 //!

@@ -70,7 +70,6 @@ class Leases(unittest.TestCase):
                     # Its thread could notice the loss first, and log it outside the block below.
                     client._binding.standby = None
                     ticket = await take(client)
-                    unanswered(ticket)
                     now.return_value = lost_at - 0.01
                     self.assertIsNone(ticket.loss)
                     now.return_value = lost_at

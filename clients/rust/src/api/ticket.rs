@@ -227,8 +227,8 @@ impl Ticket {
     }
 
     /// Returns whether the lock is lost. This reads the clock, and is cheap enough for any loop.
-    /// Within the [notice](crate::Acquire::notice) it is always true, even if a renewal that a
-    /// stall has delayed might still succeed.
+    /// After a stall into the [notice](crate::Acquire::notice), it does not wait for a renewal
+    /// that might still succeed.
     pub fn is_lost(&self) -> bool {
         self.loss().is_some()
     }
