@@ -137,13 +137,14 @@ class Cases:
             self.assertEqual(["this client itself holds 'a'" in str(each) for each in errors + log.output], [True] * 4)
 
     async def test_tasks_that_take_turns_are_not_logged_and_a_released_key_is_not_named(self):
-        async def take_turn():
-            async with client.lock("a", wait=60):
-                await asyncio.sleep(0)
+        async def take_turns():
+            for _ in range(50):
+                async with client.lock("a", wait=60):
+                    await asyncio.sleep(0)
 
         async with await self.client() as client:
             with unittest.mock.patch.object(holdings, "WARNING_AFTER", 60), self.assertNoWarning("itself"):
-                await asyncio.gather(*(take_turn() for _ in range(200)))
+                await asyncio.gather(*(take_turns() for _ in range(4)))
             self.assertLessEqual(len(client._binding.holdings._held[b"a"]), holdings.SWEEP_MIN + 1)
             await client.acquire_sticky("a", "me", 60)
             with self.assertRaisesRegex(ticketing.LockTimeout, "others"):
