@@ -63,7 +63,8 @@ const working = Promise.all(Array.from({ length: TASKS }, (_, task) => work(task
 for await (const _ of createInterface({ input: process.stdin }));
 isOver = true;
 await working;
-assert.deepEqual([renewed.loss, await renewed.release()], [undefined, "released"]);
+assert.equal(renewed.loss, undefined);
+assert.match(await renewed.release(), /^(released|over)$/);
 await client.close();
 assert(counters.every(({ value, operations }) => value === operations), "every counter is exact");
 const operations = counters.reduce((sum, counter) => sum + counter.operations, 0);

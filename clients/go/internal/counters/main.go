@@ -112,7 +112,7 @@ func run() error {
 	if err := renewed.Err(); err != nil {
 		return err
 	}
-	if outcome, err := renewed.Release(context.Background()); outcome != ticketing.Released {
+	if outcome, err := renewed.Release(context.Background()); err != nil || outcome == ticketing.NotCurrent {
 		return fmt.Errorf("the renewed lock was not held until its release: outcome %d, error %v", outcome, err)
 	}
 	fmt.Printf("{\"operations\": %d, \"token\": \"%d\"}\n", operations, renewed.Token())

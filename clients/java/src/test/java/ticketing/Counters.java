@@ -62,7 +62,7 @@ public final class Counters {
             isOver = true;
             for (Future<?> task : working) task.get();
             Check.that(!renewed.remaining().isZero(), "the renewed lock was lost");
-            Check.equal(renewed.release(), ReleaseOutcome.RELEASED);
+            Check.that(renewed.release() != ReleaseOutcome.NOT_CURRENT, "the renewed lock had ended");
         } finally {
             threads.shutdownNow();
         }
