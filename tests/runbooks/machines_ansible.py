@@ -122,11 +122,11 @@ class Ansible(unittest.TestCase):
 
         # Settings that the play does not copy stop an upgrade, and the next run completes it.
         first, starts = self.nodes[0], self.starts()
-        first.run("echo export MAX_WAITERS=99 >>/etc/ticketing/ticketing.env")
+        first.run("echo export MAX_WAITERS=99 >>/etc/default/ticketing")
         self.operator.write("ticketing.deb", next_revision())
         self.assertEqual(steps("Check the settings|Start", self.play(succeeds=False)), [("Check the settings", "fatal")])
         self.assertEqual(self.starts(), starts)
-        first.run("sed -i /^export/d /etc/ticketing/ticketing.env")
+        first.run("sed -i /^export/d /etc/default/ticketing")
         self.assertEqual([result for _, result in steps("Start", self.play())], ["changed", "ok", "ok"])
         self.assertFalse(set(self.starts()) & set(starts))
         self.check_is_frozen()
