@@ -100,6 +100,9 @@ def quiet_watch(trial, follows, listed):
     # The column `lock` stands for the command line.
     trial.start([*drivers.ADAPTERS, "lock"], cluster)
 
+    # A client that starts slowly, as a JVM does on a busy machine, rightly reports that it has no contact yet.
+    logged_at_start = {}
+
     def watch(client):
         if client.name in drivers.ADAPTERS:
             client.open()
@@ -107,9 +110,10 @@ def quiet_watch(trial, follows, listed):
         else:
             client.start(BINARY, "watch", "quiet")
         assert client.next_line(), "it has ended"
+        logged_at_start[client.name] = len(client.log.read_text())
 
     def has_lost_contact(client):
-        return "lost contact" in client.log.read_text()
+        return "lost contact" in client.log.read_text()[logged_at_start[client.name] :]
 
     def see_change(client):
         assert "the-holder" in client.next_line(), "it repeated a state"
