@@ -64,7 +64,7 @@ for await (const _ of createInterface({ input: process.stdin }));
 isOver = true;
 await working;
 assert.equal(renewed.loss, undefined);
-assert.match(await renewed.release(), /^(released|over)$/);
+assert((await renewed.release()) !== "not_current", "the renewed lock had ended");
 await client.close();
 assert(counters.every(({ value, operations }) => value === operations), "every counter is exact");
 const operations = counters.reduce((sum, counter) => sum + counter.operations, 0);
