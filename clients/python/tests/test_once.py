@@ -16,7 +16,12 @@ from ticketing._call import once
 from ticketing.testing import MemoryClient
 
 from .server import Server, until
-from .test_renewal import clock_at, unanswered
+from .test_renewal import clock_at
+
+
+def unanswered(ticket):
+    """Puts a ticket into the state of a holder that is cut off."""
+    ticket._grants[0].is_unanswered = True
 
 
 async def succeed(*_):

@@ -27,11 +27,6 @@ def clock_at(seconds):
         yield now
 
 
-def unanswered(ticket):
-    """Puts a ticket into the state of a holder that is cut off."""
-    ticket._grants[0].is_unanswered = True
-
-
 class Leases(unittest.TestCase):
     def test_a_lease_follows_its_renewals_and_an_answer_after_its_end_revives_nothing(self):
         with clock_at(0.0) as now:
