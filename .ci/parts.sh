@@ -76,10 +76,11 @@ server_library() {
         echo "none for $*"
 }
 
-# For the parts that update a cluster: the next version, and the last release.
+# For the parts that update a cluster: the next version, and the last two releases.
 part_other_versions() {
     run tests/it/next_version/build
     optional "the history of the repository" tests/it/released_version/build
+    optional "the history of the repository" tests/it/released_version/build b11b5691
     # All versions share the target folder. If one replaces a crate of another, each run compiles for minutes.
     again=$(cargo test --locked --no-run 2>&1)
     ! grep Compiling <<<"$again" || { echo "the builds of other versions have replaced these crates" && false; }
