@@ -14,6 +14,9 @@ use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use support::secret::Secret;
+use ticketing_server::admin::BEARER_FIELD;
+use ticketing_server::input::duration::{Unit, counter};
+use ticketing_server::input::value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout_at;
 
@@ -24,9 +27,6 @@ use super::error::CliError;
 use super::exit::{EXIT_AUTH, EXIT_FAILURE, EXIT_UNAVAILABLE};
 use super::format::FormatArgs;
 pub(super) use super::format::OutputFormat;
-use crate::admin::BEARER_FIELD;
-use crate::input::duration::{Unit, counter};
-use crate::input::value;
 
 /// Where the nodes of `ticketing dev` have their endpoints unless told otherwise.
 const DEV_ADDRESSES: &str = "127.0.0.1:7225,127.0.0.1:7226,127.0.0.1:7227";

@@ -13,14 +13,14 @@ use rustls::CertificateError::{Expired, ExpiredContext};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::ServerName;
 use support::tls::crypto_provider;
+use ticketing_server::config::RENEW_CERTIFICATE;
+use ticketing_server::input::pem::PemFile;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::environment::{about, file};
 use super::error::CliError;
-use crate::config::RENEW_CERTIFICATE;
-use crate::input::pem::PemFile;
 
 pub(super) const HTTP: &str = "http://";
 pub(super) const HTTPS: &str = "https://";

@@ -6,11 +6,11 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use ticketing_server::admin::{LEADER_PREFIX, NodeStatus};
 use tokio::time::{Instant, sleep};
 
 use super::admin_client::AdminClient;
 use super::error::CliError;
-use crate::admin::{LEADER_PREFIX, NodeStatus};
 
 /// How long a change waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -14,7 +14,7 @@ use super::locks::lock::{launch, supervisor};
 use super::locks::{acquire, history, inspect, jobs, list, lock, once, release, renew, watch};
 use super::tools::{bench, conformance, reference};
 use super::{help, signals, slips};
-use crate::VERSION;
+use ticketing_server::VERSION;
 
 /// A clustered lock service: named locks with leases and fencing tokens.
 #[derive(Parser)]
@@ -222,8 +222,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::config::{SETTINGS, check_variables, is_own_variable};
-    use crate::input::duration::Unit;
+    use ticketing_server::config::{SETTINGS, check_variables, is_own_variable};
+    use ticketing_server::input::duration::Unit;
 
     /// Returns every subcommand that can be run, at any depth.
     fn runnable_commands() -> Vec<clap::Command> {

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use client::{Client, Tls};
+use ticketing_server::input::pem::PemFile;
+use ticketing_server::input::{secrets, value};
 
 use super::environment::{NamedFile, about, file, secret, variable};
 use super::error::CliError;
-use crate::input::pem::PemFile;
-use crate::input::{secrets, value};
 
 /// Where `ticketing dev` listens unless told otherwise.
 const DEV_ADDRESSES: &str = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227";

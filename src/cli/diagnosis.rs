@@ -16,6 +16,7 @@ use client::{Client, Error, Obstacle};
 use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::ServerName;
 use support::tls::crypto_provider;
+use ticketing_server::input::pem::PemFile;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -25,7 +26,6 @@ use super::connect::{ConnectArgs, unlisted_leader};
 use super::dial;
 use super::error::CliError;
 use super::exit::error_code;
-use crate::input::pem::PemFile;
 
 /// How long a name may take to be resolved, a connection to be made, and a server to say something.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);

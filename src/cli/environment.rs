@@ -7,9 +7,9 @@ use std::path::PathBuf;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use support::secret::{self, Secret};
+use ticketing_server::input::{secrets, text, value};
 
 use super::error::CliError;
-use crate::input::{secrets, text, value};
 
 /// A file that was given, behind the name of the flag or variable that names it.
 pub(super) type NamedFile = (&'static str, PathBuf);

@@ -5,8 +5,9 @@
 
 use std::{fmt, io};
 
+use ticketing_server::config::ConfigError;
+
 use super::exit::{EXIT_FAILURE, EXIT_UNAVAILABLE, EXIT_USAGE};
-use crate::config::ConfigError;
 
 /// The reason why a subcommand did not succeed.
 #[derive(Debug, PartialEq, Eq)]

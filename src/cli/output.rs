@@ -4,8 +4,7 @@ use std::fmt::Arguments;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use ratatui::termion;
-
-use crate::escape;
+use ticketing_server::escape;
 
 /// `println!` that escapes what could steer a terminal, and survives a closed pipe
 /// (`ticketing dev | head`).

@@ -2,13 +2,13 @@
 //! start a server or speak of its configuration.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-
-use super::environment::protect_secrets;
-use crate::config::{
+use ticketing_server::config::{
     Config, ConfigError, SETTINGS, Setting, SettingValue, ShownSetting, Source, check_near_misses,
     check_variables, from_environment, overridden_variables,
 };
-use crate::logging::LogFilter;
+use ticketing_server::logging::LogFilter;
+
+use super::environment::protect_secrets;
 
 /// The flags of the settings, made from their table.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Columns of text that line up.
 
-use crate::escape;
+use ticketing_server::escape;
 
 /// The room that [`TextTable::fitted`] tries to leave for the last column: enough for a label's
 /// user and host.

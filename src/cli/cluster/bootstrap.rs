@@ -16,14 +16,14 @@ use clap::Args;
 use hyper::StatusCode;
 use raft::node::Topic;
 use serde_json::json;
+use ticketing_server::admin::NodeStatus;
+use ticketing_server::input::duration::{self, counter};
 
 use super::bootstrap_marker::Marker;
 use super::own_node;
-use crate::admin::NodeStatus;
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat, decode};
 use crate::cli::error::CliError;
 use crate::cli::runtime::block_on;
-use crate::input::duration::{self, counter};
 
 /// The pause before a request is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -11,10 +11,11 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use ticketing_server::config::CLUSTER_SELF;
+use ticketing_server::input::text;
+
 use crate::cli::error::CliError;
 use crate::cli::unit::Unit;
-use crate::config::CLUSTER_SELF;
-use crate::input::text;
 
 /// The place of the marker if the node has no folder from `init`. It is the folder's usual parent.
 const SETTINGS_DIR: &str = "/etc/ticketing";

@@ -8,13 +8,13 @@
 //! the systemd unit, and an operator's shell has none. Then the unit's are checked.
 
 use serde_json::{Value, json};
+use ticketing_server::config::{Config, ShownSetting, check_variables};
 
 use crate::cli::error::CliError;
 use crate::cli::format::FormatArgs;
 use crate::cli::server_settings::ServerSettings;
 use crate::cli::text_table::{Align, TextTable};
 use crate::cli::unit::Unit;
-use crate::config::{Config, ShownSetting, check_variables};
 
 /// Settings that an operator's shell has because the other subcommands read them too.
 const CLIENT_VARIABLES: [&str; 4] = [

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
+use ticketing_server::input::duration::{Unit, counter};
 
 use super::own_node;
 use crate::cli::admin_client;
@@ -15,7 +16,6 @@ use crate::cli::error::CliError;
 use crate::cli::exit::EXIT_FAILURE;
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
-use crate::input::duration::{Unit, counter};
 
 /// The arguments of `health`.
 #[derive(Args, Debug)]

@@ -1,8 +1,8 @@
 //! `ticketing leader transfer`: has another node lead, before planned work on the one that does.
 
 use clap::{Args, Subcommand};
+use ticketing_server::admin::{Mode, Transferred};
 
-use crate::admin::{Mode, Transferred};
 use crate::cli::admin_client::{AdminArgs, AdminClient};
 use crate::cli::answering_nodes::AnsweringNodes;
 use crate::cli::change::ConfirmArgs;

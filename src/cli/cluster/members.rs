@@ -14,16 +14,16 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ticketing_server::admin::{MemberKind, MemberStatus, NodeStatus};
+use ticketing_server::config::PeerAddress;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::{MemberKind, MemberStatus, NodeStatus};
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::answering_nodes::{AnsweringNode, AnsweringNodes};
 use crate::cli::change::ConfirmArgs;
 use crate::cli::error::CliError;
 use crate::cli::runtime::block_on;
 use crate::cli::text_table::{Align, TextTable, brief, grouped};
-use crate::config::PeerAddress;
 
 /// How long a change may take: a learner that has joined just now receives a snapshot first.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,16 +8,17 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use ticketing_server::config::{
+    ADMIN_BIND, ADMIN_TOKEN, ADMIN_TOKEN_FILE, CLUSTER_PEERS, PORT, Secret, Setting, admin_address,
+    from_environment,
+};
+use ticketing_server::input::text;
+
 use crate::cli::admin_client::{AdminArgs, AdminClient};
 use crate::cli::admin_tls::HTTP;
 use crate::cli::environment::{protect_secrets, secret};
 use crate::cli::error::CliError;
 use crate::cli::unit::{Unit, Variables};
-use crate::config::{
-    ADMIN_BIND, ADMIN_TOKEN, ADMIN_TOKEN_FILE, CLUSTER_PEERS, PORT, Secret, Setting, admin_address,
-    from_environment,
-};
-use crate::input::text;
 
 /// The place of a node's settings.
 enum Settings {

@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 
+use ticketing_server::config::{Config, LogFormat, ShownSetting};
+use ticketing_server::logging::{Log, LogFilter};
+use ticketing_server::{VERSION, start};
+
 use crate::cli::error::CliError;
 use crate::cli::exit::EXIT_FAILURE;
 use crate::cli::server_settings::ServerSettings;
-use crate::config::{Config, LogFormat, ShownSetting};
-use crate::logging::{Log, LogFilter};
-use crate::{VERSION, node};
 
 /// The arguments of `serve`.
 #[derive(clap::Args, Debug)]
@@ -42,8 +43,8 @@ pub fn run(args: &ServeArgs) -> Result<(), CliError> {
         .enable_all()
         .build();
     let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(node::run(config)),
-        Err(error) => Err(node::Error::Runtime(error)),
+        Ok(runtime) => runtime.block_on(start::run(config)),
+        Err(error) => Err(start::Error::Runtime(error)),
     };
     outcome.map_err(|error| {
         if is_json {

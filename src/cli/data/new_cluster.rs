@@ -6,6 +6,8 @@ use std::time::SystemTime;
 use clap::builder::TypedValueParser as _;
 use clap::{Args, value_parser};
 use engine::lock_table::{LockTable, TOKEN_FLOOR_MAX, TokenFloor};
+use ticketing_server::input::duration::{Unit, counter};
+use ticketing_server::start::peer;
 use wire::LEASE_SECONDS_MAX;
 
 use super::node_settings::NodeSettings;
@@ -15,8 +17,6 @@ use crate::cli::change::ConfirmArgs;
 use crate::cli::error::CliError;
 use crate::cli::format::FormatArgs;
 use crate::cli::server_settings::ServerSettings;
-use crate::input::duration::{Unit, counter};
-use crate::node::peer;
 
 /// The arguments that describe the new cluster.
 #[derive(Args, Debug)]

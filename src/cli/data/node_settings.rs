@@ -5,15 +5,16 @@
 
 use std::path::PathBuf;
 
+use ticketing_server::config::{
+    CLUSTER_PEERS, CLUSTER_SELF, DATA_DIR, PeerAddress, Setting, check_variables, from_environment,
+    parse_peers,
+};
+use ticketing_server::input::{text, value};
+
 use crate::cli::environment::protect_secrets;
 use crate::cli::error::CliError;
 use crate::cli::server_settings::ServerSettings;
 use crate::cli::unit::{Unit, state_directory};
-use crate::config::{
-    CLUSTER_PEERS, CLUSTER_SELF, DATA_DIR, PeerAddress, Setting, check_variables, from_environment,
-    parse_peers,
-};
-use crate::input::{text, value};
 
 /// The settings with which a stopped node begins a new cluster.
 pub(super) struct NodeSettings {

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use client::{FOREVER, Token};
+use ticketing_server::escape;
 use wire::HolderName;
 
 use super::claim_file::ClaimFile;
@@ -22,7 +23,6 @@ use crate::cli::exit::{EXIT_SIGNAL, EXIT_UNAVAILABLE};
 use crate::cli::format::{Format, FormatArgs};
 use crate::cli::runtime::block_on;
 use crate::cli::signals::Signals;
-use crate::escape;
 
 /// How a grant is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

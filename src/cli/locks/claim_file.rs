@@ -11,10 +11,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::Claim;
+use ticketing_server::input::text;
 use wire::Lease;
 
 use crate::cli::error::CliError;
-use crate::input::text;
 
 /// More than both lines have.
 const FILE_BYTES_MAX: u64 = 512;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use client::FOREVER;
+use ticketing_server::input::duration::{self, Unit};
+use ticketing_server::input::text::clean;
 use wire::{LEASE_SECONDS_MAX, STICKY_SECONDS_MAX};
 
 use crate::cli::error::CliError;
-use crate::input::duration::{self, Unit};
-use crate::input::text::clean;
 
 /// The longest lease of a lock without a name.
 pub(super) const SHORT_LEASE_MAX: Duration = Duration::from_secs(LEASE_SECONDS_MAX as u64);

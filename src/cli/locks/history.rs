@@ -10,10 +10,10 @@ use jiff::Timestamp;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::admin::{
+use ticketing_server::admin::{
     Contention, KeyHistory, LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, Moment, NodeStatus, PastGrant,
 };
+
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::answering_nodes::AnsweringNodes;
 use crate::cli::error::CliError;

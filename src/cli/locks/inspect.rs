@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use clap::Args;
 use serde::Serialize;
+use ticketing_server::admin::{LOCKS_MAX, ListedLock, ListedSticky, ListedTerms};
 use wire::HOLDERS_MAX;
 
 use super::list::{holder, lease_and_left, list, warn_unless_leader};
-use crate::admin::{LOCKS_MAX, ListedLock, ListedSticky, ListedTerms};
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::answering_nodes::{AnsweringNode, AnsweringNodes};
 use crate::cli::error::CliError;
@@ -216,7 +216,7 @@ fn queue(lock: &ListedLock) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::{ListedClient, ListedWaiter};
+    use ticketing_server::admin::{ListedClient, ListedWaiter};
 
     fn client(identity: &str) -> ListedClient {
         ListedClient {

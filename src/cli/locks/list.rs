@@ -5,9 +5,9 @@
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ticketing_server::admin::{LOCKS_DEFAULT, LOCKS_MAX, ListedLock, Locks};
 use wire::LEASE_SECONDS_MAX;
 
-use crate::admin::{LOCKS_DEFAULT, LOCKS_MAX, ListedLock, Locks};
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::answering_nodes::{AnsweringNode, AnsweringNodes};
 use crate::cli::error::CliError;
@@ -153,7 +153,7 @@ fn lines(locks: &Locks, width: Option<usize>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::ListedTerms;
+    use ticketing_server::admin::ListedTerms;
 
     fn lock(key: &str) -> ListedLock {
         ListedLock {

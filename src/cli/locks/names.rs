@@ -1,9 +1,9 @@
 //! Checks the keys, ids and holder names that an acquire is given.
 
 use client::{KEYS_MAX, Key};
+use ticketing_server::input::key::{self, Literal};
 
 use crate::cli::error::CliError;
-use crate::input::key::{self, Literal};
 
 /// The flag about names.
 #[derive(clap::Args, Clone, Copy, Debug)]

@@ -4,6 +4,7 @@ use std::io::{self, Write as _};
 
 use client::{Client, Error, Holder};
 use serde_json::json;
+use ticketing_server::escape;
 
 use super::holder::describe_holders;
 use crate::cli::connect::ConnectArgs;
@@ -11,7 +12,6 @@ use crate::cli::diagnosis::diagnose;
 use crate::cli::error::CliError;
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
-use crate::escape;
 
 /// The arguments of `watch`.
 #[derive(clap::Args, Clone, Debug)]

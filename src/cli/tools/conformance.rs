@@ -1,8 +1,10 @@
 //! `ticketing conformance`: checks clients and servers of any language. The cases are in
-//! [`crate::conformance`], and docs/reference/CONFORMANCE.md is for their users.
+//! [`conformance`], and docs/reference/CONFORMANCE.md is for their users.
 
 use std::ffi::OsString;
 
+use conformance::result::{CaseResult, Verdict, level_of};
+use conformance::{client, server};
 use serde_json::json;
 use wire::Level;
 
@@ -11,8 +13,6 @@ use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::EXIT_FAILURE;
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
-use crate::conformance::result::{CaseResult, Verdict, level_of};
-use crate::conformance::{client, server};
 
 /// The arguments of `conformance`.
 #[derive(clap::Args, Clone, Debug)]

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
-use crate::config::is_own_variable;
+use ticketing_server::config::is_own_variable;
 
 const WILDCARDS: [char; 4] = ['*', '?', '[', '\\'];
 

@@ -14,7 +14,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
-use crate::input::value;
+use ticketing_server::input::value;
 
 const CREDENTIALS: &str = "/run/credentials/ticketing.service";
 

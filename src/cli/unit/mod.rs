@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::cli::error::CliError;
-use crate::config::{
+use ticketing_server::config::{
     Config, PEER_TLS, SETTINGS, Setting, Source, check_near_misses, check_variables,
     from_variables, is_own_variable, overridden_variables,
 };
-use crate::input::text;
-use crate::logging::LogFilter;
+use ticketing_server::input::text;
+use ticketing_server::logging::LogFilter;
+
+use crate::cli::error::CliError;
 use files::{Account, Hidden, NODE_FOLDER, ServiceView};
 
 const BY_HAND: &str = "pass the node's settings as flags or variables";
@@ -275,7 +276,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::config::{CLUSTER_PEERS, CLUSTER_SELF, DATA_DIR};
+    use ticketing_server::config::{CLUSTER_PEERS, CLUSTER_SELF, DATA_DIR};
 
     #[test]
     fn variables_override_each_other_as_in_systemd_and_the_server() {

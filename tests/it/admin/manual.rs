@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use ticketing::config::SETTINGS;
+use ticketing_server::config::SETTINGS;
 
 use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::metrics::{PREFIXES, Page};

@@ -143,7 +143,7 @@ fn a_server_says_at_its_start_what_it_is() {
 
 #[test]
 fn every_setting_has_a_name_with_the_prefix_which_wins_over_the_short_one() {
-    let names = ticketing::config::SETTINGS.iter();
+    let names = ticketing_server::config::SETTINGS.iter();
     let names: Vec<_> = names.map(|one| format!("TICKETING_{}", one.env)).collect();
     let all: Vec<_> = names.iter().map(|name| (name.as_str(), "1")).collect();
     let (_, shown, errors) = said(&run(&["config", "show"], &all));

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZoneDatabase;
-use ticketing::schedule::Schedule;
+use ticketing_server::schedule::Schedule;
 
 use super::skewed_hosts::with_clock;
 use super::{client, code, ran, result_of};

@@ -1,6 +1,6 @@
 //! Settings and flags as people type them, and as env files and Kubernetes pass them.
 
-use ticketing::config::SETTINGS;
+use ticketing_server::config::SETTINGS;
 
 use super::{client, code, ran, result_of};
 use crate::harness::process::{binary, detached, output};

@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::os::unix::process::ExitStatusExt as _;
 
 use rustix::process::{Resource, Rlimit, Signal, geteuid, getrlimit, prlimit};
-use ticketing::config::{Config, Setting, Source};
+use ticketing_server::config::{Config, Setting, Source};
 
 use super::{NODE, check, reload, secret_file};
 use crate::harness::certificates::{Authority, TlsFiles};

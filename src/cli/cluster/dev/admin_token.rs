@@ -5,8 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use support::secret;
-
-use crate::config::{ADMIN_TOKEN, ADMIN_TOKEN_FILE, ALLOW_READABLE_SECRETS, from_environment};
+use ticketing_server::config::{
+    ADMIN_TOKEN, ADMIN_TOKEN_FILE, ALLOW_READABLE_SECRETS, from_environment,
+};
 
 /// The source of the nodes' admin token.
 pub(super) enum AdminToken {

@@ -20,6 +20,10 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 use support::task::boxed;
+use ticketing_server::config::{
+    ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, admin_address, is_near_miss,
+    is_own_variable,
+};
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 
@@ -28,10 +32,6 @@ use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
 use crate::cli::runtime::block_on;
 use crate::cli::signals::{Signals, stop_ignoring_children};
-use crate::config::{
-    ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, admin_address, is_near_miss,
-    is_own_variable,
-};
 
 /// How long a node may take to stop by itself before it is killed: its own bound and a little.
 const STOP_TIMEOUT: Duration = Duration::from_secs(12);

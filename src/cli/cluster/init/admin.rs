@@ -7,6 +7,10 @@
 
 use std::path::Path;
 
+use ticketing_server::config::ADMIN_PORT_OFFSET;
+use ticketing_server::identities::Identities;
+use ticketing_server::input::{text, value};
+
 use super::directory::{Directory, NewFile, OPERATOR, PROMETHEUS};
 use super::folders::{
     IDENTITIES, SETTINGS, SharedFiles, bind, env_script, folder, new_secret, open_admin_lines,
@@ -14,9 +18,6 @@ use super::folders::{
 };
 use super::hosts::Node;
 use crate::cli::error::CliError;
-use crate::config::ADMIN_PORT_OFFSET;
-use crate::identities::Identities;
-use crate::input::{text, value};
 
 /// The name of the identity of Prometheus.
 pub(super) const SCRAPER: &str = "prometheus";

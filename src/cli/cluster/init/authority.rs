@@ -12,13 +12,13 @@ use rcgen::{
 };
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use ticketing_server::config::certificate_end;
+use ticketing_server::input::pem::PemFile;
 
 use super::directory::Directory;
 use super::hosts::Node;
 use super::names::SharedNames;
 use crate::cli::error::CliError;
-use crate::config::certificate_end;
-use crate::input::pem::PemFile;
 
 pub(super) const CA_KEY: &str = "ca/ca.key";
 pub(super) const CA_CERTIFICATE: &str = "ca/ca.pem";

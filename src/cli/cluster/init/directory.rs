@@ -25,9 +25,10 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use ticketing_server::input::{secrets, text};
+
 use crate::cli::destination::{self, Destination};
 use crate::cli::error::CliError;
-use crate::input::{secrets, text};
 
 pub(super) const CA: &str = "ca";
 pub(super) const CLIENTS: &str = "clients";

@@ -7,13 +7,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use ticketing_server::config::{ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET};
+use ticketing_server::input::{text, value};
+
 use super::authority::{Authority, new_key};
 use super::directory::{Access, CLIENTS, Directory, NODES, NewFile};
 use super::hosts::Node;
 use super::names::SharedNames;
 use crate::cli::error::CliError;
-use crate::config::{ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET};
-use crate::input::{text, value};
 
 pub(super) const CERTIFICATE: &str = "node.pem";
 pub(super) const KEY: &str = "node.key";

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
 use rustls_pki_types::ServerName;
-
-use crate::config::{ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, PeerAddress};
-use crate::input::value;
+use ticketing_server::config::{
+    ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, PeerAddress,
+};
+use ticketing_server::input::value;
 
 const DEFAULT_PORT: u16 = 5225;
 

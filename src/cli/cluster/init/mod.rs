@@ -26,11 +26,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ticketing_server::config::check_peer_count;
+use ticketing_server::input::value;
 
 use crate::cli::environment::{path_parser, protect_secrets};
 use crate::cli::error::CliError;
-use crate::config::check_peer_count;
-use crate::input::value;
 use authority::{Authority, CA_CERTIFICATE, CA_KEY, read_key};
 use directory::{CA, CLIENTS, Directory, NODES, NewFile, OPERATOR, PROMETHEUS};
 use folders::{CERTIFICATE, Cluster, IDENTITIES, KEY, SharedFiles, folder, node_file};

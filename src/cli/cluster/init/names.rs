@@ -3,10 +3,11 @@
 //! Handles: *a shared name that is a node's own.* Peers recognise a member by the host in its
 //! certificate, so every node could then pose as that one.
 
+use ticketing_server::input::value;
+
 use super::directory::{Directory, NewFile};
 use super::hosts::{Node, parse_name};
 use crate::cli::error::CliError;
-use crate::input::value;
 
 /// For proxies that verify one name for all nodes. Public DNS never has a name in `.internal`.
 const CLUSTER_NAME: &str = "nodes.ticketing.internal";

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::SystemTime;
 
+use ticketing_server::config::{ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET};
+
 use super::admin::{SCRAPER, address_list, target_list};
 use super::authority::date;
 use super::directory::{CA, CLIENTS, OPERATOR, PROMETHEUS};
@@ -12,7 +14,6 @@ use super::folders::{
 };
 use super::hosts::{Node, published};
 use super::names::SharedNames;
-use crate::config::{ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET};
 
 /// Where the systemd unit expects a node's folder.
 const INSTALLED: &str = "/etc/ticketing/node";

@@ -7,7 +7,8 @@
 use std::ops::Range;
 use std::time::Instant;
 
-use crate::admin::NodeStatus;
+use ticketing_server::admin::NodeStatus;
+
 use crate::cli::text_table::elapsed;
 
 /// The greatest difference without a notice. Synchronised clocks differ by milliseconds.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::{Mode, NodeStatus};
+use ticketing_server::admin::{Mode, NodeStatus};
 
 /// Returns lines about them.
 pub(super) fn find(known: &[&NodeStatus]) -> Vec<String> {

@@ -1,9 +1,9 @@
 //! The lines about the protocol level, and about what delays the next format version.
 
 use support::format_version::{ORDERED_RUNS, VERSION_MAX};
+use ticketing_server::admin::{MemberStatus, NodeStatus};
 
 use super::silence::is_silent;
-use crate::admin::{MemberStatus, NodeStatus};
 
 const ROLLBACK_WINDOW: [&str; 2] = [
     "all members are upgraded, and a rollback is still possible. The switch comes",

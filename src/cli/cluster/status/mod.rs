@@ -21,15 +21,15 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ratatui::termion::{clear, cursor};
 use serde::Serialize;
+use ticketing_server::admin::{LEADER_PREFIX, NodeStatus};
+use ticketing_server::escape;
 
 use super::own_node;
-use crate::admin::{LEADER_PREFIX, NodeStatus};
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::EXIT_FAILURE;
 use crate::cli::output::{has_colours, say_unescaped};
 use crate::cli::runtime::block_on;
-use crate::escape;
 use clocks::ClockSkew;
 use report::{NodeAnswer, clock_skew};
 

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use raft::node::Topic;
-
-use crate::admin::NodeStatus;
+use ticketing_server::admin::NodeStatus;
 
 /// Returns a line for each build if there are several.
 pub(super) fn builds(known: &[&NodeStatus]) -> Vec<String> {

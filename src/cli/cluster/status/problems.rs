@@ -8,11 +8,11 @@
 //! normal during an upgrade. The nodes raise a notice if one is left unfinished.
 
 use raft::node::Topic;
+use ticketing_server::admin::{MemberKind, Mode, NodeStatus};
 
 use super::clocks::ClockSkew;
 use super::report::{self, NodeAnswer};
 use super::{inconsistencies, notices, silence};
-use crate::admin::{MemberKind, Mode, NodeStatus};
 
 /// Returns the lines about all problems, with the most urgent first.
 pub(super) fn find(nodes: &[NodeAnswer]) -> Vec<String> {

@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::time::Instant;
 
 use serde::Serialize;
+use ticketing_server::admin::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
+use ticketing_server::escape;
 
 use super::clocks::ClockSkew;
 use super::inconsistencies::{self, short};
 use super::{level, notices, silence};
-use crate::admin::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
 use crate::cli::text_table::{Align, TextTable, brief, grouped};
-use crate::escape;
 
 /// The answer of one node.
 #[derive(Clone, Debug, Serialize)]

@@ -1,6 +1,6 @@
 //! The lines about members that the leader cannot reach.
 
-use crate::admin::{MemberStatus, NodeStatus, SILENT_MS};
+use ticketing_server::admin::{MemberStatus, NodeStatus, SILENT_MS};
 
 /// Returns the lines for each such member: where it is missed, and the remedy.
 pub(super) fn lines(leader: &NodeStatus, known: &[&NodeStatus]) -> Vec<String> {

@@ -1,9 +1,9 @@
 //! The text about clusters in typical states.
 
 use support::format_version::VERSION_MAX;
+use ticketing_server::admin::{MemberKind, MemberStatus, Mode, NodeRole};
 
 use super::*;
-use crate::admin::{MemberKind, MemberStatus, Mode, NodeRole};
 
 fn member(number: u64, contact: Option<u64>, lag: u64) -> MemberStatus {
     MemberStatus {

@@ -1,9 +1,10 @@
 //! The answers that count for the exit code of `status`, and what it requires of them.
 
+use ticketing_server::admin::{CERTIFICATE_EXPIRED, MemberStatus, NodeStatus, SILENT_MS};
+use ticketing_server::config::ADMIN_PORT_OFFSET;
+
 use super::inconsistencies;
 use super::report::NodeAnswer;
-use crate::admin::{CERTIFICATE_EXPIRED, MemberStatus, NodeStatus, SILENT_MS};
-use crate::config::ADMIN_PORT_OFFSET;
 
 /// Returns true if all nodes have answered, are ready, belong to one cluster, and know of no
 /// expired certificate.

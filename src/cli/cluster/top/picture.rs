@@ -1,8 +1,8 @@
 //! The answer that `top` shows, and its plain text.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ticketing_server::admin::{LEADER_PREFIX, Panel, Top};
 
-use crate::admin::{LEADER_PREFIX, Panel, Top};
 use crate::cli::admin_client::AdminClient;
 use crate::cli::text_table::{Align, TextTable, grouped};
 

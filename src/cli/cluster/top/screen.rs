@@ -6,10 +6,10 @@ use ratatui::layout::{Layout, Rect};
 use ratatui::style::{Color, Style, Stylize as _};
 use ratatui::text::{Line, Text};
 use ratatui::widgets::{Block, RenderDirection, Row, Sparkline, Table};
+use ticketing_server::admin::{Panel, Top};
+use ticketing_server::escape;
 
 use super::picture::{Picture, sections, title};
-use crate::admin::{Panel, Top};
-use crate::escape;
 
 /// The lines of the chart, and the least lines of a screen that shows it.
 const CHART_LINES: u16 = 6;

@@ -8,8 +8,8 @@ mod table;
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ticketing_server::admin::Jobs;
 
-use crate::admin::Jobs;
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::answering_nodes::AnsweringNodes;
 use crate::cli::change::ConfirmArgs;

@@ -1,8 +1,9 @@
 //! The table of jobs, fitted to a terminal.
 
-use crate::admin::{Jobs, ListedJob};
+use ticketing_server::admin::{Jobs, ListedJob};
+use ticketing_server::escape;
+
 use crate::cli::text_table::{Align, TextTable, cut};
-use crate::escape;
 
 /// The columns that a narrow terminal loses, in this order. A reason then gets a line of its own.
 const DROPPED: [&str; 4] = ["reason", "last run", "started", "took"];

@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
+use ticketing_server::input::duration::{self, Unit};
 use wire::LEASE_SECONDS_MAX;
 
 use crate::cli::error::CliError;
-use crate::input::duration::{self, Unit};
 
 /// How long killed processes may take to be gone. They free their memory first, and on a busy
 /// machine they are not scheduled at once.

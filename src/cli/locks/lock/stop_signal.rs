@@ -7,8 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use rustix::process::Signal;
-
-use crate::input::text::clean;
+use ticketing_server::input::text::clean;
 
 const NAMES: [(&str, Signal); 6] = [
     ("TERM", Signal::TERM),

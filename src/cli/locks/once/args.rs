@@ -4,6 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::ArgGroup;
 use client::{FOREVER, Label, Once, RunOutcome};
+use ticketing_server::schedule::NamedRun;
 use wire::{ATTEMPTS_MAX, GRACE_SECONDS_MAX};
 
 use super::naming::NamingArgs;
@@ -14,7 +15,6 @@ use crate::cli::locks::durations::{parse_wait, parse_whole};
 use crate::cli::locks::lock::StopArgs;
 use crate::cli::locks::lock::launch::CommandArgs;
 use crate::cli::locks::lock_request::CommonLockArgs;
-use crate::schedule::NamedRun;
 
 /// The arguments of `once`.
 #[derive(clap::Args, Clone, Debug)]

@@ -26,6 +26,7 @@ mod zone;
 use std::time::{Duration, SystemTime};
 
 use client::{Error, FOREVER, Once, RunDecision, RunOutcome};
+use ticketing_server::schedule::NamedRun;
 use tokio::time::sleep;
 
 pub use self::args::OnceArgs;
@@ -36,7 +37,6 @@ use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::{EXIT_LEASE_OVER, EXIT_NOT_ACQUIRED};
 use crate::cli::runtime::block_on;
 use crate::cli::signals::Received;
-use crate::schedule::NamedRun;
 
 /// Runs the command unless the run has a record, or shows or deletes records.
 pub fn run(args: &OnceArgs) -> Result<(), CliError> {

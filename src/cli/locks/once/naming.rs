@@ -3,13 +3,13 @@
 use std::time::{Duration, SystemTime};
 
 use jiff::tz::TimeZone;
+use ticketing_server::input::duration::{check_unambiguous, has_calendar_unit};
+use ticketing_server::schedule::{self, NamedRun, Schedule};
 
 use super::zone;
 use crate::cli::error::CliError;
 use crate::cli::locks::durations::{parse_long, parse_whole};
 use crate::cli::output::shell_word;
-use crate::input::duration::{check_unambiguous, has_calendar_unit};
-use crate::schedule::{self, NamedRun, Schedule};
 
 /// The three ways to name a run.
 #[derive(clap::Args, Clone, Debug)]

@@ -2,9 +2,9 @@
 
 use client::{Client, Error, Key, ReleaseOutcome, RunOutcome};
 use serde_json::json;
+use ticketing_server::admin::LOCKS_MAX;
 use wire::RECORD_HOLDER;
 
-use crate::admin::LOCKS_MAX;
 use crate::cli::admin_client::AdminClient;
 use crate::cli::answering_nodes::AnsweringNodes;
 use crate::cli::connect::ConnectArgs;

@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
+use ticketing_server::schedule;
 
 use crate::cli::error::CliError;
-use crate::schedule;
 
 const HOST_ZONE_FILE: &str = "/etc/localtime";
 

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use clap::value_parser;
 use client::Client;
+use ticketing_server::input::duration::{Unit, counter};
 use wire::LABEL_BYTES_MAX;
 
 use crate::cli::connect::ConnectArgs;
@@ -20,7 +21,6 @@ use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::EXIT_FAILURE;
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
-use crate::input::duration::{Unit, counter};
 use report::BenchReport;
 use workload::Workload;
 

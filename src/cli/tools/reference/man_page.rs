@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
+use ticketing_server::config::is_own_variable;
 
 use crate::cli::exit::CODES;
-use crate::config::is_own_variable;
 
 /// Paragraphs of two lines: what an example does, and its command.
 const EXAMPLES: &str = include_str!("examples.txt");
