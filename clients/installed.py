@@ -23,8 +23,8 @@ from servers import BINARY, ROOT, await_that, free_port, read_metric, running
 CLIENTS = ROOT / "clients"
 LICENCES = ("LICENSE-APACHE", "LICENSE-MIT")
 
-#: The commit of the last release, 0.7.0.
-RELEASED = "1ba05607"
+#: The commit of the last release, 0.8.0.
+RELEASED = "1d87a8e5"
 
 #: The text in its examples that no longer works, and its replacement. Each has an upgrade step in the changelog.
 DIFFERENCES: dict[str, dict[str, str]] = {}
@@ -38,6 +38,7 @@ SUITE_TIMEOUT = 1800
 #: The runtimes in which the Python client is tested.
 FRAMEWORKS = ["celery==5.7.0", "gunicorn==27.0.1", "pytest==9.2.0", "uvicorn==0.58.0", "uvloop==0.24.0"]
 FRAMEWORKS += ["apscheduler==3.11.4", "django==5.2.20", "gevent==26.9.0", "eventlet==0.41.4", "freezegun==1.5.5"]
+FRAMEWORKS += ["joblib==1.6.0"]
 
 #: Git 3.0 defaults to SHA-256 and reftable, with which Go 1.19 cannot fetch a module.
 GIT_FORMATS = {"GIT_DEFAULT_HASH": "sha1", "GIT_DEFAULT_REF_FORMAT": "files"}
