@@ -111,6 +111,7 @@ pub use jobs::RETIREMENTS_MAX;
 pub use metrics::{BusyByGate, ClosedGates, CoordinatorGauges, CoordinatorMetrics};
 pub use options::{AttributeRefusal, ScheduledCall, clean_reason};
 pub use quotas::QuotaUsage;
+pub use run_warnings::LATE_CALL_HINT;
 
 use acquires::Arrival;
 use leader::LeaderAddress;

@@ -11,6 +11,11 @@ use crate::lock_table::{AHEAD_SECONDS_MAX, Change, Verdict};
 /// The time that a scheduler may take to start a call, which is never late.
 const START_SECONDS_MAX: u64 = 30;
 
+/// The sentence that only the warning for a late call has. The command line finds that warning by
+/// it, also in the replies of older and newer servers, so its text must not change.
+pub const LATE_CALL_HINT: &str =
+    "If cron made the call, its time zone or its fields differ from the schedule's.";
+
 /// Ends the warning for a run whose tick is in the future.
 const LAST_SUCCESS_STAYS: &str = ". This run will not become the last success \
     (TICKETING_LAST_SUCCESS), so a job that continues from there will repeat its work";
@@ -78,8 +83,8 @@ impl CallTiming {
         let late = |seconds| {
             format!(
                 "this call came {} after its run's tick, and is skipped because that run has a \
-                 record. If cron made the call, its time zone or its fields differ from the \
-                 schedule's. To run the job again, first use `ticketing once --forget`",
+                 record. {LATE_CALL_HINT} To run the job again, first use \
+                 `ticketing once --forget`",
                 span(seconds)
             )
         };

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use engine::coordinator::LATE_CALL_HINT;
 use jiff::tz::TimeZone;
 use ticketing_server::input::duration::{check_unambiguous, has_calendar_unit};
 use ticketing_server::schedule::{self, NamedRun, Schedule};
@@ -74,7 +75,7 @@ impl NamingArgs {
         let given = self
             .tz
             .as_ref()
-            .filter(|_| warning.contains("If cron made the call"))?;
+            .filter(|_| warning.contains(LATE_CALL_HINT))?;
         let (host, given) = (zone::of_host_unless(given)?, given.iana_name()?);
         Some(format!(
             ". This host's time zone is {host}, but --tz is {given}"
