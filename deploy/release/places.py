@@ -28,6 +28,7 @@ PLACEHOLDERS = [
     r"ticketing@(example\.org|v[0-9])",
     r"ticketing:ticketing-client(?<!\.ticketing:ticketing-client)",
     r"<groupId>ticketing<",
+    r"pip install [./]*clients/python",
     r'import "ticketing"',
     r'\n\t"ticketing"\n',
     r"no public address",
@@ -146,6 +147,11 @@ def use_the_download(files: Files) -> None:
     replace(files, table, rf'{row}"(cargo )?ticketing lock demo"', r'\1"ticketing lock demo"')
 
 
+def use_the_published_library(files: Files) -> None:
+    """Makes the guide install Python's library from its registry. The line is in a block of code, which can have no markers."""
+    replace(files, "docs/guide/SERVICES.md", r"(?<=pip install )([./]*clients/python|ticketing-client)\b", "ticketing-client")
+
+
 def with_absolute_links(page: str, text: str, old: Address | None, new: Address) -> str:
     def absolute(link: re.Match[str]) -> str:
         return f"{new.url}/blob/HEAD/{posixpath.normpath(posixpath.join(posixpath.dirname(page), link[0]))}"
@@ -178,6 +184,7 @@ def changes(new: Address) -> Files:
     set_image(files, old, new)
     set_passages(files, new)
     use_the_download(files)
+    use_the_published_library(files)
     for page in LIBRARY_PAGES:
         files[page] = with_absolute_links(page, files[page], old, new)
     if left := list(placeholders(files)):

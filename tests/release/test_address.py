@@ -90,6 +90,7 @@ class Address(unittest.TestCase):
             "docker run REGISTRY/ticketing",
             "git clone REPOSITORY-URL",
             "implementation 'ticketing:ticketing-client:1'",
+            "pip install ../clients/python",
             'import "ticketing"',
             "Write to ticketing@example.org.",
             "The gem is not in a registry yet.",
@@ -114,6 +115,11 @@ class Address(unittest.TestCase):
                 self.assertTrue(link.startswith("https://"), link)
                 if link.startswith(URL):
                     self.assertTrue((self.tree.root / link.removeprefix(f"{URL}/blob/HEAD/")).exists(), link)
+
+    def test_the_guide_installs_the_published_library(self) -> None:
+        self.set(*ADDRESS)
+        installs = re.findall(r"pip install (\S+)", self.tree.read("docs/guide/SERVICES.md"))
+        self.assertEqual(set(installs), {"ticketing-client"})
 
     def test_the_gate_accepts_the_changed_files(self) -> None:
         self.set(*ADDRESS)
