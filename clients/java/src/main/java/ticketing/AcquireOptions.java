@@ -60,9 +60,9 @@ public final class AcquireOptions {
                     "maxWait must be 0 to 255 seconds, or longer after withRetry(), not " + maxWait);
         }
         if (lease().isNegative() || lease().isZero() || lease().compareTo(Duration.ofSeconds(LEASE_SECONDS_MAX)) > 0) {
-            throw new IllegalArgumentException(
-                    "lease must be 1 to " + LEASE_SECONDS_MAX + " seconds, or longer with acquireSticky, not " + lease
-                            + "; for longer work, use withRenew() (once, elect and withLock without a lease always renew)");
+            throw new IllegalArgumentException("lease must be 1 to " + LEASE_SECONDS_MAX + " seconds, not " + lease
+                    + ". Long work needs no long lease: withLock, once and elect renew it, and so does acquire after"
+                    + " withRenew(). To limit the work, use withMaxHold. For a lock that outlives the process, use acquireSticky");
         }
         if (workBudget().isNegative() || workBudget().compareTo(Duration.ofSeconds(wholeSeconds(lease()))) > 0) {
             throw new IllegalArgumentException("workBudget must be 0 to the lease, not " + workBudget);
@@ -71,8 +71,8 @@ public final class AcquireOptions {
         if (limit < 1 || limit > Frames.HOLDERS_MAX) {
             throw new IllegalArgumentException("there can be 1 to " + Frames.HOLDERS_MAX + " permits, not " + limit);
         }
-        if (maxHold.isNegative() || maxHold.isZero() || !renew && !maxHold.equals(FOREVER)) {
-            throw new IllegalArgumentException("maxHold must be positive, and needs renew: " + maxHold);
+        if (maxHold.isNegative() || maxHold.isZero()) {
+            throw new IllegalArgumentException("maxHold must be positive, not " + maxHold);
         }
         if (maxHold.compareTo(workBudget()) < 0) {
             throw new IllegalArgumentException("maxHold must cover the work budget, and is " + maxHold);
@@ -177,12 +177,17 @@ public final class AcquireOptions {
 
     /** Returns the same with automatic renewal. */
     public AcquireOptions withRenew() {
-        return withRenew(FOREVER);
+        return withRenew(maxHold);
     }
 
     /** Returns the same with automatic renewal, under which the lease ends {@code maxHold} after the grant. */
     public AcquireOptions withRenew(Duration maxHold) {
         return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, true, maxHold);
+    }
+
+    /** Returns the same with a {@linkplain #maxHold maximum hold}, which limits the work. */
+    public AcquireOptions withMaxHold(Duration maxHold) {
+        return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
     }
 
     @Override
@@ -205,8 +210,8 @@ public final class AcquireOptions {
         return Arrays.asList(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
     }
 
-    boolean hasChosenLease() {
-        return lease != null;
+    boolean hasMaxHold() {
+        return !maxHold.equals(FOREVER);
     }
 
     boolean hasChosenBudget() {
@@ -215,7 +220,10 @@ public final class AcquireOptions {
 
     /** Returns these options for a call outside a block, whose lease would otherwise end unnoticed after 30 s. */
     AcquireOptions forBareCall() {
-        if (hasChosenLease() || hasChosenBudget() || renew) return this;
+        if (hasMaxHold() && !renew) {
+            throw new IllegalArgumentException("outside withLock, withMaxHold needs withRenew()");
+        }
+        if (lease != null || hasChosenBudget() || renew) return this;
         throw new IllegalArgumentException("nothing renews this lock, so say how long it is needed: add"
                 + " withWorkBudget(Duration.ofSeconds(10)), withLease(Duration.ofSeconds(30)) or withRenew() to the options,"
                 + " or use withLock");

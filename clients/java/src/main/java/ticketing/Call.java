@@ -48,9 +48,9 @@ abstract sealed class Call {
             return new AcquireRequest(key, options, deadline, true, holder, renews);
         }
 
-        /** Returns the same for a scoped form, which renews unless the caller has chosen a lease. */
+        /** Returns the same for a scoped form, which renews whatever its lease. */
         AcquireRequest scoped() {
-            return options.hasChosenLease() ? this : new AcquireRequest(key, options, deadline, isJob, holder, true);
+            return new AcquireRequest(key, options, deadline, isJob, holder, true);
         }
 
         /** Returns the same with a plain lease. */
@@ -137,7 +137,9 @@ abstract sealed class Call {
 
         @Override
         boolean needsLevel4() {
-            return request.options().renew() || request.options().limit() > 1 || !request.isOrdinary();
+            AcquireOptions options = request.options();
+            // A plain lease could end before the maximum hold, or outlast it.
+            return options.renew() || options.hasMaxHold() || options.limit() > 1 || !request.isOrdinary();
         }
 
         @Override

@@ -12,8 +12,11 @@ import java.util.Map;
  * because the threads of one client may also take turns with a key.
  */
 final class Holdings {
-    /** The ns behind one lease before the warning: under the shortest wait, but more than most turns with a key take. */
-    private static final long WARNING_DELAY = 900_000_000L;
+    /** The ns that a call waits behind one lease before the warning. Threads that take turns rarely hold a key that long. */
+    private static final long WARNING_DELAY = 30_000_000_000L;
+
+    private static final String OWN_KEY_NOTE = "; this client holds the key itself, perhaps in another thread."
+            + " If the call is nested inside that lock: locks are not reentrant";
 
     private final Map<String, List<Lease>> leases = new HashMap<>();
 
@@ -34,14 +37,14 @@ final class Holdings {
     void warnIfBlocked(Call.Acquire call, Time time) {
         Lease own = blocking(call.request);
         if (own == null) return;
-        Time.Timer warning = time.after(WARNING_DELAY, () -> own.warnOfWaiter("a call is waiting, but " + cause(call.key)));
+        Time.Timer warning = time.after(WARNING_DELAY, () -> own.warnOfWaiter(warning(call.key)));
         call.answer.whenComplete((grant, failure) -> warning.cancel());
     }
 
-    /** Returns the failure of a request, with the cause if it timed out behind one of these leases. */
+    /** Returns the failure of a request, in which a timeout names the key, and says whether this client holds it. */
     Throwable explain(Call.AcquireRequest request, Throwable failure) {
-        if (!Answers.hasReason(failure, TicketingException.Reason.TIMEOUT) || blocking(request) == null) return failure;
-        return new TicketingException(TicketingException.Reason.TIMEOUT, cause(request.key()));
+        if (!Answers.hasReason(failure, TicketingException.Reason.TIMEOUT)) return failure;
+        return TicketingException.timeout(request.key(), blocking(request) == null ? "" : OWN_KEY_NOTE);
     }
 
     /** Returns a lease that cannot share its key with the request, or null. */
@@ -52,7 +55,8 @@ final class Holdings {
         return oldest.isExclusive || request.options().limit() == 1 ? oldest : null;
     }
 
-    private static String cause(String key) {
-        return "this client itself holds " + key + ", and locks are not reentrant";
+    private static String warning(String key) {
+        return "waited 30 s for " + key + ", which this client holds itself."
+                + " If the call is nested inside that lock, it cannot succeed, because locks are not reentrant";
     }
 }

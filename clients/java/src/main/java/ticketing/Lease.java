@@ -243,15 +243,21 @@ final class Lease {
 
     private void lose(Loss reason) {
         isEnded = true;
-        TicketingException obstacle = reason == Loss.EXPIRED && renewer != null ? backend.obstacle() : null;
-        whyLost = reason.description + (obstacle == null ? "" : ": " + obstacle.getMessage());
-        if (reason == Loss.EXPIRED && renewer == null) {
-            whyLost += ": use AcquireOptions.withRenew() for work that can outlast its lease";
-        }
+        String detail = reason == Loss.EXPIRED ? explainExpiry() : null;
+        whyLost = reason.description + (detail == null ? "" : ": " + detail);
         warnOfLoss();
         loss.complete(reason);
         owner.accept(reason);
         end();
+    }
+
+    /** Returns the cause of an expiry or its remedy, or null if neither is known. */
+    private String explainExpiry() {
+        if (renewer == null && isBlock) return "the leader cannot renew a lease: finish upgrading the servers";
+        if (renewer == null) return "use AcquireOptions.withRenew() for work that can outlast its lease";
+        // After a pause or a close, a node that happens to be down is not the cause.
+        TicketingException obstacle = renewer.isUnanswered() ? backend.obstacle() : null;
+        return obstacle == null ? null : obstacle.getMessage();
     }
 
     void warnOfWaiter(String warning) {

@@ -158,7 +158,7 @@ public final class OnceOptions {
      * recorded, and its lease expires even if the work hangs.
      */
     public OnceOptions withMaxHold(Duration maxHold) {
-        return new OnceOptions(naming, policy, lock.withRenew(maxHold), rememberSeconds, graceSeconds, maxWait, workBudget);
+        return new OnceOptions(naming, policy, lock.withMaxHold(maxHold), rememberSeconds, graceSeconds, maxWait, workBudget);
     }
 
     /** Checks the options, and returns those for the job's key, except for the wait. */
@@ -168,8 +168,9 @@ public final class OnceOptions {
                     + " expired: for example, OnceOptions.id(\"" + naming.id() + "\").withRemember(Duration.ofDays(30))");
         }
         if (naming.at() != null && rememberSeconds == null) {
-            throw new IllegalArgumentException("withAt needs withRemember, because a late duplicate repeats the run once its"
-                    + " record has expired: cover the longest backlog, for example with withRemember(Duration.ofDays(7))");
+            throw new IllegalArgumentException("withAt needs withRemember, the time for which the run's record is kept. It must"
+                    + " cover two intervals of the job and the longest backlog, and each run keeps a place on the cluster for"
+                    + " that long. A call for the latest run needs no withAt");
         }
         return workBudget == null ? lock : lock.withWorkBudget(workBudget);
     }

@@ -65,6 +65,11 @@ final class Renewer {
         return Math.min(ticket.grant.renewalInterval(), ticket.grant.remaining(start) / 2) - now.since(start);
     }
 
+    /** Returns whether it has tried to renew, and is still waiting for a success. */
+    boolean isUnanswered() {
+        return !isStopped && triedAt != null;
+    }
+
     private void renewIfDue() {
         long dueIn = ticket.renewalDueIn();
         if (isStopped) return;

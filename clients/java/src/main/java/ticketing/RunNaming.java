@@ -79,7 +79,8 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
             throw new TicketingException(TicketingException.Reason.PROTOCOL, "the reply does not name the run");
         }
         Duration early = until(Objects.requireNonNullElse(named.number("not_before", due), 0L), now);
-        Attributes ticks = ticks(tick, next, next).with("late", named.get("late"));
+        // The reply's "late" is not passed on: a service that calls its job at each start is late on purpose.
+        Attributes ticks = ticks(tick, next, next);
         return new Name(id, remember, Duration.between(now, Instant.ofEpochSecond(due)).minus(early), due, early, ticks);
     }
 

@@ -37,8 +37,8 @@ final class Sticky {
 
     static StickyPermit acquire(Backend backend, String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
-        if (options.renew() || !options.workBudget().isZero()) {
-            throw new IllegalArgumentException("a sticky lock takes neither renewal nor a work budget");
+        if (options.renew() || options.hasMaxHold() || !options.workBudget().isZero()) {
+            throw new IllegalArgumentException("a sticky lock takes no renewal, maximum hold or work budget");
         }
         Step byName = byName(key, holder, options.label(), lease, options.limit());
         Time time = backend.time;
@@ -47,7 +47,7 @@ final class Sticky {
         for (long timeout = request.deadline() - time.now(); ; timeout = stepTimeout(request, time)) {
             Step.Result held = reacquire(backend, byName, timeout);
             if (held != null) return held.held();
-            if (time.now() >= request.deadline()) throw new TicketingException(TicketingException.Reason.TIMEOUT);
+            if (time.now() >= request.deadline()) throw TicketingException.timeout(key, "");
             held = convert(backend, request, byName);
             if (held != null) return held.held();
         }

@@ -77,6 +77,11 @@ public sealed class TicketingException extends RuntimeException
         this.reason = reason;
     }
 
+    /** Returns the timeout of a wait for {@code key}. {@code note} ends the message. */
+    static TicketingException timeout(String key, String note) {
+        return new TicketingException(Reason.TIMEOUT, "timed out waiting for " + key + note, null);
+    }
+
     /** Returns the reason. */
     public Reason reason() {
         return reason;

@@ -121,7 +121,7 @@ public class AttributesTest {
             var call = Started.of(() -> node.client.once("k", MINUTELY.withMaxWait(HOUR), Ticket::key));
             node.answer('u', proceed(node, "id x", "remember 300", "due 900", "tick 5", "next 8", "late 3"));
             node.answer('a', request -> node.peer.grant(7, request));
-            Check.equal(withoutClock(node.answer('u', refuse(node, cause))), "+due 8\n+tick 5\n+next 8\n+late 3\n+now\n");
+            Check.equal(withoutClock(node.answer('u', refuse(node, cause))), "+due 8\n+tick 5\n+next 8\n+now\n");
             node.answer('w', node.peer::released);
             Check.that(Check.thrown(UnsupportedException.class, call::get).getMessage().endsWith(": why"), "it has the message");
         }

@@ -55,9 +55,49 @@ public class BlockTest {
         checkLostAfter(19_667, node, block.ticket);
     }
 
-    public void testABlockWithALeaseAndABareAcquireDoNotRenew() throws Exception {
+    /** Lets this time pass, and answers the renewals in it. */
+    static void renewFor(long ms, Node node) {
+        for (long passed = 0; passed < ms; passed += 100) {
+            synchronized (node.cluster.dispatcher) {
+                node.cluster.time.passMs(100);
+                for (Request request : node.peer.take()) {
+                    Check.that(request.op() != 'w', "nothing is released or withdrawn");
+                    if (request.op() == 'o') node.peer.deny(request, Cause.FORBIDDEN);
+                    if (request.op() == 'r') node.peer.renewed(request, request.lease() * 1000);
+                }
+            }
+        }
+    }
+
+    public void testABlockRenewsWhateverItsLease() throws Exception {
         Node node = new Node(4);
-        checkLostAfter(30_000, node, Block.enter(node, 'a', PLAIN.withLease(PLAIN.lease())).ticket);
+        Ticket ticket = Block.enter(node, 'a', PLAIN.withLease(Duration.ofSeconds(4))).ticket;
+        renewFor(10_000, node);
+        Check.that(!ticket.isLost(), "work of 10 s keeps a lease of 4 s");
+        Check.that(ticket.remaining().toMillis() <= 4000, "each renewal is for that lease");
+    }
+
+    public void testAMaximumHoldLimitsABlockWithoutRenew() throws Exception {
+        Node node = new Node(4);
+        AcquireOptions limited = PLAIN.withLease(Duration.ofSeconds(6)).withMaxHold(Duration.ofSeconds(20));
+        Ticket ticket = Block.enter(node, 'a', limited).ticket;
+        renewFor(17_900, node);
+        checkLostAfter(100, node, ticket);
+        Check.equal(ticket.lost().get(), Loss.MAX_HOLD);
+    }
+
+    public void testOutsideABlockAMaximumHoldNeedsRenew() throws Exception {
+        AcquireOptions limited = PLAIN.withLease(PLAIN.lease()).withMaxHold(Duration.ofHours(1));
+        try (Client client = new MemoryClient()) {
+            Check.thrown(IllegalArgumentException.class, () -> client.acquire("k", limited));
+            Check.thrown(IllegalArgumentException.class, () -> client.lockAll(List.of("k"), limited));
+            Check.thrown(IllegalArgumentException.class, () -> client.acquireSticky("k", "me", PLAIN.lease(), limited));
+            Check.equal(limited.withRenew().maxHold(), Duration.ofHours(1));
+            client.acquire("k", limited.withRenew()).close();
+        }
+    }
+
+    public void testABareAcquireDoesNotRenew() throws Exception {
         Node other = new Node(4);
         var bare = Started.of(() -> other.client.acquire("k", PLAIN.withWorkBudget(Duration.ofSeconds(5))));
         other.answer('a', request -> other.peer.grant(7, request));
@@ -66,9 +106,13 @@ public class BlockTest {
 
     public void testAtLevel1ABlockGetsAPlainLeaseUnlessItAskedForRenewal() throws Exception {
         Node node = new Node(1);
-        Block block = Block.enter(node, 'A', PLAIN);
-        Check.thrown(UnsupportedException.class, () -> node.client.withLock("other", PLAIN.withRenew(), Ticket::key));
-        checkLostAfter(30_000, node, block.ticket);
+        Block block = Block.enter(node, 'A', PLAIN.withLease(Duration.ofSeconds(45)));
+        for (AcquireOptions renewed : List.of(PLAIN.withRenew(), PLAIN.withMaxHold(Duration.ofHours(1)))) {
+            Check.thrown(UnsupportedException.class, () -> node.client.withLock("other", renewed, Ticket::key));
+        }
+        checkLostAfter(45_000, node, block.ticket);
+        String message = Check.thrown(LockLostException.class, block.ticket::renew).getMessage();
+        Check.that(message.endsWith("finish upgrading the servers"), message);
     }
 
     public void testARenewedLockLeavesAThirdOfItsLeaseToStop() throws Exception {

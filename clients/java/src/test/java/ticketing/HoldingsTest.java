@@ -11,7 +11,8 @@ import ticketing.StickyTest.Started;
 
 /** A wait for a key that the client holds itself. */
 public class HoldingsTest {
-    private static final String CAUSE = "this client itself holds k";
+    private static final String NOTE = "k; this client holds the key itself, perhaps in another thread";
+    private static final String WARNING = "waited 30 s for k, which this client holds itself. If the call is nested";
     private static final AcquireOptions LONG = AcquireOptions.DEFAULT.withLease(Duration.ofSeconds(240));
     private static final AcquireOptions BRIEF = LONG.withMaxWait(Duration.ofSeconds(1));
 
@@ -25,7 +26,7 @@ public class HoldingsTest {
         return failure[0].getMessage();
     }
 
-    public void testEachKindOfWaitNamesTheCauseInAnyThread() throws Exception {
+    public void testEachKindOfTimeoutSaysThatTheClientHoldsTheKey() throws Exception {
         OnceOptions job = OnceOptions.id("v1").withRemember(Duration.ofHours(1)).withMaxWait(BRIEF.maxWait());
         onBoth(client -> {
             try (Log log = new Log(); Ticket outer = client.acquire("k", LONG)) {
@@ -36,10 +37,10 @@ public class HoldingsTest {
                         () -> client.acquireSticky("k", "h", Duration.ofHours(1), BRIEF),
                         () -> client.once("k", job, Ticket::key))) {
                     String message = timeoutOf(wait);
-                    Check.that(message.contains(CAUSE), message);
+                    Check.that(message.contains(NOTE), message);
                 }
                 NameReleaseTest.awaitAll(log);
-                Check.equal(log.count(CAUSE), 1L, "each ticket causes one warning");
+                Check.equal(log.count("itself"), 0L, "a short wait is not logged");
             }
         });
     }
@@ -49,9 +50,9 @@ public class HoldingsTest {
             try (Log log = new Log(); Client client = Client.connect(address)) {
                 client.withLock("k", LONG, Ticket::key);
                 try (Ticket theirs = other.acquire("k", LONG.withPermits(2))) {
-                    Check.equal(timeoutOf(() -> client.acquire(theirs.key(), BRIEF)), "the wait is over");
+                    Check.equal(timeoutOf(() -> client.acquire(theirs.key(), BRIEF)), "timed out waiting for k");
                     try (Ticket mine = client.acquire("k", LONG.withPermits(2))) {
-                        Check.equal(timeoutOf(() -> client.acquire(mine.key(), BRIEF.withPermits(2))), "the wait is over");
+                        Check.equal(timeoutOf(() -> client.acquire(mine.key(), BRIEF.withPermits(2))), "timed out waiting for k");
                     }
                 }
                 NameReleaseTest.awaitAll(log);
@@ -66,8 +67,8 @@ public class HoldingsTest {
             CompletableFuture<Ticket> call = node.client.acquireAsync("k", LONG);
             node.answer('a', request -> node.peer.grant(7, request));
             Ticket first = call.get();
-            node.client.acquireAsync("k", LONG);
-            pass(node, 899);
+            node.client.acquireAsync("k", Candidacy.OPTIONS);
+            pass(node, 29_999);
             first.close();
             pass(node, 1000);
             NameReleaseTest.awaitAll(log);
@@ -82,16 +83,10 @@ public class HoldingsTest {
             var call = Started.of(() -> node.client.withLock("k", endless, outer -> node.client.acquire("k", endless)));
             node.answer('a', request -> node.peer.grant(7, request));
             node.next('a');
-            for (int step = 0; step < 40; step++) {
-                synchronized (node.cluster.dispatcher) {
-                    node.cluster.time.passMs(100);
-                    for (Request request : node.peer.take()) {
-                        Check.that(request.op() != 'w', "the wait is not withdrawn");
-                        if (request.op() == 'r') node.peer.renewed(request, 2000);
-                    }
-                }
-            }
-            log.await(CAUSE);
+            node.client.acquireAsync("k", endless);
+            BlockTest.renewFor(31_000, node);
+            NameReleaseTest.awaitAll(log);
+            Check.equal(log.count(WARNING), 1L, "each grant causes one warning");
             call.thread().interrupt();
             Check.thrown(InterruptedException.class, call::get);
         }

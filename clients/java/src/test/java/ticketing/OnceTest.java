@@ -144,7 +144,7 @@ public class OnceTest {
                     // A call that asked for the key would time out.
                     Check.Step call = () -> client.once(runner.key(), queued.withMaxWait(Duration.ZERO), Ticket::key);
                     String message = Check.thrown(IllegalArgumentException.class, call).getMessage();
-                    Check.that(message.contains("withRemember(Duration"), message);
+                    Check.that(message.matches("withAt needs withRemember\\D*two intervals\\D*needs no withAt"), message);
                 }
                 Check.that(client.once("k", queued.withRemember(Duration.ofDays(1)), Ticket::key).ran(), "it runs with remember");
                 Check.that(client.once("now", timed, Ticket::key).ran(), "and without at");

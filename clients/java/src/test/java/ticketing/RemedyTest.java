@@ -40,6 +40,23 @@ public class RemedyTest {
         }
     }
 
+    public void testALossNamesAnUnreachableNodeOnlyAfterARenewalWasTried() {
+        for (boolean isPaused : List.of(false, true)) {
+            Cluster cluster = new Cluster(1, 4);
+            Peer peer = cluster.connect(0);
+            AcquireOptions options = AcquireOptions.DEFAULT.withRenew();
+            Call.Acquire asked = cluster.ask("k", options);
+            peer.grant(7, peer.next('a'));
+            Lease lease = new Lease(asked.answer.join(), cluster.dispatcher);
+            lease.startRenewing(options);
+            if (isPaused) cluster.time.freezeMs(40_000);
+            peer.lose();
+            cluster.time.passMs(40_000);
+            String message = lease.lossException(TicketingException.Reason.LOCK_LOST).getMessage();
+            Check.equal(message.contains("its lease expired: no connection to a:1"), !isPaused, message);
+        }
+    }
+
     public void testAnUnansweredReleaseByNameSaysToRepeatIt() {
         Cluster cluster = new Cluster(1, 4);
         Peer peer = cluster.connect(0);

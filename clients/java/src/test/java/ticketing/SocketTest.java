@@ -207,6 +207,6 @@ public class SocketTest {
             Check.thrown(IllegalArgumentException.class, step);
         }
         var tooLong = Check.thrown(IllegalArgumentException.class, () -> options.withLease(Duration.ofSeconds(251)));
-        Check.that(tooLong.getMessage().contains("withRenew()"), "the error suggests renewal");
+        Check.that(tooLong.getMessage().contains("needs no long lease"), "the error suggests a shorter lease");
     }
 }
