@@ -150,6 +150,11 @@ export function refusalError(cause: Cause | undefined): TicketingError {
   }
 }
 
+/** Returns the timeout of a wait for `key`. `note` ends the message. */
+export function timeoutError(key: string, note = ""): TicketingError {
+  return new TicketingError("timeout", undefined, `timed out waiting for ${JSON.stringify(key)}${note}`);
+}
+
 /** Returns the error for a command whose grant has ended. */
 export function endedError(): TicketingError {
   return new LockLostError("lock_lost", undefined, "the lock is no longer held");

@@ -48,8 +48,27 @@ test("a block renews its locks", async () => {
   }
 });
 
-test("a block with a lease, or without renewal, has a plain lease", async () => {
-  for (const options of [{ leaseMs: 30_000 }, { renew: false }]) {
+test("a block renews whatever its lease", async () => {
+  for (const keys of [["k"], ["j", "k"]]) {
+    const { cluster, peer, seen } = await enter({ leaseMs: 4000 }, 4, keys);
+    assert.deepEqual([[...renewForAMinute(cluster, peer)].sort(), seen], [keys, {}]);
+  }
+});
+
+test("the shortest lease is renewed as soon as that is due", async () => {
+  const { cluster, peer } = await enter({ leaseMs: 1000, workBudgetMs: 500 });
+  cluster.time.pass(170);
+  assert.equal(peer.next("r").lease, 1);
+});
+
+test("a maximum hold limits a block with a lease, and needs no renew", async () => {
+  const { cluster, peer, seen } = await enter({ leaseMs: 6000, maxHoldMs: 20_000 });
+  renewForAMinute(cluster, peer);
+  assert.deepEqual(seen, { lostAt: 18_000 });
+});
+
+test("a block that turns renewal off has a plain lease", async () => {
+  for (const options of [{ leaseMs: 30_000, renew: false }, { renew: false }]) {
     const { cluster, peer, seen } = await enter(options);
     assert.deepEqual([renewForAMinute(cluster, peer).size, seen], [0, { lostAt: 30_000 }]);
   }
@@ -66,6 +85,8 @@ test("a bare acquire has a plain lease", async () => {
 for (const [options, level, lostAt] of [
   [{}, 4, 20_000],
   [{ leaseMs: 60_000, renew: true }, 4, 40_000],
+  [{ leaseMs: 60_000 }, 4, 40_000],
+  [{ leaseMs: 45_000 }, 0, 45_000],
   [{ maxHoldMs: 8000 }, 4, 4000],
   [{ renew: true, workBudgetMs: 0 }, 4, 30_000],
   [{ workBudgetMs: 12_000 }, 4, 18_000],
@@ -147,7 +168,7 @@ for (const [fromMs, untilMs] of [[0, 24_000], [0, 28_000], [0, 29_000], [6700, 2
 
 /** Returns a client that holds "k", and a function that starts another wait for it. */
 async function holdingK(held: AcquireOptions = {}) {
-  const { cluster } = await enter({ leaseMs: 250_000, ...held });
+  const { cluster } = await enter({ leaseMs: 250_000, renew: false, ...held });
   const wait = (options: AcquireOptions = {}) => {
     void cluster.client.acquire("k", { ...LEASE, waitMs: Infinity, retry: true, ...options });
   };
@@ -157,16 +178,33 @@ async function holdingK(held: AcquireOptions = {}) {
 test("a long wait for the client's own key is logged once for each grant", async () => {
   const { cluster, wait } = await holdingK();
   for (const _ of [1, 2]) wait();
-  cluster.time.pass(499);
+  cluster.time.pass(29_999);
   assert.equal(cluster.warnings.length, 0);
   cluster.time.pass(1);
-  assert.deepEqual(cluster.warnings.map((line) => /this client itself holds "k"/.test(line)), [true]);
+  assert.deepEqual(cluster.warnings.map((line) => /waited 30 s for "k", .* If the call is nested/.test(line)), [true]);
+});
+
+test("a long wait behind tasks that take turns is not logged", async () => {
+  const cluster = new Cluster(1, 4);
+  const peer = cluster.connect(0);
+  const ask = () => cluster.client.acquire("k", { ...LEASE, waitMs: Infinity, retry: true });
+  const turns = Array.from({ length: 40 }, ask);
+  for (const [index, request] of peer.take().entries()) {
+    peer.grant(BigInt(index + 1), request, cluster.time.now());
+    const ticket = await (turns[index] as Promise<Ticket>);
+    void ask();
+    cluster.time.pass(1500);
+    const released = ticket.release();
+    for (const each of peer.take()) if (each.op === "w") peer.withdraw(each, true);
+    await released;
+  }
+  assert.deepEqual(cluster.warnings, []);
 });
 
 test("readers that share a key are not logged", async () => {
   const { cluster, wait } = await holdingK({ shared: true });
   wait({ shared: true });
-  cluster.time.pass(1000);
+  cluster.time.pass(31_000);
   assert.deepEqual(cluster.warnings, []);
 });
 

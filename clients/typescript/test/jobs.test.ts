@@ -23,7 +23,7 @@ test("at needs rememberMs, before anything is locked", async () => {
   client.failNext("busy");
   for (const run of TIMED) {
     const call = client.once("k", { ...run, at: Date.now(), waitMs: 0 }, nothing);
-    await assert.rejects(call, /RangeError: at needs rememberMs.*rememberMs: 7/);
+    await assert.rejects(call, /RangeError: at needs rememberMs\D*two intervals\D*needs no at$/);
   }
 });
 

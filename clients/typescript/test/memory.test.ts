@@ -128,7 +128,7 @@ both("bad options are named", async ({ client }) => {
   for (const [options, message] of [
     [{ waitMs: Infinity }, /without retry/],
     [{ waitMs: 2 ** 32, retry: true }, /waitMs/],
-    [{ maxHoldMs: 5 }, /needs renew/],
+    [{ maxHoldMs: 5 }, /needs `renew: true`/],
     [{ renew: true, maxHoldMs: 0 }, /maxHoldMs must/],
     [{ label: "a\nb" }, /a label/],
     [{ label: "ä".repeat(65) }, /a label/],
@@ -195,14 +195,14 @@ both("the signal is current in a busy loop", async ({ client }) => {
   assert.throws(() => signal.throwIfAborted(), LockLostError);
 });
 
-both("a wait for the client's own key names that cause, whoever waits", async ({ client, warnings }) => {
-  const ownKey = { code: "timeout", message: /this client itself holds "k"/ };
+both("a wait for the client's own key says so when it times out, whoever waits", async ({ client, warnings }) => {
+  const ownKey = { code: "timeout", message: /"k"; this client holds the key itself, perhaps in another task/ };
   const nested = () => client.withLock("k", { waitMs: 0 }, () => {});
   await assert.rejects(client.withLock("k", { leaseMs: 250_000 }, nested), ownKey);
   await client.acquire("k", { leaseMs: 250_000, renew: true });
   await assert.rejects(client.acquireSticky("k", "me", 60_000, { waitMs: 0 }), ownKey);
   await assert.rejects(client.acquire("k", { ...LEASE, waitMs: 2000 }), ownKey);
-  assert(ownKey.message.test(warnings.join()), warnings.join());
+  assert.deepEqual(warnings.filter((line) => line.includes("itself")), []);
 });
 
 both("tasks that take turns are not logged, and a released key is not blamed", async ({ client, warnings }) => {
@@ -210,7 +210,7 @@ both("tasks that take turns are not logged, and a released key is not blamed", a
   await Promise.all([client.withLock("k", {}, () => {}), holder.release()]);
   assert.deepEqual(warnings, []);
   await client.acquireSticky("k", "other", 600_000);
-  await assert.rejects(client.acquire("k", { ...LEASE, waitMs: 0 }), { message: "the wait is over" });
+  await assert.rejects(client.acquire("k", { ...LEASE, waitMs: 0 }), { message: 'timed out waiting for "k"' });
 });
 
 test("tokens start at the clock, and a later client's are greater even if that has stopped", async () => {

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import test from "node:test";
 
 import { stopRenewing } from "../src/api/ticket.js";
-import { MemoryClient } from "../src/index.js";
+import { type AcquireOptions, MemoryClient, type Ticket } from "../src/index.js";
 import { Cluster, LEASE } from "./cluster.js";
 
 test("a lost acquire names retry", async () => {
@@ -30,6 +30,60 @@ test("a lease does not name renew after its renewal has stopped", async () => {
   ticket[stopRenewing]();
   client.expire("k");
   await assert.rejects(ticket.renew(), { message: /the lease expired$/ });
+});
+
+test("a lease that is too long is not answered with an option that is already set", async () => {
+  const client = new MemoryClient();
+  const message = /needs no long lease.*`maxHoldMs`/;
+  await assert.rejects(client.withLock("k", { leaseMs: 3_600_000, renew: true }, () => {}), { message });
+  await client.withLock("k", { maxHoldMs: 3_600_000 }, () => {});
+});
+
+/** Returns a ticket from a scripted server of this level. */
+async function held(options: AcquireOptions, level = 4) {
+  const cluster = new Cluster(1, level);
+  const peer = cluster.connect(0);
+  const entered = new Promise<Ticket>((resolve) => {
+    void cluster.client.withLock("k", options, (ticket) => new Promise(() => resolve(ticket)));
+  });
+  peer.grant(1n, peer.next(level === 4 ? "a" : "A"));
+  return { time: cluster.time, peer, ticket: await entered };
+}
+
+test("a loss after a renewal that succeeded does not blame the cluster", async () => {
+  const { time, peer, ticket } = await held({ leaseMs: 3000, renew: false });
+  const renewed = ticket.renew();
+  peer.renew(peer.next("r"));
+  await renewed;
+  time.pass(4000);
+  await assert.rejects(ticket.renew(), { message: /the lease expired: set `renew: true`/ });
+});
+
+test("a loss in a stall does not blame the cluster, even with a renewal in flight", async () => {
+  for (const [isAnswered, message] of [[true, /the lease expired$/], [false, /event loop was blocked$/]] as const) {
+    const { time, peer, ticket } = await held({ shared: true });
+    time.pass(6700);
+    const request = peer.next("r");
+    if (isAnswered) peer.renew(request);
+    time.freeze(40_000);
+    time.pass(0);
+    await assert.rejects(ticket.renew(), { message });
+  }
+});
+
+test("a loss in an outage names the outage", async () => {
+  for (const options of [{}, { workBudgetMs: 5000 }]) {
+    const { time, peer, ticket } = await held(options);
+    peer.lose();
+    time.pass(60_000);
+    await assert.rejects(ticket.renew(), { message: /the lease expired: no server could be reached/ });
+  }
+});
+
+test("a block that expires at level 1 is not told to renew", async () => {
+  const { time, ticket } = await held({ leaseMs: 3000 }, 0);
+  time.pass(3000);
+  await assert.rejects(ticket.renew(), { message: /finish upgrading the servers$/ });
 });
 
 test("an unanswered release by name says to repeat it", async () => {

@@ -21,6 +21,10 @@ const NEEDS_DURATION =
   "takes, `leaseMs` to the time after which the lock ends, or `renew: true` to keep it until its release. " +
   "withLock needs none of them";
 
+const LONG_WORK =
+  "Long work needs no long lease: withLock, withLocks, once and elect renew it, and so does acquire with " +
+  "`renew: true`. To limit the work, set `maxHoldMs`. For a lock that outlives the process, use acquireSticky";
+
 /** `acquire`, `tryAcquire` and `lockAll` need `workBudgetMs`, `leaseMs` or `renew: true`. */
 export interface AcquireOptions {
   /**
@@ -90,7 +94,7 @@ export interface Plan {
   readonly signal: AbortSignal | undefined;
 }
 
-/** Throws a `RangeError` for an invalid option. The wait starts at `now`. A `block` renews by default. */
+/** Throws a `RangeError` for an invalid option. The wait starts at `now`. A `block` renews unless told not to. */
 export function plan(given: AcquireOptions | undefined, now: number, form?: "block"): Plan {
   const options = given === undefined ? {} : given;
   checkShape(options, ACQUIRE_SHAPE);
@@ -98,15 +102,14 @@ export function plan(given: AcquireOptions | undefined, now: number, form?: "blo
   const { retry = false, label = "", maxHoldMs, signal } = options;
   const hasDefaultMargin = typeof workBudgetMs !== "number";
   const isScoped = form === "block";
-  const renew = options.renew ?? (isScoped && options.leaseMs === undefined);
+  const renew = options.renew ?? isScoped;
   refuseNull("waitMs", waitMs);
   const waitSeconds = checkWait(waitMs, retry);
   if (leaseMs > LEASE_SECONDS_MAX * 1000) {
-    const advice = "for longer work, set `renew: true` (once and elect always renew)";
-    throw new RangeError(`leaseMs must be 1000 to ${LEASE_SECONDS_MAX * 1000}, not ${leaseMs}: ${advice}`);
+    throw new RangeError(`leaseMs must be 1000 to ${LEASE_SECONDS_MAX * 1000}, not ${leaseMs}. ${LONG_WORK}`);
   }
   const leaseSeconds = wholeSeconds("leaseMs", leaseMs, 1, LEASE_SECONDS_MAX);
-  if (maxHoldMs !== undefined && !renew) throw new RangeError("maxHoldMs needs renew");
+  if (maxHoldMs !== undefined && !renew) throw new RangeError("maxHoldMs needs `renew: true`");
   if (maxHoldMs !== undefined && !(maxHoldMs > 0)) {
     throw new RangeError(`maxHoldMs must be positive, not ${maxHoldMs}`);
   }

@@ -4,7 +4,7 @@ import { type Backend, type ReleaseOutcome, promised } from "../backend.js";
 import { LockLostError } from "../errors.js";
 import { type Grant, LOSSES, type Loss } from "../lease/grant.js";
 import type { Plan } from "./options.js";
-import { Renewal, soon } from "../lease/renewal.js";
+import { Renewal, SOON_LEASE_MS_MIN, soon } from "../lease/renewal.js";
 import type { Time, Timer } from "../lease/time.js";
 
 declare global {
@@ -216,7 +216,7 @@ export class Hold {
     const start = () => {
       this.renewals = grants.map((grant) => new Renewal(backend, grant, time, () => this.leftMs() > 0));
     };
-    if (request.plainBudgetMs === undefined) start();
+    if (request.plainBudgetMs === undefined || request.leaseSeconds * 1000 < SOON_LEASE_MS_MIN) start();
     else this.renewalDelay = soon(backend, time, start);
   }
 

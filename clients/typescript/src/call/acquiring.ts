@@ -1,7 +1,7 @@
 /** Acquires one or more keys in their order under one deadline, or gives all of them back, and runs work under them. */
 
 import type { AcquireRequest, Backend, Cancel } from "../backend.js";
-import { LockLostError, TicketingError, forCaller } from "../errors.js";
+import { LockLostError, TicketingError, forCaller, timeoutError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { IMMEDIATE_TIMEOUT_MS, type Plan } from "../api/options.js";
 import { remainderOf } from "../api/result.js";
@@ -10,6 +10,8 @@ import type { Time, Timer } from "../lease/time.js";
 import { acquireKey } from "./own-key.js";
 
 const EARLIER_LOST = "an earlier key was lost while waiting for the next one";
+const SET_RENEW = "set `renew: true` for work that can outlast its lease";
+const CANNOT_RENEW = "the leader cannot renew a lease: finish upgrading the servers";
 
 type HoldClass<H> = new (grants: readonly Grant[], backend: Backend, time: Time) => H;
 
@@ -51,7 +53,7 @@ export function acquire<H extends Hold>(
     };
     const startOver = async () => {
       giveUp();
-      if (request.isImmediate || time.now() >= request.deadline) throw new TicketingError("timeout");
+      if (request.isImmediate || time.now() >= request.deadline) throw timeoutError(keys[grants.length] as string);
       return acquire(kind, keys, plan, backend, time);
     };
     const abort = () => fail(signal?.reason);
@@ -66,8 +68,8 @@ export function acquire<H extends Hold>(
       if (remainingMs === 0 || remainingMs < budgetMs) return fail(new TicketingError("insufficient_lease"));
       end();
       hold[markDelivered]();
-      for (const grant of grants) grant.lacksRenew = !renews;
       if (renews) hold[startRenewing](plan);
+      else for (const grant of grants) grant.remedy = request.renews ? CANNOT_RENEW : SET_RENEW;
       resolve(hold);
     };
     const next = () => {

@@ -26,6 +26,10 @@ const AT_MS_MIN = 1e11;
 /** The last second of the year 9999. */
 const TIME_SECONDS_MAX = 253_402_300_799;
 
+const AT_NEEDS_REMEMBER =
+  "at needs rememberMs, the time for which the run's record is kept. It must cover two intervals of the job and the " +
+  "longest backlog, and each run keeps a place on the cluster for that long. A call for the latest run needs no at";
+
 /**
  * One of `schedule`, `perMs` and `id` is needed. Unless set, `waitMs` lasts until the next tick, for one period, or
  * without a limit for `id`. `leaseMs` is the time within which another caller takes over. `label` names the runner,
@@ -131,14 +135,15 @@ export function planRun(key: string, options: OnceOptions, now: number): [RunRec
 /** Completes a record with the reply to its request `naming`. Also returns the default wait, until the next tick. */
 export function named(record: RunRecord, options: OnceOptions, reply: Attributes = {}): [RunRecord, number] {
   const [remember, due] = [numberOf(reply.remember), numberOf(reply.due)];
-  const { id, tick, next, late } = reply;
+  const { id, tick, next } = reply;
   if (!id || !tick || !next || !remember || !due || remember > STICKY_SECONDS_MAX || due > TIME_SECONDS_MAX) {
     throw new TicketingError("protocol", JSON.stringify(reply), "the server did not name the run");
   }
   const [name, seconds] = [checkId(record.key, id), options.rememberMs ? record.seconds : remember];
   const startMs = Math.max(record.calledAtMs, (numberOf(reply.not_before) ?? 0) * 1000);
   const earlyMs = startMs - record.calledAtMs;
-  const ticks = { due: next, tick, next, ...(late && { late }) };
+  // The reply's `late` is not passed on: a service that calls its job at each start is late on purpose.
+  const ticks = { due: next, tick, next };
   const complete = { ...record, name, seconds, due, ticks, earlyMs, naming: undefined };
   return [complete, (due - Math.floor(startMs / 1000)) * 1000];
 }
@@ -165,10 +170,7 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
   if (perMs && perMs > STICKY_SECONDS_MAX * 1000) {
     throw new RangeError(`perMs must be at most 366 days, not ${perMs}: a longer period would outlast its record`);
   }
-  if (id === undefined && checkTime(at) !== undefined && !rememberMs) {
-    const example = "cover the longest backlog, for example with rememberMs: 7 * 86_400_000";
-    throw new RangeError(`at needs rememberMs, because a late duplicate runs once the record has expired: ${example}`);
-  }
+  if (id === undefined && checkTime(at) !== undefined && !rememberMs) throw new RangeError(AT_NEEDS_REMEMBER);
   // With a schedule, the server's value replaces this.
   const usualMs = Math.max(2 * (perMs ?? 0), REMEMBER_PERIOD_MS_MIN);
   const ms = rememberMs ?? Math.min(usualMs, STICKY_SECONDS_MAX * 1000);

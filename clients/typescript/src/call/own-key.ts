@@ -6,29 +6,36 @@
  */
 
 import type { AcquireRequest, Answer, Backend, Cancel } from "../backend.js";
-import { TicketingError } from "../errors.js";
+import { TicketingError, timeoutError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import type { Time } from "../lease/time.js";
 
 /** The time for which a call waits behind one grant of its own client before that is logged. */
-const WARN_AFTER_MS = 500;
+const WARN_AFTER_MS = 30_000;
+
+const WARNING_END =
+  "which this client holds itself. If the call is nested inside that lock, it cannot succeed, because locks are not " +
+  "reentrant";
+
+const TIMEOUT_NOTE =
+  "; this client holds the key itself, perhaps in another task. If the call is nested inside that lock: locks are " +
+  "not reentrant";
 
 /** A grant is logged once, however many calls wait behind it. */
 const logged = new WeakSet<Grant>();
 
 export function acquireKey(request: AcquireRequest, answer: Answer<Grant>, backend: Backend, time: Time): Cancel {
   const ownGrant = () => backend.held.excluding(request.key, request.limit);
-  const cause = () => `this client itself holds ${JSON.stringify(request.key)}, and locks are not reentrant`;
   const own = request.isImmediate ? undefined : ownGrant();
   const warn = () => {
     if (!own || own !== ownGrant() || logged.has(own)) return;
     logged.add(own);
-    backend.logger?.warn(`ticketing: an acquire is waiting: ${cause()}`);
+    backend.logger?.warn(`ticketing: waited 30 s for ${JSON.stringify(request.key)}, ${WARNING_END}`);
   };
   const timer = own && time.after(WARN_AFTER_MS, warn, "background");
   return backend.acquire(request, (result) => {
     timer?.cancel();
-    const isOwnFault = result instanceof TicketingError && result.code === "timeout" && ownGrant();
-    answer(isOwnFault ? new TicketingError("timeout", cause()) : result);
+    const isTimeout = result instanceof TicketingError && result.code === "timeout";
+    answer(isTimeout ? timeoutError(request.key, ownGrant() && TIMEOUT_NOTE) : result);
   });
 }

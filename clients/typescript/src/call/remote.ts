@@ -15,7 +15,7 @@ import type {
 import { numberOf } from "../connection/frames.js";
 import type { Dispatcher } from "./dispatcher.js";
 import { TicketingError } from "../errors.js";
-import type { Grant } from "../lease/grant.js";
+import { type Grant, STALLED } from "../lease/grant.js";
 import { HeldGrants } from "../lease/held.js";
 import { elapsed } from "../lease/time.js";
 import { execution, lookUp, poll, renewal } from "./queries.js";
@@ -23,6 +23,9 @@ import type { Logger } from "../logger.js";
 
 /** The maximum number of tickets that watch their key: a quarter of what a session may have. */
 export const TICKET_WATCHES_MAX = 256;
+
+/** A renewal is still open this long after its time limit only if the process has stalled. */
+const STALL_MS_MIN = 1000;
 
 export class Remote implements Backend {
   spareWatches = TICKET_WATCHES_MAX;
@@ -43,10 +46,26 @@ export class Remote implements Backend {
   }
 
   renew(grant: Grant, timeoutMs: number, answer: Answer<undefined>): Cancel {
-    grant.obstacle = () => this.dispatcher.unserved().message;
-    if (grant.claim.isStored) return this.dispatcher.ask(renewal(grant, answer), timeoutMs);
-    answer(new TicketingError("unsupported"));
-    return () => {};
+    const { dispatcher } = this;
+    const since = dispatcher.time.read();
+    // A process that stood still has not read the reply, so the missing reply says nothing about the cluster.
+    const hasStalled = () => elapsed(since, dispatcher.time.read()) > timeoutMs + STALL_MS_MIN;
+    const unanswered = () => (hasStalled() ? STALLED : dispatcher.unserved().message);
+    const answered: Answer<undefined> = (error) => {
+      const cause = error && (hasStalled() ? STALLED : error.message);
+      grant.obstacle = cause === undefined ? undefined : () => cause;
+      answer(error);
+    };
+    if (!grant.claim.isStored) {
+      answered(new TicketingError("unsupported"));
+      return () => {};
+    }
+    grant.obstacle = unanswered;
+    const cancel = dispatcher.ask(renewal(grant, answered), timeoutMs);
+    return () => {
+      if (grant.obstacle === unanswered) grant.obstacle = undefined;
+      cancel();
+    };
   }
 
   poll(key: string, version: bigint, limits: PollLimits, answer: Answer<Holders>): Cancel {

@@ -10,7 +10,7 @@ import { type AcquireOptions, IMMEDIATE_TIMEOUT_MS, checkKey, plan, wholeSeconds
 import { checkShape } from "../api/shape.js";
 import { type AcquireRequest, type Backend, type Command, DETAILS, type StickyGrant, promised } from "../backend.js";
 import { FOREVER, STICKY_SECONDS_MAX } from "../connection/frames.js";
-import { ForbiddenError, HeldByNameError, LockLostError, TicketingError, reworded } from "../errors.js";
+import { ForbiddenError, HeldByNameError, LockLostError, TicketingError, reworded, timeoutError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import type { Time } from "../lease/time.js";
 import { acquireKey } from "./own-key.js";
@@ -64,7 +64,7 @@ export async function acquireSticky(named: Command, options: StickyOptions, back
     const held = await extend(Math.max(request.deadline - time.now(), leastMs)).catch(startOver);
     if (held) return held;
     if (time.now() >= request.deadline) {
-      if (request.isImmediate) throw new TicketingError("timeout");
+      if (request.isImmediate) throw timeoutError(named.key);
       request = { ...request, isImmediate: true, deadline: time.now() + IMMEDIATE_TIMEOUT_MS };
     }
     const short = promised<Grant>((answer) => acquireKey(request, answer, backend, time), signal);

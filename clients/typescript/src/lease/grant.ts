@@ -25,6 +25,8 @@ export const LOSSES: Record<Loss, string> = {
   released: "the lock was given up",
 };
 
+export const STALLED = "the process was paused, or its event loop was blocked";
+
 /** A time for which a grant lasts at least. */
 export interface Term {
   readonly since: ClockReading;
@@ -52,9 +54,9 @@ export class Grant {
   hasFullGrace = false;
   /** True while the default margin is suspended: no renewal has had its chance, and the holder has not asked. */
   awaitsTry = false;
-  /** True if it was delivered to a caller that did not set `renew`. */
-  lacksRenew = false;
-  /** Returns what keeps renewals from a leader. */
+  /** The advice after an expiry, if nothing renews the lease in the background. */
+  remedy: string | undefined;
+  /** Returns why the latest renewal has not succeeded. It is unset after a success. */
   obstacle: (() => string) | undefined;
   /** Describes the loss, once there is one. */
   explanation: string | undefined;
@@ -129,7 +131,7 @@ export class Grant {
   /** The holder asks for the state of its lock, and may then start a step that needs the whole margin. */
   holderAsks(): void {
     if (!this.awaitsTry || this.remainingMs() > this.marginMs) return;
-    this.obstacle = () => "the process was paused, or its event loop was blocked";
+    this.obstacle = () => STALLED;
     this.endTry();
   }
 
@@ -158,8 +160,7 @@ export class Grant {
   private lose(loss: Loss): void {
     if (this.lostBy) return;
     this.lostBy = loss;
-    const remedy = this.lacksRenew ? "set `renew: true` for work that can outlast its lease" : undefined;
-    const detail = loss === "expired" && (this.obstacle?.() ?? remedy);
+    const detail = loss === "expired" && (this.obstacle?.() ?? this.remedy);
     this.explanation = detail ? `${LOSSES[loss]}: ${detail}` : LOSSES[loss];
     this.report(this.explanation);
   }

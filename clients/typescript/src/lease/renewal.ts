@@ -33,8 +33,11 @@ const RETRY_PAUSE_MS = 200;
 const TRY_MS_MAX = 2000;
 const TRY_TICKS = 4;
 
-/** The time for which {@link soon} collects its callbacks. It is a small part of the default lease. */
+/** The time for which {@link soon} collects its callbacks. */
 const COLLECT_MS = 250;
+
+/** The shortest lease whose renewal may start through {@link soon}. A renewal is due after a sixth at the earliest. */
+export const SOON_LEASE_MS_MIN = 6 * COLLECT_MS;
 
 const collected = new WeakMap<Backend, Set<() => void>>();
 
