@@ -8,7 +8,7 @@ import image
 import page
 from shell import run, write
 
-RELEASE = "1ba05607"
+RELEASE = "1d87a8e5"
 UPDATE = 'deploy/kubernetes/update.sh "$namespace"'
 
 
