@@ -33,7 +33,7 @@ class Runs(unittest.IsolatedAsyncioTestCase):
         daily, naming = {"schedule": "@daily", "tz": "UTC"}, ["schedule @daily", "tz UTC", "now 7"]
         retried, failed = {"per": 60, "grace": 1.5, "retry_failed": True}, "outcome failed"
         begin = ["due 120", "tick 0", "next 60", "grace 2", "now 7"]
-        ticked = [*naming, "due 5", "tick 0", "next 5", "late 7", "now 7"]
+        ticked = [*naming, "due 5", "tick 0", "next 5", "now 7"]
         backlog, later = {"per": 2, "at": 3}, ["due 6", "tick 2", "next 4", "now 7"]
         capped = ["due 253402300799", "tick 253402300740", "next 253402300799"]
         for options, replies, error, ops, attributes in (

@@ -87,7 +87,7 @@ class Backlog(unittest.IsolatedAsyncioTestCase):
         await self.fail_to_release(await self.hold("a"))
         await until(lambda: self.server.ops.count("w") >= 2)
         with mock.patch.object(remote, "RELEASE_TIMEOUT", 600):
-            await asyncio.wait_for(self.client._binding.drain(), 60)
+            await asyncio.wait_for(self.client._binding.backend().drain(), 60)
             await asyncio.wait_for(self.client.close(), 60)
         self.assertEqual([task for task in asyncio.all_tasks() if "Backlog._drain" in repr(task)], [])
         self.assertEqual(self.logged("gave up"), 0)

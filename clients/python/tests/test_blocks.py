@@ -60,11 +60,13 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
         async with MemoryClient() as client:
             await self.assert_lost_at(20, client)
             await self.assert_lost_at(40, client, lease=60, renew=True)
+            await self.assert_lost_at(40, client, lease=60)
             await self.assert_lost_at(4, client, max_hold=8)
+            await self.assert_lost_at(4, client, lease=60, max_hold=8)
 
-    async def test_a_chosen_lease_or_budget_counts(self) -> None:
+    async def test_renewal_that_is_turned_off_or_a_chosen_budget_counts(self) -> None:
         async with MemoryClient() as client:
-            await self.assert_lost_at(30, client, lease=30)
+            await self.assert_lost_at(60, client, lease=60, renew=False)
             await self.assert_lost_at(30, client, renew=False)
             await self.assert_lost_at(30, client, renew=True, work_budget=0)
             with clock_at(0.0) as now:
@@ -76,6 +78,8 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
         async with Server(level=1) as server, ticketing.Client([server.address]) as client:
             await self.assert_lost_at(30, client)
             await self.assert_lost_at(30, client, work_budget=5)
+            await self.assert_lost_at(60, client, lease=60)
+            await self.assert_lost_at(8, client, lease=60, max_hold=8)
             for block in (client.lock("a", renew=True), client.lock_all(["a", "b"])):
                 with self.assertRaises(ticketing.Unsupported):
                     await block.__aenter__()

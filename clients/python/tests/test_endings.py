@@ -423,6 +423,18 @@ class Cases:
         for _ in self.each((*FORMS, "elect")):
             await self.expect(await self.start(end), "done", "ok")
 
+    async def check_without_a_renewal(self, check: Callable[[], object]) -> object:
+        """Checks with 9 s left. A blocking check waits for half of them, and no longer."""
+        if not self.is_blocking:
+            return check()
+        checking = self.in_thread(check)
+        await until(lambda: self.hold._grants[0]._try_until)
+        self.now.return_value += 4.25
+        self.assertFalse((await asyncio.wait([checking], timeout=0.02))[0])
+        self.now.return_value += 0.25
+        await until(checking.done)
+        return await checking
+
     async def test_stall_check(self) -> None:
         # No renewal may come between the stall and the check.
         self.patch(renewal.Renewal, "_start_renewal", lambda _: None)
@@ -435,7 +447,7 @@ class Cases:
                 self.now.return_value += 19
                 self.assertFalse(check())
                 self.now.return_value += 2
-                self.assertTrue(check())
+                self.assertTrue(await self.check_without_a_renewal(check))
                 # As if the answer to a renewal arrived now.
                 self.hold._grants[0].extend((self.now.return_value,) * 2, 30, 30)
                 self.assertIs(self.ticket.loss, ticketing.Loss.EXPIRED)

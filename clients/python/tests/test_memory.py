@@ -25,6 +25,10 @@ from .test_renewal import clock_at
 RELEASED = ticketing.ReleaseOutcome.RELEASED
 
 
+def warning_after(seconds: float) -> contextlib.AbstractContextManager:
+    return unittest.mock.patch.object(holdings, "WARNING_AFTER", seconds)
+
+
 class Cases:
     """They run against the table in memory and against a real server, which must behave alike."""
 
@@ -112,7 +116,7 @@ class Cases:
 
     async def test_a_ticket_that_does_not_watch_learns_of_a_forced_release_only_when_it_asks(self):
         async with await self.client() as client:
-            for options in ({}, {"renew": True, "shared": True}):
+            for options in ({"renew": False}, {"shared": True}):
                 with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.LockLost):
                     async with client.lock("a", lease=250, **options) as ticket:
                         await self.force_release(client, "a")
@@ -129,12 +133,12 @@ class Cases:
 
     async def test_a_wait_for_a_key_of_this_client_is_named_in_any_task_and_logged_once(self):
         async with await self.client() as client, client.lock("a", lease=250):
-            with self.assertRaisesRegex(ticketing.LockTimeout, "this client itself holds 'a'.*not reentrant"):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "'a'; this client holds the key itself.*not reentrant"):
                 await asyncio.ensure_future(client.acquire("a", wait=0, lease=30))
-            with self.assertLogs("ticketing", "WARNING") as log:
+            with self.assertLogs("ticketing", "WARNING") as log, warning_after(1):
                 calls = (client.acquire("a", wait=2, lease=30) for _ in range(3))
                 errors = await asyncio.gather(*calls, return_exceptions=True)
-            self.assertEqual(["this client itself holds 'a'" in str(each) for each in errors + log.output], [True] * 4)
+            self.assertEqual(["this client holds" in str(each) for each in errors + log.output], [True] * 4)
 
     async def test_tasks_that_take_turns_are_not_logged_and_a_released_key_is_not_named(self):
         async def take_turns():
@@ -143,11 +147,11 @@ class Cases:
                     await asyncio.sleep(0)
 
         async with await self.client() as client:
-            with unittest.mock.patch.object(holdings, "WARNING_AFTER", 60), self.assertNoWarning("itself"):
+            with self.assertNoWarning("itself"):
                 await asyncio.gather(*(take_turns() for _ in range(4)))
             self.assertLessEqual(len(client._binding.holdings._held[b"a"]), holdings.SWEEP_MIN + 1)
             await client.acquire_sticky("a", "me", 60)
-            with self.assertRaisesRegex(ticketing.LockTimeout, "others"):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "^timed out waiting for the lock 'a'$"):
                 await client.acquire("a", wait=0, lease=30)
 
     async def test_a_nested_read_lock_behind_a_writer_is_named(self):
@@ -156,19 +160,20 @@ class Cases:
             await (await client.acquire("a", shared=True, lease=30)).release()
             writer = asyncio.ensure_future(client.acquire("a", wait=None, retry=True, lease=30))
             await self.settle(client)
-            with self.assertRaisesRegex(ticketing.LockTimeout, "itself holds 'a'.*behind any writer"):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "holds the key itself.*behind any writer"):
                 await client.acquire("a", wait=0, shared=True, lease=30)
             with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.Error):
-                await client.acquire("a", wait=2, shared=True, lease=30)
-            self.assertRegex(log.output[0], "itself holds 'a'")
+                with warning_after(1):
+                    await client.acquire("a", wait=2, shared=True, lease=30)
+            self.assertRegex(log.output[0], "'a', which this client holds itself.*behind any writer")
             writer.cancel()
 
     async def test_a_caller_that_holds_the_key_is_named_in_every_kind_of_timeout(self):
         permit = {"lease": 250, "permits": 2}
         async with await self.client() as client, client.lock("a", **permit), client.lock("a", **permit):
-            with self.assertRaisesRegex(ticketing.LockTimeout, "itself holds 'a'.*further permit"):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "holds the key itself.*further permit"):
                 await client.acquire("a", wait=0, **permit)
-            with self.assertRaisesRegex(ticketing.LockTimeout, "itself holds 'a'"):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "holds the key itself"):
                 await client.acquire_sticky("a", "me", 60, wait=0)
 
     async def test_a_ticket_that_is_collected_without_a_release_is_logged(self):

@@ -156,6 +156,8 @@ class Rotation(unittest.IsolatedAsyncioTestCase):
                 await until(lambda: len(server.writers) > 1)
                 with self.assertRaises(ticketing.AuthRefused):
                     await client.acquire("b", wait=1, retry=True, lease=30)
+                with mock.patch("ticketing._api.ticket.RENEW_TIMEOUT", 0.1), self.assertRaises(ticketing.Error):
+                    await ticket.renew()
                 now.return_value = 250.0
                 with self.assertLogs("ticketing"), self.assertRaisesRegex(ticketing.LockLost, "token was refused"):
                     await ticket.renew()

@@ -14,7 +14,7 @@ An outcome is never guessed: :attr:`Error.is_definitive` says whether it is cert
 from ._api.client import Client, current_ticket
 from ._api.ticket import Leadership, Ticket, TicketSet
 from ._backend import Holder, ReleaseOutcome, StickyGrant
-from ._call.job import Run
+from ._call.job import OnceOptions, Run
 from ._call.request import Options
 from ._errors import (
     AuthRefused,
@@ -37,6 +37,8 @@ from ._errors import (
 )
 from ._lease.grant import Loss
 
+__version__ = "0.9.0"
+
 __all__ = [
     "AuthRefused",
     "Busy",
@@ -54,6 +56,7 @@ __all__ = [
     "NoLeader",
     "NotConnected",
     "NotRecorded",
+    "OnceOptions",
     "Options",
     "ProtocolError",
     "ReleaseOutcome",

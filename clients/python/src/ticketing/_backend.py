@@ -101,6 +101,9 @@ class Backend(Protocol):
     async def wait_ready(self, timeout: float) -> None:
         """Returns once requests are served."""
 
+    def is_in_demand(self) -> bool:
+        """Returns whether closing would end a call, a release or the renewal of a lock."""
+
     async def drain(self) -> None:
         """Waits, for a limited time, until no lock without a holder is left to release."""
 

@@ -12,7 +12,11 @@ class Error(Exception):
 
 
 class LockTimeout(Error):
-    """The wait is over, and others held the lock. A server that leads said so."""
+    """Others held the lock until the wait timed out, as a leader has confirmed."""
+
+
+def timed_out(key: bytes) -> LockTimeout:
+    return LockTimeout(f"timed out waiting for the lock {key.decode(errors='replace')!r}")
 
 
 class Busy(Error):

@@ -32,6 +32,11 @@ def check() -> None:
                 _reset()
 
 
+def is_pending() -> bool:
+    """Returns whether this is a child that has not yet forgotten its parent's state."""
+    return _process != os.getpid()
+
+
 def _reset() -> None:
     global _process
     for reset in _RESETS:

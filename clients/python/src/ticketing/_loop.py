@@ -41,6 +41,12 @@ class Loop(asyncio.SelectorEventLoop):
             super().__init__(_threads.original(selectors.__name__, "DefaultSelector")())
             self.submit = self.call_soon_threadsafe
 
+    def _timer_handle_cancelled(self, handle: Any) -> None:
+        super()._timer_handle_cancelled(handle)  # type: ignore[misc]
+        # An idle loop still refers to the last timer that it has discarded. The timer's context would keep alive a
+        # client that is stored there, as in Flask's `g`.
+        handle._context = None
+
 
 class _Wakeup:
     """An eventfd. It is never read, because its 64-bit counter cannot fill up."""

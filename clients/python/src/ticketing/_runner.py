@@ -20,6 +20,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
+import contextvars
 import sys
 import weakref
 from _thread import RLock
@@ -53,10 +54,11 @@ _RUNNERS: weakref.WeakSet[Runner] = weakref.WeakSet()
 
 
 class Runner:
-    """Runs coroutines for any thread. ``drain`` runs when the program exits."""
+    """Runs coroutines for any thread."""
 
-    def __init__(self, drain: Callable[[], Coroutine[Any, Any, None]] | None = None) -> None:
-        self._drain = drain
+    def __init__(self) -> None:
+        #: Runs when the program exits. The thread keeps it alive, so it must not refer to the client.
+        self.drain: Callable[[], Coroutine[Any, Any, None]] | None = None
         #: The reason why calls are refused; empty until they are.
         self._refusal = ""
         # A signal handler may call the client while its thread holds this. gevent does not patch this class.
@@ -79,8 +81,20 @@ class Runner:
         with self._mutex:
             if self._refusal:
                 raise Closed(self._refusal)
-            loop = self._start() if self._running is None else self._running[0]
+            # The loop would keep the caller's context alive, and with it a client that is stored there.
+            loop = contextvars.Context().run(self._start) if self._running is None else self._running[0]
             loop.submit(callback)
+
+    def post(self, callback: Callable[[], object]) -> bool:
+        """Like :meth:`submit`, for a finalizer: it takes no lock and starts no thread. Returns False without one."""
+        running = self._running
+        if running is None or self._refusal:
+            return False
+        try:
+            running[0].submit(callback)
+        except RuntimeError:
+            return False
+        return True
 
     def _start(self) -> Loop:
         loop = Loop()
@@ -130,7 +144,7 @@ class Runner:
             if self._running is None:
                 self._refusal = _CLOSED
                 return
-            loop, join = self._running
+            _, join = self._running
         may_end = True
         try:
             with contextlib.suppress(Closed):
@@ -139,12 +153,18 @@ class Runner:
             # The thread is stuck, so waiting for its end would hang.
             return
         finally:
-            with self._mutex:
-                if may_end and not self._refusal:
-                    self._refusal = _CLOSED
-                    loop.submit(loop.stop)
+            if may_end:
+                self.end()
         if may_end:
             join()
+
+    def end(self) -> None:
+        """Refuses new calls, and tells the thread to stop."""
+        with self._mutex:
+            if self._running is not None and not self._refusal:
+                self._refusal = _CLOSED
+                loop, _ = self._running
+                loop.submit(loop.stop)
 
     def _serve(self, loop: Loop) -> None:
         thread = _threads.ident()
@@ -169,8 +189,8 @@ class Runner:
     async def _before_exit(self) -> None:
         if self._undoing:
             await asyncio.wait(self._undoing, timeout=UNDO_TIMEOUT)
-        if self._drain is not None:
-            await self._drain()
+        if self.drain is not None:
+            await self.drain()
 
 
 class Call(Generic[Result]):
@@ -235,6 +255,11 @@ class Call(Generic[Result]):
             self._runner.submit(cancel)
 
 
+def may_wait() -> bool:
+    """Returns whether a runner's thread can make progress while this thread waits."""
+    return not sys.is_finalizing() and not _is_runner()
+
+
 def _is_runner() -> bool:
     return _threads.ident() in _RUNNER_THREADS
 
@@ -250,7 +275,7 @@ async def _cancel_other_tasks(flows: set[asyncio.Future[Any]]) -> None:
 def _drain_at_exit() -> None:
     _forks.check()
     for runner in list(_RUNNERS):
-        if runner._running is not None and runner._drain is not None:
+        if runner._running is not None and runner.drain is not None:
             with contextlib.suppress(Closed, Indeterminate):
                 runner.clean_up(runner._before_exit)
 
@@ -259,7 +284,7 @@ def _forget_threads_in_child() -> None:
     _RUNNER_THREADS.clear()
     for runner in _RUNNERS:
         INHERITED.append((runner._running, runner._flows, runner._waiting))
-        runner._waiting = {}
+        runner._waiting, runner.drain = {}, None
         runner._mutex, runner._running, runner._flows, runner._undoing = RLock(), None, set(), set()
 
 

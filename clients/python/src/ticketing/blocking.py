@@ -8,7 +8,13 @@
 
 A client has one thread, in which an event loop runs the asyncio client. That thread renews leases while the caller
 works. All methods can be called from any thread, and in a forked child, which makes its own connections and renews
-none of its parent's locks. Only code that keeps the GIL can delay a renewal.
+none of its parent's locks.
+
+A native call that keeps the GIL stops the renewals, and the lock is lost if the call outlasts the lease. Give such work
+a longer ``lease``, or run the program under ``ticketing lock``.
+
+Share one client across the program. One that is garbage collected while open gives a ``ResourceWarning``, and closes
+once its releases have ended. A ticket keeps its client open, and a renewed lock stays renewed.
 
 gevent and eventlet may patch all or part of the standard library, before or after this import, but before the first
 call. If eventlet patches threads, the client runs in a green thread. The work must then yield, or renewals stop, and a
@@ -35,9 +41,11 @@ import ssl
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from . import _threads
 from ._api import client as _client
 from ._api import settings as _settings
 from ._api import ticket as _ticket
+from ._api.help import shows
 from ._backend import Holder, ReleaseOutcome, StickyGrant
 from ._call.deferred import completed
 from ._call.job import Job, OnceOptions
@@ -45,7 +53,7 @@ from ._call.once import OnceCall, Recorded
 from ._call.request import Options, check_seconds
 from ._errors import Closed, Indeterminate, LockTimeout, NotRecorded
 from ._lease.grant import Loss
-from ._runner import Call, Runner
+from ._runner import Call, Runner, may_wait
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, Unpack
@@ -57,6 +65,9 @@ __all__ = ["Client", "Leadership", "Ticket", "TicketSet", "current_ticket"]
 Function = TypeVar("Function", bound=Callable[..., Any])
 AsyncHold = TypeVar("AsyncHold", bound=_ticket.Hold)
 BlockingHold = TypeVar("BlockingHold", bound="_Hold")
+
+#: Seconds between two polls of a check that waits for an overdue renewal.
+_RENEWAL_POLL = 0.005
 
 _CURRENT_TICKET: contextvars.ContextVar[Ticket] = contextvars.ContextVar("ticketing.blocking.current_ticket")
 
@@ -78,9 +89,8 @@ class Client:
         self._wrap(_client.Client(addresses, auth_token=auth_token, tls=tls, follow_leader=follow_leader, **files))
 
     def _wrap(self, client: _client.Client) -> None:
-        client._binding.standby = None
         self._client = client
-        self._runner = Runner(client._binding.drain)
+        self._runner = client._binding.use_own_thread()
 
     @classmethod
     def from_env(cls, environ: Mapping[str, str] | None = None) -> Self:
@@ -93,6 +103,7 @@ class Client:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    @shows(Options)
     def acquire(
         self,
         key: str,
@@ -102,8 +113,13 @@ class Client:
         work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> Ticket:
-        """Acquires a lock, see :meth:`ticketing.Client.acquire`. An exception that comes meanwhile, like
-        ``KeyboardInterrupt``, withdraws the request."""
+        """Acquires the lock ``key``, and returns a ticket that the caller must release. Most programs want :meth:`lock`
+        instead.
+
+        The lease is not renewed unless ``renew`` is True. So the call must say how long the work needs, with a
+        ``work_budget``, a ``lease`` or ``renew=True``. An exception during the wait, such as ``KeyboardInterrupt``,
+        withdraws the request.
+        """
         start = self._client.acquire
         return self._take(Ticket, lambda: start(key, wait=wait, lease=lease, work_budget=work_budget, **options))
 
@@ -116,6 +132,7 @@ class Client:
         except LockTimeout:
             return None
 
+    @shows(Options)
     def lock(
         self,
         key: str,
@@ -125,14 +142,26 @@ class Client:
         work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> contextlib._GeneratorContextManager[Ticket]:
-        """Holds a lock while a block runs, and renews it by default, see :meth:`ticketing.Client.lock`.
+        """Holds a lock while a block runs: ``with client.lock("key") as ticket``. :class:`ticketing.LockTimeout` is
+        raised if others hold the lock until ``wait`` has passed.
 
-        :class:`ticketing.LockLost` is raised at its end if another client may have held the lock before. Nothing
-        ends the block earlier: see :attr:`Ticket.loss`. A child that is forked in the block leaves the release to its
-        parent."""
+        The lock is renewed for as long as the block runs, whatever its ``lease``. To limit the hold, pass ``max_hold``.
+        The end of the block releases the lock, and ``ticket.release()`` inside the block raises ``RuntimeError``. A
+        child that is forked in the block leaves the release to its parent.
+
+        Nothing interrupts a block that has lost its lock, so check :attr:`Ticket.loss` before each step. Suppose that
+        the cluster becomes unreachable. With the default lease of 30 s, ``ticket.loss`` is set 20 s after the last
+        renewal. The work has the remaining 10 s, its work budget, to stop. When the block ends, the ``with`` statement
+        raises :class:`ticketing.LockLost`, unless the block raises an exception of its own. If the lock was held
+        throughout, the statement raises nothing, even if the release fails.
+
+        Locks are not reentrant. A block that acquires its own key waits until ``wait`` has passed, or for ever, and the
+        client logs a warning after 30 s. Each ``with`` needs its own call of ``lock``.
+        """
         start = self._client._acquire_for_block
         return self._hold(Ticket, lambda: start(_ticket.Ticket, [key], wait, lease, work_budget, options))
 
+    @shows(Options)
     def locked(
         self,
         key: str | Callable[..., str],
@@ -162,12 +191,25 @@ class Client:
 
         return decorate
 
+    @shows(OnceOptions)
     def once(
         self, key: str | Callable[..., str], **options: Unpack[OnceOptions]
     ) -> Callable[[Callable[_Params, Any]], Callable[_Params, Any]]:
-        """Returns a decorator for a job that one caller runs for each tick, period or id, see
-        :meth:`ticketing.Client.once`. A run that ``KeyboardInterrupt`` or ``SystemExit`` ends is not recorded.
-        Nothing interrupts work that has lost its lock or reached ``max_hold``: see :attr:`Ticket.loss`."""
+        """Returns a decorator for a job that many processes call and one of them runs: once for each tick of
+        ``schedule``, in each period ``per``, or for each ``id``.
+
+        Suppose that three replicas call a nightly job at 02:00. One of them runs the function, and returns its result.
+        The other two wait. When the function ends, the cluster records the run, and those two calls return None, as
+        does every later call for that night. If the function raised an ``Exception``, its own caller gets that error,
+        and the others raise :class:`ticketing.RunFailed`.
+
+        A run gets no record if its runner dies, loses its lock, or ends with ``KeyboardInterrupt`` or ``SystemExit``.
+        The next caller then runs the job again. Nothing interrupts a job that has lost its lock or reached
+        ``max_hold``, so check ``current_ticket().loss`` before each step. The call raises :class:`ticketing.LockLost`
+        when such a job returns.
+
+        :meth:`ticketing.Client.once` describes outages, functions with parameters, and results that are futures.
+        """
         job = Job(key, options)
 
         def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -262,8 +304,17 @@ class Client:
         return self._hold(TicketSet, lambda: start(_ticket.TicketSet, names, wait, lease, work_budget, options))
 
     def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
-        """Waits until this caller leads, see :meth:`ticketing.Client.elect`. This client cannot tell that its caller
-        hangs, and keeps leading."""
+        """Waits until this caller leads, without a limit and across failovers. ``label`` tells the others who leads.
+        Use the result as a block: ``with client.elect(key, label) as leadership``.
+
+        The lease is renewed until the leader resigns or leaves that block, even if the caller hangs. If the leader
+        dies, the next candidate takes over within ``lease`` seconds.
+
+        With the default lease of 10 s, leadership counts as lost 6.7 s after the last renewal. The remaining 3.3 s are
+        the ``work_budget``, which is a third of the lease unless set. Nothing interrupts the block, so check
+        ``leadership.loss`` before each step. After a loss, the end of the block raises :class:`ticketing.LockLost`. One
+        call wins one term, so call ``elect`` in a loop to stand again.
+        """
         return self._take(Leadership, lambda: self._client.elect(key, label, lease=lease, work_budget=work_budget))
 
     def holders(self, key: str, *, timeout: float = 5.0) -> list[Holder]:
@@ -299,9 +350,12 @@ class Client:
         self._runner.run(lambda: self._client.wait_ready(timeout))
 
     def close(self) -> None:
-        """Ends the calls that wait, finishes the releases and closes all connections. This takes at most 5 s.
-        A running job of :meth:`once` keeps its lock and records its end, unless it raises. The connections close
-        after it."""
+        """Ends the calls that wait, finishes the releases and closes all connections. This takes at most 5 s. Closing
+        releases no lock that is still held: renewal stops, and the lock ends with its lease.
+
+        A running job of :meth:`once` is the exception. It keeps its lock, and is recorded if it returns. The
+        connections close after it. ``close`` does not wait for the job.
+        """
         self._runner.stop(self._client._binding.close)
 
     def _take(
@@ -346,12 +400,24 @@ class Client:
 class _Block(contextlib._GeneratorContextManager[BlockingHold]):
     """What ``contextmanager`` returns. That is a decorator too, so it needs the check of :meth:`Client.locked`."""
 
+    _is_entered = False
+
+    def __enter__(self) -> BlockingHold:
+        if self._is_entered:
+            raise RuntimeError(_client.ENTERED_TWICE)
+        self._is_entered = True
+        return super().__enter__()
+
     def __call__(self, function: Function) -> Function:
         @functools.wraps(function)
-        def run_checked(*args: Any, **kwargs: Any) -> Any:
-            return completed(function(*args, **kwargs))
+        def run_locked(*args: Any, **kwargs: Any) -> Any:
+            with _Block(holding, arguments, {}):
+                return completed(function(*args, **kwargs))
 
-        return cast(Function, super().__call__(run_checked))
+        if self._is_entered:
+            raise RuntimeError(_client.ENTERED_TWICE)
+        holding, arguments = self.func, self.args
+        return cast(Function, run_locked)
 
 
 class _Hold:
@@ -363,11 +429,21 @@ class _Hold:
 
     @property
     def loss(self) -> Loss | None:
-        """The reason why the lock was lost; None while it is held, and after a release in time. A loss is final."""
-        return self._ticket.loss
+        """The reason why the lock was lost. It is None while the lock is held, and after a release in time.
+
+        This check sends no request, so you can make one before every step. With the default lease of 30 s, it reports a
+        loss once renewals have failed for so long that only the work budget of 10 s is left. A loss is final.
+
+        The check can wait in one case. Suppose that a pause, or a native call that keeps the GIL, has held up the
+        renewal, and 8 s of the lease are left. The check then waits for the overdue renewal, which usually takes
+        milliseconds. If half of the time left, here 4 s, passes without an answer, the lock is lost. If you have set a
+        ``work_budget``, the check never waits, and reports a loss as soon as less than that is left.
+        """
+        return None if self.remaining() > 0 else self._ticket.loss
 
     def wait_lost(self, timeout: float | None = None) -> Loss | None:
-        """Waits until the lock is lost or released, for at most ``timeout`` seconds. Returns :attr:`loss`."""
+        """Waits until the lock is lost or released, for at most ``timeout`` seconds. Then it checks and returns
+        :attr:`loss`. Use it in place of ``time.sleep`` between the steps of a loop."""
         self._runner.run(lambda: _wait(self._ticket.lost, timeout))
         return self.loss
 
@@ -376,13 +452,23 @@ class _Hold:
         self._runner.run(self._ticket.renew)
 
     def remaining(self) -> float:
-        """Returns the seconds for which the lock is surely still held: 0 once it is lost or a release has started."""
-        return self._ticket.remaining()
+        """Returns the seconds for which the lock is surely still held, including the work budget. The result is 0 once
+        the lock is lost or a release has started. This checks for a loss, and can wait for a renewal as :attr:`loss`
+        does."""
+        ticket = self._ticket
+        # The grant ends this wait: it is renewed, or lost once half of the time that was left has passed.
+        while 0 < (left := ticket._time_left()) <= ticket._grants[0].margin:
+            if not (ticket._awaits_renewal() and may_wait()):
+                return ticket.remaining()
+            # Unlike `time.sleep`, this lets the client's thread run if eventlet has patched only threads.
+            pause, _ = _threads.latch()
+            pause(timeout=_RENEWAL_POLL)
+        return left
 
     def wait_lease_over(self, timeout: float) -> bool:
         """Waits until the lease is over, for at most ``timeout`` seconds. Returns whether it is."""
         self._runner.run(lambda: _wait(self._ticket.lease_over, timeout))
-        return self._ticket._lease_left(True) == 0
+        return self.remaining() == 0 and self._ticket._lease_left(True) == 0
 
     def release(self) -> ReleaseOutcome:
         """Releases the lock, see :meth:`ticketing.Ticket.release`. While a block or a job runs under the ticket, this

@@ -26,7 +26,7 @@ from ._call.job import REMEMBER_PERIOD_MIN
 from ._call.request import Request
 from ._connection.queries import refusal
 from ._connection.wire import BY_NAME_TOKEN, FOREVER, Attributes, Cause, Command, Step
-from ._errors import Closed, Error, HeldByName, Indeterminate, InvalidArgument, LockLost, LockTimeout
+from ._errors import Closed, Error, HeldByName, Indeterminate, InvalidArgument, LockLost, timed_out
 from ._lease import clock
 from ._lease.grant import Grant, Loss
 
@@ -45,8 +45,8 @@ class MemoryClient(Client):
     """A :class:`ticketing.Client` with a lock table of its own."""
 
     def __init__(self) -> None:
-        self._table = _Table()
-        self._binding = Binding(lambda: self._table)
+        table = self._table = _Table()
+        self._binding = Binding(lambda: table)
 
     def expire(self, key: str) -> bool:
         """Ends the leases on ``key`` now, as if their time had passed. Returns whether the lock was held."""
@@ -142,7 +142,7 @@ class _Table:
                 if len(holders) < limit and queue[0] is place:
                     return self._grant(key, request)
                 if request.is_immediate or loop.time() >= request.deadline:
-                    raise LockTimeout("others held the lock until the wait was over")
+                    raise timed_out(key)
                 await self._wait_for_change(key, request.deadline)
         finally:
             queue.remove(place)
@@ -287,6 +287,10 @@ class _Table:
 
     async def wait_ready(self, timeout: float) -> None:
         """A table is always ready."""
+
+    def is_in_demand(self) -> bool:
+        """A table owes nothing, and a ticket that holds a lock keeps its client from being collected."""
+        return False
 
     async def drain(self) -> None:
         """Releases take effect at once."""

@@ -8,7 +8,7 @@ client = ticketing.Client.from_env()
 
 
 async def app(scope, receive, send):
-    async with client.lock("job", wait=60, renew=True) as ticket:
+    async with client.lock("job", wait=60) as ticket:
         await ticket.renew()
         body = f"{type(asyncio.get_running_loop()).__module__} {ticket.token}"
     await send({"type": "http.response.start", "status": 200})

@@ -16,7 +16,7 @@ app = celery.Celery(broker="memory://")
 
 
 @app.task
-@client.locked("job", wait=60, renew=True)
+@client.locked("job", wait=60)
 def work():
     token = ticketing.blocking.current_ticket().token
     Path(f"{'master' if os.getpid() == MASTER else 'worker'}-{token}.done").touch()

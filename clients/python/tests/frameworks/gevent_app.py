@@ -26,7 +26,7 @@ def query(client):
 
 gevent.joinall([gevent.spawn(query, client) for client in 3 * clients], raise_error=True)
 
-with clients[0].lock("job", wait=60, lease=4, renew=True):
+with clients[0].lock("job", wait=60, lease=4):
     with gevent.Timeout(0.1, False):
         clients[1].acquire("job", wait=60, lease=30)
     # Longer than the lease, and without yielding to other greenlets.

@@ -60,7 +60,7 @@ def check_greenlets(client, library):
 
 
 def check_renewal(client):
-    with client.lock("renewed", wait=PATIENCE, lease=6, renew=True) as ticket:
+    with client.lock("renewed", wait=PATIENCE, lease=6) as ticket:
         left = ticket.remaining()
         while left >= (left := ticket.remaining()):
             assert ticket.loss is None

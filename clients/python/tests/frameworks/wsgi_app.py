@@ -10,7 +10,7 @@ MASTER = os.getpid()
 
 
 def app(environ, start_response):
-    with client.lock("job", wait=60, renew=True) as ticket:
+    with client.lock("job", wait=60) as ticket:
         ticket.renew()
         start_response("200 OK", [])
         return [f"{'master' if os.getpid() == MASTER else 'worker'} {ticket.token}".encode()]

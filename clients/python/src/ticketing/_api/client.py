@@ -26,6 +26,7 @@ from .._call.request import Options
 from .._errors import Busy, Forbidden, InsufficientLease, LockTimeout, NoLeader
 from . import settings as _settings
 from .binding import Binding
+from .help import shows
 from .ticket import Holding, Leadership, Ticket, TicketSet
 
 if TYPE_CHECKING:
@@ -38,6 +39,8 @@ WATCH_RETRY_PAUSE = 1.0
 
 #: Seconds without a leader, or by which its answer is late, after which a watch has lost contact.
 CONTACT_TIMEOUT = 2.0
+
+ENTERED_TWICE = "the result of lock() or lock_all() can be entered only once: call it again in each with statement"
 
 AsyncFunction = TypeVar("AsyncFunction", bound=Callable[..., Awaitable[Any]])
 
@@ -56,11 +59,13 @@ class Client:
     that a node names, so one address is enough. That is the default if it verifies the nodes by TLS; without TLS, an
     attacker on the path could decide where it connects.
 
-    It connects at its first use, and belongs to that event loop until the loop is closed. A forked child makes its
-    own connections. Close it, or use it with ``async with``.
+    The client connects at its first use, and belongs to that event loop until the loop closes. A forked child makes its
+    own connections. Share one client across the program, and close it, or use it with ``async with``. A client that is
+    garbage collected while open gives a ``ResourceWarning``, and closes once its releases have ended.
 
-    It renews leases in that loop, and in a standby thread once half of the time until the loss has passed. So a program
-    whose loop hangs keeps its locks: bound that with ``max_hold``.
+    The client renews leases in that loop. If the loop is blocked, a standby thread renews them, so a program whose loop
+    hangs keeps its locks: bound that with ``max_hold``. A native call that keeps the GIL stops both, and the lock is
+    lost if the call outlasts the lease. Give such work a longer ``lease``.
     """
 
     def __init__(
@@ -91,6 +96,7 @@ class Client:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
+    @shows(Options)
     async def acquire(
         self,
         key: str,
@@ -100,20 +106,15 @@ class Client:
         work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> Ticket:
-        """Acquires the lock ``key``. Nothing stops the work when its lease ends, so the call needs a ``work_budget``,
-        a ``lease`` or ``renew=True``.
+        """Acquires the lock ``key``, and returns a ticket that the caller must release. Most programs want :meth:`lock`
+        instead.
 
-        All durations are in seconds, fractions rounded up. ``wait`` (0 to 255) is the time limit of the
-        whole call, connecting included. The server counts whole seconds, so the call can end up to a second
-        later. 0 is one immediate try. ``lease`` (1 to 250, or else 30) is the longest duration of the grant. If less
-        than ``work_budget`` is left of it when the grant comes, the lock is given back.
+        The lease is not renewed unless ``renew`` is True, and nothing stops the work when the lease ends. So the call
+        must say how long the work needs, with a ``work_budget``, a ``lease`` or ``renew=True``. Otherwise it raises
+        ``ValueError``.
 
-        :class:`Options` lists the further arguments. With ``retry`` the wait may be longer, or None for no limit. With
-        ``renew`` the work budget is the time that the work needs to stop: the lock counts as lost that long, but at
-        most half a lease, before its lease ends. A maximum hold is not signalled until one work budget has passed.
-        It defaults to a third of the lease, but at most half of ``max_hold``. Without ``renew`` it defaults to 0.
-
-        Cancelling the call withdraws the request. A grant that comes all the same is given back.
+        :class:`LockTimeout` is raised if others hold the lock until ``wait`` has passed. Cancelling the call withdraws
+        the request, and the client gives back a grant that arrives all the same.
         """
         name = _request.check_key(key)
         request = _request.check_bare(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
@@ -128,6 +129,7 @@ class Client:
         except LockTimeout:
             return None
 
+    @shows(Options)
     def lock(
         self,
         key: str,
@@ -137,17 +139,26 @@ class Client:
         work_budget: float | None = None,
         **options: Unpack[Options],
     ) -> _Block[Ticket]:
-        """Holds a lock while a block runs: ``async with client.lock("key") as ticket``.
+        """Holds a lock while a block runs: ``async with client.lock("key") as ticket``. :class:`LockTimeout` is raised
+        if others hold the lock until ``wait`` has passed.
 
-        Without a ``lease``, the lock is renewed for as long as the block runs, unless ``renew`` is False or the server
-        cannot renew. A given ``lease`` limits the block, unless ``renew`` is True. See :meth:`acquire` for the rest.
+        The lock is renewed for as long as the block runs, whatever its ``lease``. To limit the work, pass ``max_hold``.
+        The end of the block releases the lock, and ``ticket.release()`` inside the block raises ``RuntimeError``.
 
-        The block is cancelled when the lock is lost. :class:`LockLost` is raised then, and also if the block was done
-        but another client may have held the lock before its end. Otherwise it ends as it would without the lock.
-        A cancellation during the release reaches the caller at its next ``await``, or before Python 3.11 at once.
+        Suppose that the cluster becomes unreachable. With the default lease of 30 s, the lock counts as lost 20 s after
+        the last renewal. The block is then cancelled, and has the remaining 10 s, its work budget, to clean up. The
+        ``async with`` statement raises :class:`LockLost`, even if the block swallows the cancellation. The statement
+        also raises it if the release shows that the lock had already ended. If the lock was held throughout, the
+        block's own result or exception reaches the caller, even if the release fails.
 
-        Only the end of the block releases its ticket. Locks are not reentrant: a block that waits for its own key logs
-        a warning, and without a limit it waits for ever.
+        A cancellation that arrives during the release must not make finished work look failed. So the block ends
+        normally, and the caller receives the cancellation at its next ``await``. Before Python 3.11, the block raises
+        it at once. ``asyncio.timeout`` withdraws its own cancellation. async-timeout 4, and anyio 3.7 and 4.3, do not:
+        if their timeout fires during the release, a stray ``CancelledError`` reaches the code after it. Use
+        ``asyncio.timeout``, or put their timeout inside the block.
+
+        Locks are not reentrant. A block that acquires its own key waits until ``wait`` has passed, or for ever, and the
+        client logs a warning after 30 s. Each ``async with`` needs its own call of ``lock``.
         """
         return _block(lambda: self._acquire_for_block(Ticket, [key], wait, lease, work_budget, options))
 
@@ -164,6 +175,7 @@ class Client:
         request = _request.check_block(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
         return await _acquiring.acquire(kind, self._binding, names, request)
 
+    @shows(Options)
     def locked(
         self,
         key: str | Callable[..., str],
@@ -197,24 +209,31 @@ class Client:
 
         return decorate
 
+    @shows(OnceOptions)
     def once(
         self, key: str | Callable[..., str], **options: Unpack[OnceOptions]
     ) -> Callable[[Callable[_Params, Awaitable[Any]]], Callable[_Params, Coroutine[Any, Any, Any]]]:
-        """Returns a decorator for a job that one caller runs for each tick of ``schedule``, in each period ``per``, or
-        for each ``id``. The others wait, and take over if the runner dies or is cancelled. Otherwise they return None,
-        or raise :class:`RunFailed` if the run did not succeed. :class:`OnceOptions` lists the arguments. The function
-        runs as under :meth:`locked`, see :attr:`Ticket.run`. If it has parameters other than ``self``, the key or
-        ``id`` must be a function of them. For a single parameter, a function for ``at`` is enough.
+        """Returns a decorator for a job that many processes call and one of them runs: once for each tick of
+        ``schedule``, in each period ``per``, or for each ``id``.
 
-        A run that raises an ``Exception`` is recorded too, unless ``retry_failed`` is set or the client is closing. In
-        an outage, the record is tried for ten minutes, or for the wait if that is longer and the client is open.
-        :class:`NotRecorded` means that the work was done and may run again, as it may if the runner dies just before
-        the record is written.
+        Suppose that three replicas call a nightly job at 02:00. One of them runs the function, as under :meth:`locked`,
+        and returns its result. The other two wait. When the function ends, the cluster records the run, and those two
+        calls return None, as does every later call for that night. If the function raised an ``Exception``, its own
+        caller gets that error, and the others raise :class:`RunFailed`. ``current_ticket().run`` describes the run.
 
-        Work that the caller cancels gets no record, even if it swallows that and returns. The ``CancelledError`` then
-        has :class:`Indeterminate` as its cause, because the work may be complete and may run again. Timeouts and
-        callbacks that the job has set up do not count as its caller, so install signal handlers outside it. If the work
-        has already ended, its record is tried for another 5 s.
+        A run gets no record if its runner dies, loses its lock, is cancelled, or raises while its client is closing.
+        The next caller then runs the job again. A cancelled job has no record even if it swallows the cancellation and
+        returns. Its call raises ``CancelledError``, with :class:`Indeterminate` as the cause, because the work may be
+        complete. Timeouts and callbacks that the job itself has set up do not count as a cancellation, so install
+        signal handlers outside the job.
+
+        If the work ends during an outage, the call keeps trying to write the record: for ten minutes, or for ``wait``
+        if that is longer and the client is open. Cancelling the call cuts that to another 5 s. :class:`NotRecorded`
+        means that the work was done, but may run again. The same can happen if the runner dies just before the record
+        is written.
+
+        If the function has parameters other than ``self``, the key or ``id`` must be a function of them. Otherwise
+        calls with different arguments would be one run. For a single parameter, a function for ``at`` is enough.
 
         A job fails if it returns a generator expression, or a future that fails. A cancelled future raises
         ``RuntimeError``, unless the job has cancelled it and returns it in a collection. Before Python 3.11, wait for
@@ -319,11 +338,19 @@ class Client:
         return _block(lambda: self._acquire_for_block(TicketSet, keys, wait, lease, work_budget, options))
 
     async def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
-        """Waits, without a limit and across failovers, until this caller leads. ``label`` tells the others who that
-        is, for example by an address. If the leader dies, the next candidate takes over within ``lease``.
-        Leadership counts as lost ``work_budget`` before the lease ends: a third of the lease unless set.
-        It is also lost once the event loop has not run for three leases, so that a leader that hangs is replaced.
-        Its last lease then runs out, so the next candidate leads at most one lease later."""
+        """Waits until this caller leads, without a limit and across failovers. ``label`` tells the others who leads,
+        for example by an address. Use the result as a block: ``async with await client.elect(key, label)``.
+
+        The lease is renewed until the leader resigns or leaves that block. If the leader dies, the next candidate takes
+        over within ``lease`` seconds.
+
+        With the default lease of 10 s, leadership counts as lost 6.7 s after the last renewal. The block is then
+        cancelled, and raises :class:`LockLost`. The remaining 3.3 s are the ``work_budget``, which is a third of the
+        lease unless set. One call wins one term, so call ``elect`` in a loop to stand again.
+
+        A leader whose event loop has not run for three leases also loses its term, so that a leader that hangs is
+        replaced. Its last lease then runs out, and the next candidate leads at most one lease later.
+        """
         name = _request.check_key(key)
         options = Options(label=label, renew=True, retry=True)
         request = _request.check(asyncio.get_running_loop().time(), None, lease, work_budget, options)
@@ -403,15 +430,24 @@ class Client:
 
     async def close(self) -> None:
         """Ends the calls that wait, finishes the releases and withdrawals, and closes all connections. This takes at
-        most 5 s. Locks that are still held are no longer renewed, and end with their leases.
+        most 5 s. Closing releases no lock that is still held: renewal stops, and the lock ends with its lease.
 
-        A running job of :meth:`once` keeps its lock and records its end, unless it raises, and the connections close
-        after it. This does not wait for that, so await the job before the event loop ends."""
+        A running job of :meth:`once` is the exception. It keeps its lock, and is recorded if it returns. The
+        connections close after it. ``close`` does not wait for the job, so await the job before the event loop ends.
+        """
         await self._binding.close()
 
 
 class _Block(contextlib._AsyncGeneratorContextManager[_acquiring.AnyHold]):
     """What ``asynccontextmanager`` returns. That is a decorator too, so it checks as :meth:`Client.locked` does."""
+
+    _is_entered = False
+
+    def __aenter__(self) -> Coroutine[Any, Any, _acquiring.AnyHold]:
+        if self._is_entered:
+            raise RuntimeError(ENTERED_TWICE)
+        self._is_entered = True
+        return super().__aenter__()
 
     def __call__(self, function: AsyncFunction) -> AsyncFunction:
         @functools.wraps(function)
@@ -419,6 +455,8 @@ class _Block(contextlib._AsyncGeneratorContextManager[_acquiring.AnyHold]):
             async with _block(start):
                 return await awaited(await function(*args, **kwargs))
 
+        if self._is_entered:
+            raise RuntimeError(ENTERED_TWICE)
         (start,) = self.args
         return cast(AsyncFunction, run_locked)
 

@@ -20,7 +20,7 @@ from .._connection.timers import Timer
 from .._errors import Closed, Error, LockLost
 from .._lease.alarm import Alarm
 from .._lease.grant import Grant, Loss
-from .._lease.renewal import WATCH_AFTER, Renewal
+from .._lease.renewal import RENEW_AFTER, WATCH_AFTER, Renewal
 from .._lease.watchdog import Watchdog
 from .binding import Binding
 
@@ -64,21 +64,31 @@ class Hold:
             grant.report("its ticket was garbage collected without a release, so it ends with its lease")
 
     def remaining(self) -> float:
-        """Returns the seconds for which the lock is surely still held: 0 once it is lost or a release has started.
-        This is a check, like :attr:`loss`."""
+        """Returns the seconds for which the lock is surely still held, including the work budget. The result is 0 once
+        the lock is lost or a release has started. This checks for a loss, as :attr:`loss` does."""
         return self._lease_left(True) if self._release is None else 0.0
 
     @property
     def loss(self) -> Loss | None:
-        """The reason why the lock was lost; None while it is held, and after a release in time. A loss is final.
-        This reads the clock, and is cheap enough for every turn of a loop. A renewed lock is lost if less than its
-        margin is left at this check, even if the next renewal would succeed."""
+        """The reason why the lock was lost. It is None while the lock is held, and after a release in time.
+
+        This check sends no request, so you can make one before every step. With the default lease of 30 s, it reports a
+        loss once 20 s have passed since the last renewal, because the next step may need the whole work budget of 10 s.
+        That holds even straight after a pause of the process, when the next renewal would have succeeded. A loss is
+        final.
+        """
         return self._lapse(True)
 
     async def lost(self) -> Loss | None:
-        """Waits until the lock is lost or released, and returns :attr:`loss`. A renewed lock is lost one work budget
-        before its lease ends. A block, or a maximum hold, first leaves the work one whole budget. With the default
-        budget, a process that has stalled past that moment first tries to renew, for at most half of the time left."""
+        """Waits until the lock is lost or released, and returns :attr:`loss`. This is the lost signal.
+
+        A renewed lock is lost one work budget before its lease ends: by default, 20 s after the last renewal. A lock
+        without renewal is lost when its lease ends. A block that has stated a ``work_budget`` always gets that long
+        before the signal, and so does any work before ``max_hold``.
+
+        Suppose that the process is paused, and resumes with 8 s of its lease left. With the default work budget, the
+        client first tries to renew for half of that time, and gives the signal only if 4 s pass without an answer.
+        """
         await self._wait_while(self._until_lost_or_released)
         return self.loss
 
@@ -154,6 +164,9 @@ class Hold:
         """Like :meth:`remaining`, but it is no check."""
         return self._lease_left() if self._release is None else 0.0
 
+    def _awaits_renewal(self) -> bool:
+        return any(map(Grant.awaits_renewal, self._grants))
+
     def _until_lost(self) -> float:
         grants = self._grants
         return grants[0].until_lost() if len(grants) == 1 else min(map(Grant.until_lost, grants))
@@ -190,15 +203,17 @@ class Hold:
 
     def _start_renewing(self, request: Request) -> None:
         self._is_renewing = True
+        margin = request.margin
         for grant in self._grants:
             grant.will_renew = None if request.has_chosen_budget else self._will_renew
-            grant.start_work(request.work_budget, request.margin, request.max_hold)
+            grant.start_work(request.work_budget, margin, request.max_hold)
             if self._binding.standby is not None:
                 self._binding.standby.add(grant, self._wants_renewal)
-        if request.plain_budget is None:
+        is_due_soon = (request.lease_s - margin) * RENEW_AFTER <= WATCH_AFTER
+        if request.plain_budget is None or is_due_soon:
             self._schedule_renewals(watch_after=WATCH_AFTER)
         else:
-            # Most blocks end within this delay, and then need no timer of the loop. The default lease is far longer.
+            # Most blocks end within this delay, and then need no timer of the loop.
             self._renewal_delay = self._binding.call_later(WATCH_AFTER, self._schedule_renewals)
 
     def _schedule_renewals(self, watch_after: float = 0) -> None:
@@ -295,7 +310,7 @@ class Ticket(Hold):
     @property
     def slot(self) -> int | None:
         """The lowest number from 0 that no other holder had, which is below ``permits``. Use it to choose a resource
-        from a pool. It is None if the cluster does not offer protocol level 4."""
+        from a pool. It is None if the servers are too old to assign slots."""
         return self._grants[0].slot
 
     def __repr__(self) -> str:

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from .._api.binding import Binding
 from .._api.ticket import Hold
-from .._errors import Error, InsufficientLease, LockLost, LockTimeout
+from .._errors import Error, InsufficientLease, LockLost, timed_out
 from .._lease.grant import Grant, Loss
 from .request import TRY_TIMEOUT, Request
 
@@ -21,7 +21,10 @@ AnyHold = TypeVar("AnyHold", bound=Hold)
 
 
 class _HeldTooLong(Exception):
-    """An earlier key has reached the maximum hold during the wait for the next one."""
+    """An earlier key has reached the maximum hold during the wait for ``key``."""
+
+    def __init__(self, key: bytes) -> None:
+        self.key = key
 
 
 async def acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
@@ -29,9 +32,9 @@ async def acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], requ
     while True:
         try:
             return await _acquire(kind, binding, keys, request)
-        except _HeldTooLong:
+        except _HeldTooLong as error:
             if request.is_immediate or asyncio.get_running_loop().time() >= request.deadline:
-                raise LockTimeout("others held the lock until the wait was over") from None
+                raise timed_out(error.key) from None
 
 
 async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
@@ -50,6 +53,7 @@ async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], req
             if request.plain_budget is not None and not grants[-1].claim.is_stored:
                 # A server of level 1 cannot renew.
                 request = request._replace(renew=False, work_budget=request.plain_budget)
+                grants[-1].start_work(budget=0, margin=0, max_hold=request.max_hold)
             hold = kind(binding, grants)
             if len(grants) > 1:
                 await _refresh(hold, request)
@@ -105,7 +109,7 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
         await asyncio.wait([acquiring, lost], return_when=asyncio.FIRST_COMPLETED)
         loss = earlier.loss
         if loss is Loss.MAX_HOLD and request.max_hold < math.inf:
-            raise _HeldTooLong
+            raise _HeldTooLong(key)
         if loss is not None:
             raise LockLost(earlier._explain("an earlier key was lost while waiting for the next one"))
         return acquiring.result()

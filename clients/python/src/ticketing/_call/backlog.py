@@ -50,6 +50,10 @@ class Backlog:
             self._senders.add(self._loop.create_task(self._drain()))
         return True
 
+    def is_waiting(self) -> bool:
+        """Returns whether a request has yet to be sent."""
+        return bool(self._waiting)
+
     async def _drain(self) -> None:
         while self._waiting:
             claim, token, deadline = self._waiting.popleft()

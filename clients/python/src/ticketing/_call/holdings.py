@@ -4,7 +4,8 @@ Handles: a block that waits for its own key. Locks are not reentrant, so it wait
 nested read lock can: it queues behind a writer, which waits for the outer read lock.
 
 Such a wait is not refused, because the threads and tasks that share a client also wait for each other. So that they do
-not fill the log, a grant gets one warning at most, and only if it has kept a call waiting for a while.
+not fill the log, a grant gets one warning at most, and only if that same grant has kept a call waiting for
+30 s. The client cannot tell a nested call from another thread's, so its messages name nesting only as a possibility.
 """
 
 from __future__ import annotations
@@ -21,10 +22,12 @@ from .._lease.grant import Grant
 from .request import Request
 
 #: Seconds for which a call waits behind a grant of its own client before that is logged.
-WARNING_AFTER = 1.0
+WARNING_AFTER = 30.0
 
 #: The least number of new grants between two sweeps of those that have ended.
 SWEEP_MIN = 64
+
+_IF_NESTED = "If the call is nested inside that lock"
 
 _NOT_HELD = contextlib.nullcontext()
 
@@ -47,7 +50,7 @@ class Holdings:
         self._held.setdefault(grant.key, []).append(weakref.ref(grant))
 
     def waiting(self, key: bytes, request: Request) -> contextlib.AbstractContextManager[None]:
-        """Surrounds an acquire. If the client holds the key, the wait is logged and a timeout names that cause."""
+        """Surrounds an acquire. If the client holds the key, the wait is logged and a timeout states that fact."""
         grants = self._held.get(key)
         while grants and not _in_use(grants[-1]):
             grants.pop()
@@ -69,21 +72,24 @@ def _behind(grants: list[weakref.ref[Grant]], request: Request) -> Iterator[None
         # Permits get no warning: one task often takes them for its workers, and waits until one is done.
         if grant and not grant.has_warned and min(grant.limit, request.limit) in (1, wire.HOLDERS_MAX):
             grant.has_warned = True
-            _log.warning("an acquire is waiting: %s", _cause(grant, request))
+            text = "waited %g s for %r, which this client holds itself. %s, it cannot succeed, because %s"
+            _log.warning(text, WARNING_AFTER, grant.key.decode(), _IF_NESTED, _rule(grant, request))
 
     timer = asyncio.get_running_loop().call_later(WARNING_AFTER, warn)
     try:
         yield
-    except LockTimeout:
+    except LockTimeout as error:
         if grant := oldest():
-            raise LockTimeout(f"the wait is over: {_cause(grant, request)}") from None
+            fact = "this client holds the key itself, perhaps in another thread or task"
+            raise LockTimeout(f"{error}; {fact}. {_IF_NESTED}: {_rule(grant, request)}") from None
         raise
     finally:
         timer.cancel()
 
 
-def _cause(grant: Grant, request: Request) -> str:
-    itself, limit = f"this client itself holds {grant.key.decode()!r}", min(grant.limit, request.limit)
+def _rule(grant: Grant, request: Request) -> str:
+    """Returns why a nested call would have to wait."""
+    limit = min(grant.limit, request.limit)
     if limit == wire.HOLDERS_MAX:
-        return f"{itself}, and a further read lock queues behind any writer that waits for the first"
-    return f"{itself}, and locks are not reentrant" if limit == 1 else f"{itself}, and needs a further permit"
+        return "a further read lock queues behind any writer that waits for the first"
+    return "locks are not reentrant" if limit == 1 else "it needs a further permit"

@@ -32,59 +32,89 @@ SCHEDULE_BYTES_MAX = 480
 
 @dataclass(frozen=True)
 class Run:
-    """The run that the work of ``once`` is to do. A field is None if it is unknown."""
+    """The run that the work of ``once`` is to do. A field is None if it is unknown.
 
-    #: The tick in UTC, such as ``2027-03-28T23:30Z``, the number of the period, or the caller's ``id``.
+    ``id``
+        The tick in UTC, such as ``2027-03-28T23:30Z``, the number of the period, or the caller's ``id``.
+    ``attempt``
+        The number of this attempt, from 1.
+    ``last_success``
+        The id of the job's last successful run, from which an incremental job can resume.
+    ``due``
+        The time by which the next run should begin: the next tick, or the end of the next period. ``at`` does not
+        change it. If an hourly task of 09:00 leaves its queue at 11:20, ``due`` is 12:00.
+    """
+
     id: str
-    #: The number of this attempt, from 1.
     attempt: int | None = None
-    #: The id of the job's last successful run, from which an incremental job can resume.
     last_success: str | None = None
-    #: The time by which the next run should begin: the next tick, or the end of the next period. It counts from the
-    #: time of the call, even with ``at``.
     due: datetime | None = None
 
 
 class OnceOptions(TypedDict, total=False):
-    """The keyword arguments of ``once``. One of ``schedule``, ``per`` and ``id`` is needed."""
+    """The options of ``once``. Exactly one of ``schedule``, ``per`` and ``id`` is needed. Durations are in seconds.
 
-    #: The job runs for each tick of this cron schedule: five fields, or a macro such as ``@daily``. A call belongs to
-    #: the latest tick, or sleeps until one that is about to come. The server parses it, so a call raises the
-    #: ``ValueError``.
+    ``schedule``
+        One run for each tick of this cron schedule: five fields, or a macro such as ``@daily``. A call belongs to the
+        latest tick, however late it is: with ``0 2 * * *``, a call at 15:00 belongs to the run of 02:00. A call up to
+        30 s before a tick sleeps until that tick, and belongs to it. The server parses the schedule, so a bad one
+        raises ``ValueError`` from the call, not from the decorator.
+    ``tz``
+        The time zone of the schedule, such as ``Europe/Berlin`` or ``UTC``. A schedule needs one.
+    ``per``
+        One run in each period of this many whole seconds, up to 366 days. Periods count from 1970 in UTC. A call up to
+        5 s before a period, and at most a tenth of the period, sleeps until that period and belongs to it.
+    ``id``
+        One run for each name, such as a release. It may be a function of the call's arguments. It needs ``remember``.
+    ``at``
+        For a task from a queue: the time for which the task was scheduled. That time then chooses the tick or period in
+        place of the clock, and the call never sleeps. Pass Unix seconds, a ``datetime`` with a zone, or a function of
+        the call's arguments. It needs ``remember``, and has no effect with ``id``. Never pass the current time: a call
+        for the latest run needs no ``at``.
+    ``remember``
+        How long the cluster keeps the record of a run, up to 366 days. Once the record has expired, a call for that run
+        does the work again. The default is two ticks or periods, and at least five minutes. With ``at``, cover two
+        intervals of the job and the longest backlog. Each run keeps a place on the cluster for that long. A call that
+        has waited this long, and then finds no record, raises ``LockTimeout``.
+    ``grace``
+        How late the next run of a schedule or period may be before ``ticketing jobs`` shows the job as overdue: five
+        minutes by default.
+    ``wait``
+        How long to wait while another caller runs the job, before raising ``LockTimeout``. None means no limit. The
+        default is until the next tick, one period, or no limit with ``id``.
+    ``lease``
+        How soon a waiting caller takes over from a runner that has died: 30 by default, and 1 to 250. The lease is
+        renewed for as long as the job runs.
+    ``max_hold``
+        Limits how long a run holds its lock, to bound work that hangs. By default there is no limit.
+    ``work_budget``
+        The time that the work needs to stop. The lock counts as lost this long before its lease or ``max_hold`` ends.
+        The default is a third of the lease, or half of ``max_hold`` if that is less.
+    ``at_most_once``
+        Records the run before the work starts, so nobody takes over from a runner that dies.
+    ``retry_failed``
+        Leaves a run that raises to the next caller. Without it, the failure is recorded, and later calls skip the run.
+    ``label``
+        Names the runner in the record. The default is the host name and the process id.
+    ``on_skip``
+        A function that gets the record's label if the run is skipped. The call returns its result. Without it, a
+        skipped call returns None if the run succeeded, and raises ``RunFailed`` otherwise.
+    """
+
     schedule: str
-    #: The zone of the schedule, such as ``Europe/Berlin`` or ``UTC``. A schedule needs one.
     tz: str
-    #: Seconds by which the next tick's or period's run may be late before the job is overdue: five minutes.
     grace: float
-    #: The job runs in each period of this many whole seconds, up to 366 days, counted from 1970 in UTC. A call up to
-    #: 5 s early, and at most a tenth of the period, belongs to the next one, and sleeps until that begins.
     per: int
-    #: The time that the task was scheduled for, as Unix seconds or a ``datetime`` with a zone, or a function of the
-    #: call's arguments. It chooses the tick or the period, and needs a ``remember`` that covers the longest backlog.
-    #: It has no effect with ``id``.
     at: float | datetime | Callable[..., float | datetime | None] | None
-    #: Names the run, such as a release. It may be a function of the call's arguments.
     id: str | Callable[..., str]
-    #: Seconds for which the record lasts: two ticks or periods, and at least five minutes. ``id`` and ``at`` need it.
-    #: A call that has waited this long and finds no record raises ``LockTimeout``.
     remember: float
-    #: Records the run before it starts, so nobody takes over from a runner that dies.
     at_most_once: bool
-    #: Leaves a run that raises to the next caller.
     retry_failed: bool
-    #: Seconds to wait for another runner: until the next tick, one period, or no limit (None) for ``id``.
     wait: float | None
-    #: The renewed lease on the job's key, within which another caller takes over: 30 s.
     lease: float
-    #: Seconds that the work needs to stop. The lock counts as lost that long before its lease or maximum hold ends:
-    #: a third of the lease, but at most half of ``max_hold``.
     work_budget: float | None
-    #: Seconds after which the run is lost and its lease is no longer renewed, to bound work that hangs: no limit.
     max_hold: float | None
-    #: Names the runner in the record: the host name and the process id.
     label: str
-    #: Gets the record's label if the run is skipped. The call returns its result. Without this, a skipped call
-    #: returns None if the run succeeded, and raises ``RunFailed`` otherwise.
     on_skip: Callable[[str], Any]
 
 
@@ -131,8 +161,11 @@ class Job:
             example = "remember=30 * 86_400, or up to 366 days"
             raise ValueError(f"id needs remember, because the job runs again once its record has expired: {example}")
         if options.get("at") is not None and "remember" not in options:
-            example = "cover the longest backlog, such as remember=86_400"
-            raise ValueError(f"at needs remember, because a task runs again once its record has expired: {example}")
+            raise ValueError(
+                "at needs remember, the time for which the run's record is kept. It must cover two intervals of the "
+                "job and the longest backlog, and each run keeps a place on the cluster for that long. "
+                "A call for the latest run needs no at"
+            )
         # With a schedule, the server's value replaces this.
         default = min(max(2 * (per or 0), REMEMBER_PERIOD_MIN), wire.STICKY_SECONDS_MAX)
         self._remember = options.get("remember", default)
@@ -192,7 +225,8 @@ class Job:
     def named(self, plan: Plan, reply: wire.Attributes) -> Plan:
         """Completes a plan with the reply to its request ``naming``."""
         run, remember, due = reply.get("id"), wire.number(reply, "remember"), wire.number(reply, "due")
-        ticks = {name: reply[name] for name in ("tick", "next", "late") if name in reply}
+        # Without `late`, the leader gives no warning for a late call. A service makes one at each start.
+        ticks = {name: reply[name] for name in ("tick", "next") if name in reply}
         has_ticks = "tick" in ticks and "next" in ticks
         if not (run and remember and due and has_ticks) or remember > wire.STICKY_SECONDS_MAX or due > wire.TIME_MAX:
             raise ProtocolError(f"the server did not name the run: {reply}")

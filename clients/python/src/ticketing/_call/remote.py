@@ -36,6 +36,7 @@ from .._errors import (
     NoLeader,
     NotConnected,
     UnknownReason,
+    timed_out,
 )
 from .._lease import clock
 from .._lease.grant import Grant
@@ -49,6 +50,9 @@ RELEASE_TIMEOUT = 5.0
 #: The first and the longest pause, in seconds, before an acquire is retried at a busy server.
 BUSY_PAUSE_FIRST = 0.05
 BUSY_PAUSE_MAX = 1.0
+
+#: Seconds without an answer after which the message of a loss counts a renewal as failed.
+RENEWAL_OVERDUE = 0.25
 
 #: The maximum number of tickets that watch their key: a quarter of what a session may have.
 TICKET_WATCHES_MAX = 256
@@ -73,7 +77,7 @@ class _Call:
         if error.is_definitive and (is_open or self.claim.stray_attempts > 0):
             return Indeterminate(f"an earlier attempt had no answer, and then: {error}")
         if self.was_queued and isinstance(error, (NoLeader, NotConnected, UnknownReason)) and error.is_definitive:
-            return LockTimeout("others held the lock until the wait was over")
+            return timed_out(self.claim.key)
         return error
 
 
@@ -84,7 +88,7 @@ class Remote:
         self.spare_watches = TICKET_WATCHES_MAX
         self._loop = asyncio.get_running_loop()
         self._timers = Timers()
-        self._connections = Connections(settings, self.release, self._is_in_demand)
+        self._connections = Connections(settings, self.release, self.is_in_demand)
         #: The releases and withdrawals in progress.
         self._cleanups: set[asyncio.Future[Any]] = set()
         self._backlog = Backlog(self._send_withdrawal)
@@ -95,8 +99,8 @@ class Remote:
         self._is_closing = False
         self._closing: asyncio.Task[None] | None = None
 
-    def _is_in_demand(self) -> bool:
-        is_calling = self._acquires or self._queries or self._cleanups
+    def is_in_demand(self) -> bool:
+        is_calling = self._acquires or self._queries or self._cleanups or self._backlog.is_waiting()
         return bool(is_calling) or any(not grant.loss() and grant.in_use for grant in self._grants)
 
     # Acquiring.
@@ -267,8 +271,20 @@ class Remote:
     async def renew(self, grant: Grant, deadline: float) -> None:
         if not grant.claim.is_stored:
             raise _level1.unsupported()
-        grant.obstacle = self._connections.obstacle
-        await self._ask(lambda at: at.queries.renew(grant), deadline, is_lasting=True, is_renewal=True)
+
+        def note_failure() -> None:
+            grant.obstacle = self._connections.obstacle
+
+        # The lock may be lost before this try ends. After a pause of this process, the loop reads an answer that has
+        # arrived before it runs the timer, so the pause is not blamed on the cluster.
+        timer = self._loop.call_later(RENEWAL_OVERDUE, note_failure)
+        try:
+            await self._ask(lambda at: at.queries.renew(grant), deadline, is_lasting=True, is_renewal=True)
+        except Error:
+            note_failure()
+            raise
+        finally:
+            timer.cancel()
 
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
         # A watch waits without a deadline. A leader answers version 0 at once.

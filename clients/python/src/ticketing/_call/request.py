@@ -18,25 +18,56 @@ LEASE = 30.0
 #: Seconds that the answer to an immediate try may take.
 TRY_TIMEOUT = 5.0
 
+_LEASE_NEEDS_RENEWAL = ": for longer work, omit the lease and pass renew=True"
+_LEASE_IS_RENEWED = (
+    ": this lock is renewed, so the lease need not cover the work. Omit the lease. "
+    "To limit the work of a lock or a job, pass max_hold"
+)
+
 _SWITCHES = frozenset(("renew", "retry", "shared", "at_most_once", "retry_failed", "follow_leader"))
 
 
 class Options(TypedDict, total=False):
-    """The further keyword arguments of every call that acquires."""
+    """The options of every call that acquires. Durations are in seconds.
 
-    #: Shown to everyone who lists or watches the holders: up to 128 bytes without a newline.
+    ``wait``
+        The time limit of the whole call, including connecting: 10 by default, and at most 255. With 0 the call tries
+        once. With ``retry`` the wait may be longer, or None for no limit. The server counts whole seconds, so the call
+        can end up to a second late.
+    ``retry``
+        Keeps waiting after a failover and while the server is busy. Without it, a crash of the leader fails a waiting
+        call with ``Indeterminate``. Most programs want ``retry=True``.
+    ``lease``
+        How long the cluster keeps the lock without a renewal: 30 by default, and 1 to 250, rounded up. So the lease
+        decides how soon a dead holder is replaced, and how long a pause or an outage may last. It does not limit the
+        work of a renewed lock.
+    ``max_hold``
+        Limits how long a renewed lock is held in total, to bound work that hangs. By default there is no limit. The
+        lock counts as lost one work budget before this limit, but not before the work has had one whole budget. With
+        the default lease and ``max_hold=60``, that is after 50 s.
+    ``work_budget``
+        The time between the lost signal and the end of the lease, in which the work finishes a step or stops. A renewed
+        lock defaults to a third of its lease, or half of ``max_hold`` if that is less. A larger budget moves the signal
+        forward by at most half the lease. If a grant arrives with less than the budget left, the client gives it back
+        and raises ``InsufficientLease``. Without renewal, that check is the budget's only effect, and the default is 0.
+    ``renew``
+        Renews the lease in the background until the ticket is released or the client is closed, even if the program
+        drops the ticket. A block or a decorator renews unless this is False. A bare acquire renews only if this is
+        True. A server that is too old to renew gives a block a plain lease, and refuses ``renew=True`` with
+        ``Unsupported``.
+    ``label``
+        Describes the holder to everyone who lists or watches the key: up to 128 bytes, without a newline.
+    ``shared``
+        Shares the lock with other callers that set this, as readers do.
+    ``permits``
+        Takes one of this many permits, from 1 to 1,024. ``ticket.slot`` says which one.
+    """
+
     label: str
-    #: Renews the lease in the background until the ticket is released or the client is closed. That is the default
-    #: for a block or a decorator without a ``lease``. Dropping the ticket does not stop it.
     renew: bool
-    #: Seconds after which a renewed lock is lost, to bound a holder that hangs. The signal comes up to one work budget
-    #: earlier, but not before the work has had one whole budget.
     max_hold: float | None
-    #: Shares the lock with other callers that set this, as readers do.
     shared: bool
-    #: Takes one of this many permits: 1 to 1,024.
     permits: int | None
-    #: Retries within the wait after a failover and while the server is busy. Allows a wait of any length.
     retry: bool
 
 
@@ -86,10 +117,9 @@ def check_bare(
 def check_block(
     now: float, wait: float | None, lease: float | None, work_budget: float | None, options: Options
 ) -> Request:
-    """Like :func:`check`, for a block or a decorator. It renews unless the caller has chosen a lease or ``renew``."""
-    if lease is not None or options.get("renew") is not None:
-        return check(now, wait, LEASE if lease is None else lease, work_budget, options)
-    return check(now, wait, LEASE, work_budget, options, implies_renewal=True)
+    """Like :func:`check`, for a block or a decorator. It renews unless the caller has turned that off."""
+    is_implied = options.get("renew") is None
+    return check(now, wait, LEASE if lease is None else lease, work_budget, options, implies_renewal=is_implied)
 
 
 def check(
@@ -108,7 +138,7 @@ def check(
     retry, max_hold = options.get("retry", False), options.get("max_hold")
     wait_s = _check_wait(math.inf if wait is None else wait, retry)
     if not 0 < check_seconds("lease", lease) <= wire.LEASE_SECONDS_MAX:
-        advice = ": for longer work, pass renew=True (once and elect always renew)" if lease > 0 else ""
+        advice = (_LEASE_IS_RENEWED if renew else _LEASE_NEEDS_RENEWAL) if lease > 0 else ""
         raise ValueError(f"lease must be 1 to {wire.LEASE_SECONDS_MAX} seconds, not {lease}{advice}")
     lease_s = math.ceil(lease)
     if work_budget is not None and check_seconds("work_budget", work_budget) > lease_s:
@@ -120,8 +150,7 @@ def check(
     label = _check_label(options["label"]) if "label" in options else b""
     limit = _check_limit(options.get("shared", False), options.get("permits"))
     deadline, is_immediate = now + (wait_s or TRY_TIMEOUT), wait_s == 0
-    # A maximum hold asks for renewal.
-    plain_budget = (work_budget or 0.0) if implies_renewal and max_hold is None else None
+    plain_budget = (work_budget or 0.0) if implies_renewal else None
     max_hold = max_hold or math.inf
     is_chosen = work_budget is not None
     if work_budget is None:

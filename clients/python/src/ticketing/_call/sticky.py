@@ -16,7 +16,7 @@ import math
 
 from .._backend import Backend, ReleaseOutcome, StickyGrant
 from .._connection import wire
-from .._errors import Forbidden, HeldByName, Indeterminate, LockLost, LockTimeout
+from .._errors import Forbidden, HeldByName, Indeterminate, LockLost, timed_out
 from .request import TRY_TIMEOUT, Request, check_key, check_seconds
 
 #: Seconds of the grant that is converted.
@@ -56,7 +56,7 @@ async def _acquire(backend: Backend, command: wire.Command, request: Request) ->
             return await _reacquire(backend, command.as_acquire(request.limit), deadline)
         if now() >= request.deadline:
             if request.is_immediate:
-                raise LockTimeout("others held the lock until the wait was over")
+                raise timed_out(command.key)
             request = request._replace(is_immediate=True, deadline=now() + TRY_TIMEOUT)
         with contextlib.suppress(HeldByName, LockLost):
             short = await backend.acquire(command.key, request)

@@ -27,7 +27,7 @@ from .._errors import (
 )
 from . import happy_eyeballs, sockets, wire
 from .routes import Routes
-from .session import EndReason, Session
+from .session import CLOSED_IN_HANDSHAKE, EndReason, Session
 
 #: The maximum number of leaders' addresses that a client keeps beside the configured ones.
 FOLLOWED_MAX = 8
@@ -497,8 +497,8 @@ def _ending_on_error(session: Session, address: str) -> Iterator[None]:
     """Turns an exception of a dial into the end of its session. Only a cancellation is raised again."""
     try:
         yield
-    except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
-        session.end(EndReason.LOST, "the connection was closed during the TLS handshake")
+    except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError, ConnectionResetError, BrokenPipeError):
+        session.end(EndReason.LOST, CLOSED_IN_HANDSHAKE)
     except ssl.SSLError as error:
         session.end(EndReason.TLS, str(error))
     except OSError as error:

@@ -33,7 +33,7 @@ from typing import Any, NamedTuple, Protocol, cast
 from .. import _eager, _level1
 from .._call.claim import Claim
 from .._call.request import Request
-from .._errors import Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
+from .._errors import Error, Indeterminate, NoLeader, UnknownReason, timed_out
 from .._lease import clock
 from .._lease.grant import Grant
 from . import sockets, wire
@@ -57,6 +57,11 @@ REPEAT_AHEAD = 5.0
 #: The size of a session's read buffer. Without one, asyncio allocates 256 KiB for each read, which the C library
 #: often maps and unmaps: three system calls and two page faults for a reply of 30 bytes.
 READ_BYTES_MAX = 64 * 1024
+
+#: A full node closes a new connection without a reply.
+CLOSED_IN_HANDSHAKE = (
+    "the connection was closed during the handshake: the node may be at its limit on connections (MAX_CONNECTIONS)"
+)
 
 
 class EndReason(enum.Enum):
@@ -213,7 +218,7 @@ class Session(asyncio.BufferedProtocol):
         self._connected_at = self._loop.time()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self.end(EndReason.LOST, str(exc or ""))
+        self.end(EndReason.LOST, str(exc or "") if self.opened.done() else CLOSED_IN_HANDSHAKE)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._read_buffer
@@ -281,7 +286,7 @@ class Session(asyncio.BufferedProtocol):
         if op == "g":
             self._granted(reply)
         elif op == "T":
-            error = self._single_server_error() or LockTimeout("others held the lock until the wait was over")
+            error = self._single_server_error() or timed_out(body)
             self._not_acquired(numbers[0], body, error)
         elif op == "b" and numbers[0] in self._acquires:
             answer = Refused(was_queued=True) if numbers[1] == wire.Cause.SILENT else refusal(numbers[1])
@@ -632,7 +637,7 @@ class Session(asyncio.BufferedProtocol):
             if not call.is_late:
                 call.answer.set_result(Refused(was_queued))
             elif was_queued:
-                _fail(call.answer, LockTimeout("others held the lock until the wait was over"))
+                _fail(call.answer, timed_out(call.claim.key))
             else:
                 _fail(call.answer, NoLeader("no server that leads took the request"))
         elif reason is EndReason.UNKNOWN:

@@ -5,8 +5,8 @@ only an answer extends it. A loss is final, because the holder may already have 
 
 The default margin is for an outage. A process that has stalled past it has seen none, so its signal waits until a
 renewal has gone unanswered, for at most half of the time that is left. That is safe, because nobody else has the lock
-before the deadline. Work that asks is told at once that the lock is lost, and a margin that the caller chose never
-waits, because the next step of the work may need the whole margin.
+before the deadline. Work that asks must not start a step meanwhile: a blocking check waits for the outcome, and any
+other reports the lock as lost. A margin that the caller chose never waits, because the next step may need all of it.
 """
 
 from __future__ import annotations
@@ -24,15 +24,21 @@ _log = logging.getLogger("ticketing")
 
 
 class Loss(enum.Enum):
-    """The reason why a lock was lost."""
+    """The reason why a lock was lost.
 
-    #: The lease ended without a renewal that was answered in time, or a leader's event loop hung.
+    ``EXPIRED``
+        No renewal was answered in time, a lease without renewal ran out, or a leader's event loop hung.
+    ``REFUSED``
+        The server refused a renewal, for example because an operator released the lock by force.
+    ``MAX_HOLD``
+        The caller's ``max_hold`` or the identity's maximum hold was reached.
+    ``RELEASED``
+        The leader resigned.
+    """
+
     EXPIRED = "the lease expired"
-    #: The server refused a renewal, for example because the lock was released by force.
     REFUSED = "the server refused to renew the lease"
-    #: The caller's or the identity's maximum hold is reached.
     MAX_HOLD = "the maximum hold was reached"
-    #: The leader resigned.
     RELEASED = "the lock was given up"
 
 
@@ -60,7 +66,7 @@ class Grant:
         self.has_warned = False
         #: False once its caller has got it without automatic renewal.
         self.is_renewed = True
-        #: Returns what keeps renewals from a leader, if anything does.
+        #: Returns what keeps renewals from a leader. It is empty unless one has failed since the last answer.
         self.obstacle: Callable[[], str] = str
         #: Describes the loss, once there is one.
         self.explanation = ""
@@ -93,6 +99,10 @@ class Grant:
         left = self.remaining()
         return left - self.margin if left > self.margin else max(0.0, self._until_signal(left))
 
+    def awaits_renewal(self) -> bool:
+        """Returns whether the lost signal is due, and is held back for a renewal."""
+        return self.will_renew is not None and 0 < self.remaining() <= self.margin and self.is_extendable()
+
     def lift_hold(self) -> None:
         """Removes the caller's maximum hold. The lease still ends with its term, and a loss stays final."""
         self._hold = clock.now(), math.inf
@@ -122,7 +132,7 @@ class Grant:
         if self.remaining() > 0:
             self._is_last_term |= granted < requested_s
             self._term = max(self._term, (since, min(granted, requested_s)), key=_left)
-            self.is_unanswered, self._try_until = False, None
+            self.is_unanswered, self._try_until, self.obstacle = False, None, str
 
     def end(self, loss: Loss, explanation: str = "") -> None:
         """Ends the lease now. ``explanation`` replaces the usual description of the loss."""
@@ -152,12 +162,18 @@ class Grant:
 
     def _lose(self, loss: Loss, explanation: str = "") -> None:
         if self._loss is None:
-            remedy = "" if self.is_renewed else "pass renew=True for work that can outlast its lease"
-            detail = (self.obstacle() or remedy) if loss is Loss.EXPIRED else ""
+            detail = (self.obstacle() or self._remedy()) if loss is Loss.EXPIRED else ""
             self.explanation = explanation or (f"{loss.value}: {detail}" if detail else loss.value)
             self._loss = loss
             self.report(self.explanation)
             self.wake()
+
+    def _remedy(self) -> str:
+        if self.is_renewed:
+            return ""
+        if self.claim.is_stored:
+            return "pass renew=True for work that can outlast its lease"
+        return "the leader is too old to renew it: finish upgrading the servers, or pass a longer lease"
 
 
 def _left(term: tuple[clock.Reading, float]) -> float:

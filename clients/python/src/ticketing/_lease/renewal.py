@@ -28,6 +28,9 @@ from .._backend import WATCH_WAIT, Backend
 from .._errors import Closed, Error
 from .grant import Grant
 
+#: The share of the time until the lost signal after which a renewal is due.
+RENEW_AFTER = 1 / 3
+
 #: Seconds for which a lock is held before it is watched. Most locks are released earlier.
 WATCH_AFTER = 1.0
 
@@ -48,7 +51,11 @@ class Renewal:
     """Renews one grant until ``is_wanted`` returns False, which it must after a loss, or :meth:`stop` is called."""
 
     def __init__(
-        self, backend: Callable[[], Backend], grant: Grant, is_wanted: Callable[[], bool], due_after: float = 1 / 3
+        self,
+        backend: Callable[[], Backend],
+        grant: Grant,
+        is_wanted: Callable[[], bool],
+        due_after: float = RENEW_AFTER,
     ) -> None:
         self._backend = backend
         self._grant = grant

@@ -60,10 +60,9 @@ class Standby:
             _RUNNER.submit(watchdog.check)
 
     def close(self) -> None:
-        """Closes the connections in the background. No grant may be wanted any more."""
+        """Closes the connections in the background. No grant may be wanted any more. A finalizer may call this."""
         if self._is_used:
-            with contextlib.suppress(RuntimeError, Closed):
-                _RUNNER.submit(self._close)
+            _RUNNER.post(self._close)
 
     def _close(self) -> None:
         if self._backend is not None:
