@@ -210,10 +210,13 @@ client() {
 part_python_client() {
     client python
     for_each_version=(tests.test_once tests.test_loop tests.test_endings.{Asyncio,Blocking}InMemory)
-    # Some of these need a newer Python than Debian's.
-    if conda_python 3.13; then
-        run env -C clients/python "$python" -B -m unittest tests.test_runtime "${for_each_version[@]}"
-    fi
+    for_each_version+=(tests.test_dropped tests.test_messages.{Refusals,Help})
+    # Some of these need a newer Python than Debian's. The second version is the newest.
+    for version in 3.13 3.15; do
+        if conda_python "$version"; then
+            run env -C clients/python "$python" -B -m unittest tests.test_runtime "${for_each_version[@]}"
+        fi
+    done
     # The oldest supported version, whose tasks do not count their cancellations.
     if conda_python 3.9; then
         run env -C clients/python "$python" -B -m unittest --verbose "${for_each_version[@]}"
