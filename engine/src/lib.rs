@@ -1,23 +1,36 @@
-//! Everything that decides about locks, as plain data.
+//! The core of the lock service: it decides who holds each lock, who is next, and when a lease
+//! expires.
 //!
-//! A lock service is asked one question again and again: may *this* process do the thing that must
-//! never be done twice? This crate answers it. It reads no clock, opens no socket, decides nothing
-//! at random and iterates no hash map, so whatever it decides can be decided again: in a test, in a
-//! simulation, and on every node of a cluster, with the same result.
+//! This crate does no I/O. It reads no clock, makes no random decision and iterates no hash map.
+//! Time and requests come in as arguments, and decisions go out as values. So the same input gives
+//! the same result on every node of a cluster, in a test, and in a simulation.
 //!
-//! # The words
+//! There are two main parts:
 //!
-//! A *key* is a lock's name. Who gets it holds a *grant*, for as long as its *lease* says or until
-//! it is *released*. Each grant has a *token*, the next number of one counter for all keys. The
-//! token is what makes the lock worth anything: a process may sleep through the end of its lease
-//! and never know, but a store that refuses every write with a smaller token than the greatest it
-//! has seen can't be harmed by it. (Kleppmann calls this *fencing* in [How to do distributed
-//! locking][fencing]; Chubby has it as *sequencers*, [section 2.4][chubby].)
+//! - The [`LockTable`] is the replicated state: the grants, the token counter and the cluster's
+//!   time. Every node has one, and changes it only by applying the log.
+//! - The [`Coordinator`] holds what only the leader knows: the clients' connections (*sessions*),
+//!   the queues, and the requests that have no reply yet. It decides what to propose to the log,
+//!   and turns the results into replies.
 //!
-//! An acquire that finds its key held is a *waiter*, in the order of arrival. Commands travel in
-//! *batches*, and each batch carries a *stamp*: the time of the whole cluster.
+//! Between them is the trait [`Consensus`], which the crate `raft` implements for a cluster, and
+//! [`SingleNode`] for a server that runs alone.
 //!
-//! # An acquire, from its arrival to its answer
+//! # Terms
+//!
+//! A *key* is the name of a lock. A client that acquires it holds a *grant*, until it *releases*
+//! the grant or the grant's *lease* expires. An acquire that has to queue is a *waiter*.
+//!
+//! Each grant has a *token*, the next number from one counter for all keys. Tokens matter because a
+//! lease alone is not safe: a process can be paused until its lease has expired, and then continue
+//! to write without knowing. A store that rejects every write with a smaller token than the largest
+//! it has seen is safe from such a process. Kleppmann calls this *fencing* in [How to do
+//! distributed locking][fencing], and Chubby has *sequencers* for it ([section 2.4][chubby]).
+//!
+//! The lock table takes *commands*, and returns an *outcome* for each. Commands are proposed in
+//! *batches*. A batch is one log entry, and carries a *stamp*, which is the cluster's time.
+//!
+//! # The path of an acquire
 //!
 //! ```text
 //!            Event::Request                      take_batch()
@@ -29,24 +42,25 @@
 //!            Effect::Reply            Event::Applied                 outcomes
 //! ```
 //!
-//! 1. The [`Coordinator`] looks whether a limit is reached. If so the answer is `B`, now or never.
-//!    Else the acquire takes its place in the queue of its key.
-//! 2. Only the first of a queue is asked for, and only when its key is free, or about to be. All
-//!    that is due when the last batch is on its way goes into the next one. So batches grow with
-//!    the load, and a disk's sync and a round trip to the other nodes are paid for once per batch.
-//! 3. [`Consensus`] brings the batch into one order with all others. In a cluster that is a
-//!    replicated log: the batch is on the disks of a majority before anything else happens.
-//! 4. Every node gives the batch to its [`LockTable`]. The table is a deterministic state machine
-//!    in the sense of [Schneider's tutorial][smr]: the same batches in, the same state and outcomes
-//!    out.
-//! 5. The process that proposed the batch hears of the outcomes in log order, and its coordinator
-//!    turns them into answers. No other process acts on them.
+//! 1. The coordinator refuses the acquire if a limit is reached. Otherwise it adds the acquire to
+//!    the queue of its key.
+//! 2. The head of the queue is proposed once the key has room for it, or will have after the
+//!    releases that are already proposed. Everything that becomes ready while earlier batches are
+//!    in flight goes into the next batch. So batches grow with the load, and all commands of a
+//!    batch share one disk sync and one round trip to the other nodes.
+//! 3. [`Consensus`] puts the batches into one order. In a cluster that is the Raft log, and a batch
+//!    is *committed* once it is on the disks of a majority.
+//! 4. Every node applies the committed batch to its lock table. The table is a deterministic state
+//!    machine in the sense of [Schneider's tutorial][smr]: the same batches give the same state and
+//!    the same outcomes.
+//! 5. The process that proposed the batch passes the outcomes to its coordinator, in log order, and
+//!    the coordinator replies. No other process replies to them.
 //!
-//! A release goes the same way and takes the first waiter along: both are in one batch. Under
-//! contention a lock changes hands once per commit, not once per two.
+//! A release takes the same path, and the next waiter's acquire goes into the same batch, directly
+//! behind it. So a contended lock changes hands in one commit instead of two.
 //!
-//! A story in the form in which the tests tell it (`testscripts/coordinator`); `>` marks the
-//! answers here:
+//! Here is such a handover in the notation of the golden scripts in `testscripts/coordinator`, with
+//! `>` before each reply:
 //!
 //! ```text
 //! acquire s1 job lease=10
@@ -57,101 +71,146 @@
 //!                                 > s2: granted job token=2
 //! ```
 //!
+//! # Why no lease ends early
+//!
+//! If a lease expired before its holder expected, two processes could hold the same lock. Clocks of
+//! different hosts disagree, so no node expires a lease by its own clock. Time is replicated
+//! through the log, like everything else.
+//!
+//! The leader stamps each batch just before it proposes it. Applying the batch moves the table's
+//! clock forward to that stamp, never back. A grant's deadline is the table's clock at the time of
+//! the grant plus the lease, and the grant expires when a later stamp reaches that deadline. There
+//! is no command that expires a lease, so a deposed leader cannot send one late.
+//!
+//! A stamp is a count of nanoseconds, unrelated to any wall clock. A new leader first applies all
+//! earlier entries. It then continues from the last stamp in the log, and adds the time that has
+//! passed on its *own* monotonic clock since it *applied* that stamp.
+//!
+//! Suppose that a lease of 30 s is granted at stamp 100 s, and the leader dies. A follower has
+//! applied that entry 2 s after it was stamped, and becomes the leader 5 s later. Its stamps begin
+//! at 105 s, although 107 s would be exact. So the lease expires 32 s after it was granted.
+//!
+//! The error is always in that direction, because a node can only apply an entry after it was
+//! stamped. Between any two stamps, at least as much real time has passed as their difference. A
+//! failover, a restart or a snapshot can therefore make a lease longer, but never shorter.
+//! [`applier`] has the full argument.
+//!
+//! The client, for its part, starts counting before the stamp is read: from when it sent the
+//! request, plus the time in the queue that the reply reports, if it reports one. So its count ends
+//! before the table's. All this assumes that the hosts' clocks run at nearly the same *rate*, as
+//! every lease does ([Gray and Cheriton][leases]). They need not show the same time.
+//!
+//! Two more rules keep leases from getting much too long, or ending at a bad moment:
+//!
+//! - While a grant can expire, the leader stamps a batch at least once a second, even an empty one,
+//!   or once a minute if all grants are sticky. A restarted node counts from its replay of the last
+//!   stamp, so it loses little more than its downtime.
+//! - While a job is running, the leader lets the last 10 s of the runner's lease pass only as long
+//!   as batches commit, so that the runner can still report its result after an outage. That only
+//!   holds cluster time back, which is always safe.
+//!
+//! # Why a deposed leader grants nothing
+//!
+//! A leader that is cut off does not know at once that another has been elected, and its
+//! coordinator continues to take requests. That is safe because the coordinator never grants a lock
+//! from its own state. It replies with a grant only after the batch has been committed and applied.
+//! A batch is proposed only in the Raft term in which it was made, and once a majority has moved to
+//! a later term, the old leader cannot commit it. A batch that did commit is in the log of every
+//! later leader, so they all know its grants.
+//!
+//! Even a timeout needs a commit, since a deposed leader may believe that a key is held when its
+//! successor has freed it. This is what each kind of reply rests on:
+//!
+//! | reply | why it is true, even if there is a new leader by now |
+//! |---|---|
+//! | granted, renewed, released, not current | it is the outcome of a committed batch |
+//! | timed out (`T`) | a batch that was proposed after the acquire arrived has committed, so this node still led then |
+//! | busy (`B`) | it only reports that this acquire got no grant, and nothing about who holds the lock |
+//! | moved (`M`), or no leader here (`E`) | none of the session's unanswered acquires was proposed, and none will be |
+//! | no reply, and the connection is closed | an acquire was proposed, and the next leader may still commit it |
+//!
+//! The one exception is a *watch*, which reports the holders of a key without a commit, and may be
+//! out of date.
+//!
+//! A coordinator serves for one [`LeaderEpoch`]: one process leading in one term. The epoch begins
+//! when the process applies an entry that it proposed itself ([`Activation`]), because by then it
+//! has applied every earlier grant, stamp and token. The epoch ends for good as soon as leadership
+//! is in doubt: on a new term, a failed proposal, or an election timeout without a response from a
+//! quorum. The coordinator keeps all the state of an epoch in one value and drops it whole, so
+//! nothing from an old epoch can be answered or proposed in a later one, or be matched with its
+//! outcomes.
+//!
+//! That includes the queues. Grants are replicated, but a waiter is useless without its connection,
+//! so after a failover the clients queue again at the new leader.
+//!
 //! # Claims, renewal and shared locks
 //!
-//! An acquire of protocol level 2 has a *claim*: a secret id of its call, which is stored in the
-//! grant. With it the caller can repeat the acquire after a failover, withdraw it, or *renew* the
-//! lease, whichever node leads by then. Its *limit* is the number of holders that it accepts:
-//! 1 is an exclusive lock, and more makes a semaphore or a reader. A key has room for a waiter if
-//! the number of holders afterwards is within all their limits. Each holder has a *slot*: the
-//! lowest number that was free when it got the key.
+//! From protocol level 2, an acquire has a *claim*: a secret id of the call, which is stored in the
+//! grant. With its claim a caller can retry the acquire after a failover, withdraw it, or *renew*
+//! the lease, whichever node leads by then.
+//!
+//! An acquire also has a *limit*, the number of holders that it accepts. A limit of 1 is an
+//! exclusive lock, and a higher one makes a semaphore or a read lock. A key has room for a waiter
+//! if the number of holders, including the waiter, is within the limit of every one of them. Each
+//! holder gets a *slot*, the lowest number that no other holder of the key has.
 //!
 //! # Sticky grants and runs
 //!
-//! A *sticky* grant belongs to a holder name instead of a claim, and may last for days or have no
-//! end. The queue never hands one out: the caller gets a short grant and converts it. The *record*
-//! of a run is a sticky grant on a key of its own, which only the holder of the job's key can
-//! write. Records expire, so the table also keeps an entry for each *job*, with its latest run, its
-//! latest success and its due time.
+//! A *sticky* grant belongs to a holder name instead of a claim, and may last for days or never
+//! expire. The queue never hands one out, since the waiter may have died. The caller gets an
+//! ordinary, *short* grant and converts it.
+//!
+//! A *job* is a key under which work is done once for each *run*, such as tonight's backup. The
+//! caller acquires the job's key and sends two *steps*, a begin and a finish. They leave a *record*
+//! of the run, so that other callers skip it. A record is a sticky grant on a key of its own, which
+//! only a holder of the job's key can write. Records expire, so the table also keeps an entry for
+//! each job, with its latest run, its last success and its due time.
 //!
 //! # Limits
 //!
-//! Everything that a client can make grow has a limit, and the answer at the limit is `B`. An
-//! acquire takes its place when it arrives and keeps it until it is answered, so a client that was
-//! let in is not turned away later, and one that came first is served first. A limit that all keys
-//! share turns requests away from 90 % of it on until use is below 75 %: steady refusals are easier
-//! to live with than a service that flickers. The limit of one key's queue is exact. Releases have
-//! a lane of their own, because they are what makes room, and renewals share it.
+//! Everything that a client can cause to grow has a limit, at which requests are refused as busy.
+//! An acquire is counted from its arrival until its reply, so later arrivals cannot take the room
+//! that it was admitted to.
 //!
-//! # Time: leases and stamps
+//! The limits on acquires in flight, on waiters and on active keys have hysteresis: refusals begin
+//! at 90 % and continue until use is below 75 %. Steady refusals are easier to handle than a
+//! service that flaps. The limit on one key's queue is exact.
 //!
-//! A lease that ended early would give two processes the same lock. So time is decided like
-//! everything else: in the log. The leader stamps a batch when it hands it over; the table's clock
-//! moves to that stamp and never back; a grant ends when the clock reaches its deadline, which is a
-//! whole lease after the clock of the batch that made it. There is no command "this lease is over",
-//! so a leader that was deposed cannot end a lease with a late one.
+//! Releases are what makes room, and a refused renewal would cost a holder its lock. So both use
+//! the *lane*, a separate bounded queue, to which none of these limits applies.
 //!
-//! Stamps count nanoseconds of work, not of any calendar. Each leader goes on from the last stamp
-//! that it has applied, plus what its *own* monotonic clock counted since it applied it. Applying
-//! comes after stamping, so a new leader's time can lag behind, and never runs ahead: a failover
-//! makes leases longer, not shorter. (The argument is spelled out where the base is taken, in
-//! [`applier`]; [Gray and Cheriton][leases] have the idea of a lease and its
-//! dependence on clock *rates*.) While a key is held, there is a stamp at least every second, or
-//! every minute if all grants are sticky, so a node that has just restarted is no further behind.
-//!
-//! The client counts its lease from before it sent the request. Its count therefore ends before the
-//! table's does.
-//!
-//! # Leader epochs: who may speak
-//!
-//! Grants are replicated; queues are not. A waiter is worth nothing without its connection, which
-//! ends with the process that has it. So exactly one coordinator at a time should serve, and one
-//! that has been replaced must say nothing wrong before it notices.
-//!
-//! A [`LeaderEpoch`] is one process leading in one term. It begins when the process applies an
-//! entry that it proposed itself ([`Activation`]): by then it knows every grant, stamp and token
-//! that came before. It ends at the first doubt, for good. The coordinator keeps all that belongs
-//! to an epoch in one value and drops it whole, so nothing of an old epoch can be answered,
-//! proposed or matched in a later one.
-//!
-//! What is said, and why it is true even if another leader exists by then:
-//!
-//! | answer | rests on |
-//! |---|---|
-//! | `A` granted, `R` released, `N` not current | an applied batch, and only a leader gets a batch applied |
-//! | `T` the wait is over | a batch that was taken after the acquire came, and was applied |
-//! | `B` a limit is reached | this process's own numbers: a refusal to try, and nothing about the lock |
-//! | `M` ask there, `E` not here | nothing of this session was proposed, and nothing will be |
-//! | silence, and a closed connection | an acquire was proposed, and its fate is unknown |
-//!
-//! # What happens when
+//! # Faults
 //!
 //! | fault | result |
 //! |---|---|
-//! | a client vanishes with a grant on its way | the coordinator releases the grant itself |
-//! | a grant is lost with its leader | the client repeats or withdraws its claim at the next one |
-//! | a client vanishes with a lock | the lease ends it |
-//! | a client sleeps longer than its lease | the key may have a new holder; the store refuses the old token |
-//! | a leader dies | waiters ask the next leader; grants, tokens and leases go on |
-//! | a leader is cut off | it can't commit, so it grants nothing; its epoch ends within an election timeout |
-//! | a batch is lost | its epoch ends: sessions with an acquire in it are closed, all others are refused |
-//! | a flood of requests | limits with hysteresis: `B` from 90 % on, until below 75 % |
+//! | a client disconnects before it gets its grant | the coordinator releases the grant itself |
+//! | the leader dies before it has sent a grant | the client retries or withdraws its claim at the next leader |
+//! | a client dies while it holds a lock | the lease expires |
+//! | a client is paused for longer than its lease | the key may have a new holder; a store that checks tokens rejects the old one |
+//! | the leader dies | waiters retry at the next leader; grants, tokens and leases are kept |
+//! | the leader is cut off | it cannot commit, so it grants nothing; its epoch ends within an election timeout |
+//! | a batch is lost | the epoch ends: sessions with a proposed acquire are closed, and other requests are refused |
+//! | a flood of requests | acquires are refused as busy; releases and renewals continue |
 //!
 //! # What is deliberately missing
 //!
-//! - *Reentrant locks.* They hide the question of who may write behind a convenience.
-//! - *Sessions that own locks.* A closed connection says nothing about whether its process still
-//!   works. A short lease that is renewed gives a quick takeover without that risk.
-//! - *Replicated queues*, and with them an order of waiters that outlives a leader.
-//! - *Wall clocks.* The times of a job are data from the log, which only readers compare.
+//! - *Reentrant locks.* They are convenient, but obscure which part of a program may write.
+//! - *Locks that belong to a session.* A closed connection does not show that its process has
+//!   stopped working. A short lease that is renewed gives a quick takeover without that risk.
+//! - *Replicated queues.* Waiters lose their order in a failover.
+//! - *Wall clocks in leases.* The steps of a run carry wall times, which order a job's runs, show
+//!   when it is overdue, and let the leader refuse a caller whose clock is slow. They never end a
+//!   lease.
 //!
 //! # Where to read on
 //!
-//! [`lock_table`] first: it is small and everything else serves it. Its golden scripts
-//! (`testscripts/lock_table`) read like stories. Then [`coordinator`], with scripts of its own;
-//! then [`feed`] and [`consensus`], the seam below it, and [`single`], the smallest thing that fits
-//! into the seam. What fits into it in a cluster is the crate `raft`, with an [`applier`] on each
-//! node.
+//! Begin with [`lock_table`]. Its `mod.rs` has the safety rules, and the code for acquire, renew
+//! and release. The files beside it add sticky grants, runs, jobs and snapshots, and can wait. The
+//! golden scripts in `testscripts/lock_table` show the table at work.
+//!
+//! Then read [`coordinator`], which has scripts of its own. [`consensus`] and [`feed`] are its
+//! interface to the log, and [`single`] is the smallest implementation of that interface. In a
+//! cluster, the crate `raft` implements it, with an [`applier`] on each node.
 //!
 //! [`Coordinator`]: coordinator::Coordinator
 //! [`LockTable`]: lock_table::LockTable
