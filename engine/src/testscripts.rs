@@ -1,4 +1,4 @@
-//! Plays golden scripts, and reads and writes their times.
+//! Helpers for the golden scripts: runs a folder of them, and parses and formats their values.
 
 use std::error::Error;
 use std::path::Path;

@@ -1,9 +1,13 @@
-//! The promises of the lock table, checked from nothing but its answers: no more holders than each
-//! accepts, tokens without a gap, no lease that ends early, a release that counts once, a renewal
-//! that revives nothing, a replacement only by a higher attempt.
+//! A test oracle that checks the lock table's promises, using only its commands and outcomes:
 //!
-//! It takes the batches of the log in order, each with the moment at which its stamp was read. A
-//! lease counts from that moment in *real* time, so it also sees a stamp that runs ahead.
+//! - A key has no more holders than each of them accepts.
+//! - Tokens have no gaps.
+//! - No lease ends early.
+//! - A release takes effect once, and a renewal revives nothing.
+//! - Only a higher attempt replaces a grant.
+//!
+//! The witness takes the batches in log order, each with the real time at which its stamp was read.
+//! It counts leases in *real* time, so it also catches a stamp that runs ahead.
 
 mod slots;
 mod sticky;
@@ -22,25 +26,25 @@ struct HeldKey {
     token: Token,
     limit: usize,
     slot: Option<Slot>,
-    /// With its attempt.
+    /// The claim, and the attempt under it.
     claim: Option<(Claim, u32)>,
     /// The name of a sticky grant.
     holder: Option<HolderName>,
     identity: String,
-    /// The earliest moment at which the lease may end. Wider than a moment, as leases may be added
-    /// to the last one.
+    /// The earliest real time at which the lease may expire. It is a `u128`, so that adding a lease
+    /// cannot overflow.
     end_min: u128,
 }
 
-/// The log as a sequential history.
+/// The grants that should exist after the batches observed so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Witness {
     active_keys_max: usize,
     newest: Token,
     held: BTreeMap<Key, Vec<HeldKey>>,
-    /// The number of batches so far, which names a place in the log.
+    /// The number of batches so far, which serves as a position in the log.
     batches: u64,
-    /// The batch that freed a key last.
+    /// For each key, the last batch that ended one of its grants.
     freed: BTreeMap<Key, u64>,
     /// The `end_min` of each grant that has ended.
     ended: BTreeMap<Token, u128>,
@@ -53,7 +57,7 @@ pub(crate) struct Witness {
 }
 
 impl Witness {
-    /// Nothing was granted yet, and at most `active_keys_max` keys may be held.
+    /// Returns a witness for an empty table with this cap on grants.
     pub(crate) fn new(active_keys_max: u32) -> Self {
         Self {
             active_keys_max: active_keys_max as usize,
@@ -61,7 +65,7 @@ impl Witness {
         }
     }
 
-    /// Returns the place in the log behind the newest batch.
+    /// Returns the position in the log after the latest batch.
     pub(crate) fn place(&self) -> u64 {
         self.batches
     }
@@ -71,7 +75,8 @@ impl Witness {
         self.held.contains_key(key) || self.freed.get(key).is_some_and(|freed| *freed > place)
     }
 
-    /// Takes the next batch, whose stamp was read at `taken_at` nanoseconds, and its outcomes.
+    /// Checks the next batch and its outcomes. Its stamp was read at the real time `taken_at`, in
+    /// nanoseconds.
     pub(crate) fn observe(&mut self, taken_at: u64, batch: &Batch, applied: &Applied) {
         self.batches += 1;
         for lock in &applied.ended {
@@ -182,7 +187,7 @@ impl Witness {
         }
     }
 
-    /// Returns the earliest moment at which the grant `token` may expire, or might have.
+    /// Returns the earliest real time at which the grant `token` may expire, even if it has ended.
     pub(crate) fn end_min(&self, token: Token) -> u128 {
         let held = self
             .held
@@ -285,8 +290,8 @@ mod tests {
         Grant { token, deadline }
     }
 
-    /// Plays acquires and releases of one key, with a lease of one second, to a witness. Each comes
-    /// with its moment, the token under which the key ended before, and the outcome.
+    /// Shows a witness a history of one key, with leases of one second. Each entry has its time,
+    /// the token that expired before its command, if any, the command, and the outcome.
     fn play(history: &[(u64, Option<u64>, Command, Outcome)]) {
         let mut witness = Witness::new(2);
         for (taken_at, ended, command, outcome) in history {

@@ -1,4 +1,4 @@
-//! The lock table as stories and as properties.
+//! Tests of the lock table: golden scripts, and properties of random logs.
 
 mod jobs;
 mod places;

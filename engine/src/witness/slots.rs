@@ -1,5 +1,6 @@
-//! The promises about slots: no two holders share one, it is below its holder's limit, and it
-//! never changes. A grant from before the switch has an unknown slot until an outcome shows it.
+//! Checks the promises about slots: no two holders share one, it is below its holder's limit, and
+//! it never changes. The slot of a grant from before format version 4 is unknown until an outcome
+//! shows it.
 
 use wire::{Key, Token};
 

@@ -1,6 +1,9 @@
-//! The promises about sticky grants and runs: a name keeps its token and has one permit, only the
-//! holder of a job writes its record, nothing but a record skips a run, and a run has no more
-//! attempts than its record allows.
+//! Checks the promises about sticky grants and runs:
+//!
+//! - A name keeps its token, and has at most one grant of a key.
+//! - Only a holder of the job's key writes a record.
+//! - Only a record skips a run.
+//! - A run has no more attempts than its record allows.
 
 use wire::{Claim, HolderName, Key, RECORD_HOLDER, RunStep, Token};
 

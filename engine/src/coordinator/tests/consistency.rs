@@ -1,4 +1,5 @@
-//! The invariants inside a coordinator and the lock table beside it, checked after every event.
+//! Checks the internal invariants of a coordinator, and its mirror against its node's lock table.
+//! The simulation runs these checks after every event.
 
 use std::collections::BTreeSet;
 
@@ -14,13 +15,13 @@ use crate::coordinator::serving::{
 use crate::coordinator::waiters::{Place, Waiter, WaiterId};
 use crate::coordinator::{ClosedGates, CoordinatorGauges, SessionId};
 
-/// While a key is held there is a stamp at least so often, in nanoseconds.
+/// The maximum time between stamps while a key is held, in nanoseconds.
 const STAMP_NANOS_MAX: u64 = 1_000_000_000;
 
 /// The same while all grants are sticky, and one of them has an end.
 const IDLE_STAMP_NANOS_MAX: u64 = 60_000_000_000;
 
-/// Checks the node `here` of `world`, which has heard of no keys but `keys`.
+/// Checks the node `here` of `world`. `keys` must include every key that the node has seen.
 pub(super) fn check(world: &World, keys: &[Key]) {
     let node = world.node();
     let held = node.table().held();
@@ -44,7 +45,7 @@ pub(super) fn check(world: &World, keys: &[Key]) {
     check_timers(world, serving, keys);
 }
 
-/// The mirror shows what the table holds: the table moves only when the coordinator is told.
+/// Checks that the mirror has the same grants as the table.
 fn check_mirror(node: &Node, serving: &Serving, keys: &[Key]) {
     let held = node.table().held();
     for key in keys {
@@ -68,7 +69,7 @@ fn check_mirror(node: &Node, serving: &Serving, keys: &[Key]) {
     assert_eq!(serving.keys.held_count(), held.len());
 }
 
-/// The list of the longest queues has every waiter, and no other entry.
+/// Checks that the index of queue lengths counts every waiter, and nothing else.
 fn check_queue_lengths(serving: &Serving) {
     let mut waiters = 0;
     for (key, length) in serving.queue_lengths.longest() {
@@ -81,7 +82,7 @@ fn check_queue_lengths(serving: &Serving) {
     assert_eq!(waiters, serving.gauges().waiters);
 }
 
-/// No waiter is stranded, and all that are proposed fit together.
+/// Checks that no waiter is stranded, and that the proposed acquires fit together.
 fn check_queues(serving: &Serving, keys: &[Key]) {
     for (key, state) in keys
         .iter()
@@ -111,8 +112,8 @@ fn check_queues(serving: &Serving, keys: &[Key]) {
     }
 }
 
-/// Every wait and every lease ends, even if no event comes: by a timer, or by a batch that is due
-/// or in flight.
+/// Checks that every wait and every lease will end without a further request: by a timer, or by a
+/// batch that is due or in flight.
 fn check_timers(world: &World, serving: &Serving, keys: &[Key]) {
     let wakeup = world.node().coordinator.wakeup();
     let rings_by = |at: u64| wakeup.is_some_and(|wakeup| wakeup <= at);
@@ -145,7 +146,7 @@ fn check_timers(world: &World, serving: &Serving, keys: &[Key]) {
     }
 }
 
-/// The counts of sticky grants are true, and no name waits for a key that it holds.
+/// Checks the counts of sticky grants, and that no name waits for a key that it holds.
 fn check_sticky(serving: &Serving, keys: &[Key]) {
     let mut counts = StickyCounts::default();
     for (key, state) in keys
@@ -202,7 +203,7 @@ fn records_to_come(serving: &Serving, keys: &[Key]) -> usize {
     BTreeSet::from_iter(missing).len()
 }
 
-/// Every acquire holds its place, every place has its acquire.
+/// Checks that the limits count every acquire, and nothing else.
 fn check_places(serving: &Serving, keys: &[Key]) {
     let (mut queued, mut in_flight, mut proposed) = (0, 0, 0);
     for state in keys.iter().filter_map(|key| serving.keys.get(key)) {
@@ -253,7 +254,7 @@ pub(super) fn unanswered<'a>(
     ids.map(|(_, id)| serving.waiters.get(*id))
 }
 
-/// The keys that one of the next batches may ask for.
+/// Returns the keys that have a pending turn.
 pub(super) fn keys_pending(serving: &Serving) -> impl Iterator<Item = &Key> {
     let acquires = serving
         .pending
@@ -275,7 +276,7 @@ fn waiters_proposed(serving: &Serving) -> impl Iterator<Item = WaiterId> {
     in_flight(serving).filter_map(waiter_of)
 }
 
-/// The acquire that a request in flight asks for.
+/// Returns the waiter that a request in flight has proposed, if it is an acquire.
 pub(super) fn waiter_of(request: &TableRequest) -> Option<WaiterId> {
     match request.kind {
         RequestKind::Acquire(waiter) => waiter,
@@ -287,7 +288,7 @@ fn in_flight(serving: &Serving) -> impl Iterator<Item = &TableRequest> {
     serving.in_flight.iter().flat_map(|batch| &batch.requests)
 }
 
-/// The sessions of which an acquire is proposed, undecided.
+/// Returns the sessions that have a proposed acquire without an outcome.
 pub(super) fn proposed_sessions(world: &World) -> BTreeSet<SessionId> {
     let Some(serving) = &world.node().coordinator.serving else {
         return BTreeSet::new();
@@ -323,7 +324,7 @@ pub(super) fn requesters_of_newest(world: &World) -> Vec<Requesters> {
     requesters.collect()
 }
 
-/// No request is left.
+/// Checks that the coordinator has no request left.
 pub(super) fn check_no_requests(world: &World) {
     let gauges = CoordinatorGauges {
         active_keys: 0,
@@ -333,7 +334,7 @@ pub(super) fn check_no_requests(world: &World) {
     assert_eq!(gauges, CoordinatorGauges::default());
 }
 
-/// Nothing is left of anything.
+/// Checks that no request, grant or other state is left.
 pub(super) fn check_empty(world: &World) {
     let coordinator = &world.node().coordinator;
     assert_eq!(coordinator.gauges(), CoordinatorGauges::default());

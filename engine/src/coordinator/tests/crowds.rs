@@ -1,4 +1,5 @@
-//! Crowds that come and vanish: what it costs, and what is left.
+//! Tests thousands of clients that come and go at once: the work that they cause, and the state
+//! that they leave.
 
 use wire::{Acquire, Key, Label, Lease, Limit, Owner, Release, Request, Token, Wait};
 
@@ -106,7 +107,7 @@ fn a_crowd_of_keys_leaves_no_memory_behind() {
     for round in 0..10 {
         world.handle(Event::Closed(SessionId(round)));
     }
-    // Delivered grants outlive their sessions; their leases end them all in one blink.
+    // Delivered grants outlive their sessions, and here they all expire together.
     world.now = 251 * SECOND;
     world.handle(Event::Tick);
     commit(&mut world);

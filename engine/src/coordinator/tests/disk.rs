@@ -1,4 +1,4 @@
-//! The answers while the leader's disk is full.
+//! Tests the replies while the leader's disk is full.
 
 use wire::{Acquire, Key, Lease, Owner, Release, Reply, Request, Token, Wait};
 

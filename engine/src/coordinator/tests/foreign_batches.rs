@@ -1,4 +1,4 @@
-//! Applied batches that are not the ones that the coordinator waits for.
+//! Tests how the coordinator treats an applied batch that is not the one it waits for.
 
 use crate::LeaderEpoch;
 use crate::lock_table::{Applied, Attempt, Grant, Outcome, Stamp};

@@ -1,9 +1,10 @@
-//! The rule of all limits, stated from outside.
+//! An independent model of the coordinator's limits at protocol level 1, which predicts whether
+//! each acquire is admitted.
 //!
-//! An acquire that one of the next batches answers takes a place in flight. Any other takes one in
-//! the queue of its key and one among all waiters. The first acquire of a free key takes one among
-//! the active keys as well. All are taken on arrival and kept until the answer; who finds none gets
-//! its `B` on arrival, and no other acquire ever gets one.
+//! An acquire that one of the next batches will answer counts as in flight. Any other counts as a
+//! waiter, for its key and in total. The first acquire of a free key also counts as an active key.
+//! An acquire is counted from its arrival until its reply. It is refused as busy on arrival if
+//! there is no room, and never later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use super::world::World;
 use crate::coordinator::Limits;
 use crate::coordinator::serving::Serving;
 
-/// Closed from nine tenths on until below three quarters.
+/// A limit that closes at 90 %, and opens again below 75 %.
 #[derive(Clone, Default)]
 struct Limit {
     places: usize,
@@ -36,7 +37,7 @@ impl Limit {
     }
 }
 
-/// The places that are taken at one coordinator, by a count of its own.
+/// The model's own count of the places that are taken at one coordinator.
 #[derive(Clone)]
 pub(super) struct Gates {
     limits: Limits,
@@ -44,7 +45,7 @@ pub(super) struct Gates {
     epoch: Option<LeaderEpoch>,
     /// The unanswered acquires, by owner; true for one that is a waiter.
     acquires: BTreeMap<u64, bool>,
-    /// As far as the coordinator knows.
+    /// The grants that the coordinator knows of.
     held: BTreeMap<Key, Token>,
     in_flight: Limit,
     waiters: Limit,
@@ -65,7 +66,7 @@ impl Gates {
         }
     }
 
-    /// Counts again; needed after every event and every batch.
+    /// Recounts the places. Call it after every event and every batch.
     pub(super) fn look(&mut self, world: &World, keys: &[Key]) {
         let node = world.node();
         let Some(serving) = &node.coordinator.serving else {
@@ -88,15 +89,15 @@ impl Gates {
         self.keys.see(self.keys_taken(serving, keys).len());
     }
 
-    /// Held, asked for, or perhaps asked for by the next batch.
+    /// Returns the keys that are held, have an acquire, or have a pending turn.
     fn keys_taken<'a>(&'a self, serving: &'a Serving, keys: &'a [Key]) -> BTreeSet<&'a Key> {
         let asked_for = unanswered(serving, keys).map(|waiter| &waiter.key);
         let held = self.held.keys();
         held.chain(asked_for).chain(keys_pending(serving)).collect()
     }
 
-    /// Judges an acquire of `key` whose wait `is_over` already, or isn't. Returns true for a
-    /// waiter, false for another acquire that is let in, `None` for one that is not.
+    /// Predicts how an acquire of `key` is admitted: `Some(true)` as a waiter, `Some(false)` as in
+    /// flight, and `None` if it is refused. `is_over` is true if its wait has already expired.
     pub(super) fn judge(
         &self,
         world: &World,
@@ -122,7 +123,7 @@ impl Gates {
         }
     }
 
-    /// An acquire was let in.
+    /// Notes that an acquire was admitted.
     pub(super) fn enter(&mut self, owner: u64, waits: bool) {
         self.acquires.insert(owner, waits);
     }

@@ -1,4 +1,4 @@
-//! Sessions that may not do everything.
+//! Tests sessions whose identity has limited rights or a quota.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ fn key(text: &str) -> Key {
     text.parse().expect("a key")
 }
 
-/// Asks for a lock; returns the reason if that is denied.
+/// Sends an acquire. Returns the reason if it is denied.
 fn acquire(world: &mut World, session: SessionId, name: &str) -> Option<Denial> {
     acquire_within(world, session, name, Wait(60))
 }
@@ -89,7 +89,7 @@ fn release(world: &mut World, name: &str, token: u64) -> Option<Denial> {
     }
 }
 
-/// Takes and applies all that there is; returns the effects but for those of the release lane.
+/// Commits everything that is pending. Returns the effects, except those of the release lane.
 fn commit(world: &mut World) -> Vec<Effect> {
     world.handle(Event::Tick);
     world.take(usize::MAX);

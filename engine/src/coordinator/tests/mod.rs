@@ -1,5 +1,5 @@
-//! The coordinator and a lock table with a log between them: as stories, and as whole clusters that
-//! live from a seed.
+//! Tests of the coordinator together with a lock table and a fake log: golden scripts, single
+//! scenarios, and a simulation of whole clusters.
 
 mod consistency;
 mod crowds;

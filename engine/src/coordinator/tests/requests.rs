@@ -1,4 +1,5 @@
-//! Makes requests from the commands of [`scripts`](super::scripts), which the simulation uses too.
+//! Parses the commands of [`scripts`](super::scripts) into requests. The simulation uses the same
+//! commands.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -15,8 +16,8 @@ pub(super) type Outcome<T> = Result<T, Box<dyn Error>>;
 
 type Arguments<'a> = BTreeMap<&'a str, &'a str>;
 
-/// Returns the request of the command `name`. A watch is by default for what follows `seen`.
-/// Further arguments become attributes, with `yes` for a flag.
+/// Returns the request for the command `name`. By default, a watch waits for a change after the
+/// version `seen`. Further arguments become attributes, with `yes` for a flag.
 pub(super) fn parse(
     name: &str,
     key: Key,

@@ -1,19 +1,19 @@
-//! Runs the golden scripts in `testscripts/coordinator`. `UPDATE_GOLDENFILES=1` writes them anew;
-//! read the difference before you keep it.
+//! Runs the golden scripts in `testscripts/coordinator`. `UPDATE_GOLDENFILES=1` rewrites their
+//! expected output, so review the diff before you commit it.
 //!
-//! Every script begins with a cluster of three nodes, of which the first, `me:1`, serves. Commands
-//! are about it, and with `n2:` or `n3:` before them about another one. Times are seconds.
+//! Every script begins with a cluster of three nodes, of which the first, `me:1`, serves. A command
+//! acts on that node, or on another with the prefix `n2:` or `n3:`. Times are in seconds.
 //!
 //! - `coordinator [single] [key_waiters=N] [waiters=N] [acquires=N] [keys=N]`: starts over with one
 //!   that is not active and has these limits
 //! - `elect`: the node wins an election, and its epoch begins with a new entry of the log;
 //!   `activate`: it wins one and applies the log until it serves
-//! - `leader own|unknown|ADDRESS`, `revoke [EPOCH]`, `disk low|roomy`: what a status says
-//! - `stop`, `restart`; `install`: the node gets the snapshot of the one that is ahead of all
+//! - `leader own|unknown|ADDRESS`, `revoke [EPOCH]`, `disk low|roomy`: changes the status
+//! - `stop`, `restart`; `install`: the node installs a snapshot from the one that is furthest ahead
 //! - `restore floor=N quarantine=S`: the node restarts from a backup of its table
 //! - `open SESSION..`, `ended SESSION [last=REASON]`, `close SESSION..`
-//! - `acquire SESSION KEY [wait=S] [lease=S] [owner=N] [late=S]`, which was read so long ago;
-//!   `release SESSION KEY token=N`
+//! - `acquire SESSION KEY [wait=S] [lease=S] [owner=N] [late=S]`, where `late` is how long ago the
+//!   request was read; `release SESSION KEY token=N`
 //! - level 2: `switch`; `hello SESSION..`; `acquire` with `claim=N [attempt=N] [limit=N]
 //!   [label=TEXT]`; `renew SESSION KEY token=N claim=N [lease=S]`;
 //!   `withdraw SESSION KEY claim=N [token=N]`;
@@ -34,9 +34,10 @@
 //! - `undelivered KEY token=N`, `force KEY token=N`
 //! - `take [max=N]`: a batch goes into the log; `apply`: the oldest is applied; `commit`: both,
 //!   until nothing is left; `lose N`: the newest ones never commit
-//! - `at T`: time moves on, without a word to the coordinator; `tick [T]`: with one
-//! - `serve T`: time moves on to just before T, and all stamps that are due until then commit
-//! - `foreign stamp=T|end`: another leader had come to this stamp, or to the last one there is
+//! - `at T`: advances the time without an event; `tick [T]`: advances it and sends a tick
+//! - `serve T`: advances the time to just before T, and commits all stamps that are due until then
+//! - `foreign stamp=T|end`: appends another leader's batch with this stamp, or with the last
+//!   possible one
 //! - `gauges`, `metrics`, `wakeup`
 
 use std::collections::{BTreeMap, VecDeque};
@@ -457,10 +458,10 @@ fn describe_batch(batch: &Batch) -> String {
     output
 }
 
-/// Effects, a line each; equal ones in a row are counted.
+/// Formats effects, one on each line. Equal ones in a row are counted.
 fn describe(effects: &[Effect]) -> String {
     let mut output = String::new();
-    // No client sees a wait.
+    // `Effect::Waited` is only for the history.
     let is_shown = |effect: &&Effect| !matches!(effect, Effect::Waited(_));
     let effects = Vec::from_iter(effects.iter().filter(is_shown));
     for equal in effects.chunk_by(|one, other| one == other) {

@@ -1,4 +1,4 @@
-//! Sticky grants over weeks of virtual time, at their limit, and after a restore.
+//! Tests sticky grants over weeks of virtual time, at their limit, and after a restore.
 
 use support::format_version::VERSION_MAX;
 use wire::{

@@ -1,4 +1,4 @@
-//! Crowds of watches: their limits, and what their answers may cost.
+//! Tests large numbers of watches: their limits, and the budget for their replies.
 
 use std::sync::Arc;
 
@@ -106,7 +106,7 @@ fn one_identity_leaves_watches_to_the_others() {
         requester(other),
     ));
     assert_eq!(fill(&mut world, SESSIONS, seen), WATCHES_PER_SESSION_MAX);
-    // Its share comes back with its sessions.
+    // Closing the identity's sessions frees its share of the watches.
     for session in 0..SESSIONS - 1 {
         world.handle(Event::Closed(SessionId(session)));
     }

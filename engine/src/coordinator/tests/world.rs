@@ -1,13 +1,13 @@
-//! A cluster: real coordinators and lock tables, and a log between them that moves only when it is
-//! told to.
+//! A simulated cluster: real coordinators and lock tables, with a fake log that moves only when a
+//! test tells it to.
 //!
-//! The log keeps what Raft promises. Entries that a node has applied stay, for all nodes; others
-//! can be lost. One leader epoch at a time can append, and it begins with an entry of its own. A
-//! leader that was replaced does not know it until it is told: it serves on, and what it proposes
-//! is lost.
+//! The log has Raft's guarantees. An entry that any node has applied is never lost, but others can
+//! be. Only one leader epoch at a time can append, and it begins with an entry of its own. A
+//! deposed leader continues to serve until the test tells it, and everything that it proposes is
+//! lost.
 //!
-//! All functions are about the node `here`. The world can write down what is done to it, as a
-//! golden script (see [`scripts`](super::scripts)).
+//! Every method acts on the node `here`. The world can record what is done to it as a golden script
+//! (see [`scripts`](super::scripts)).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::{LeaderEpoch, Leadership, Status};
 
 use crate::coordinator::{Coordinator, Effect, Event, Limits, SessionId};
 
-/// The first process of the first node. Others have the numbers behind it.
+/// The origin of the first node's first process. Other processes get the following numbers.
 pub(super) const ORIGIN: u64 = 7;
 
 /// Limits that no script reaches by accident.
@@ -37,11 +37,11 @@ pub(super) const ROOMY: Limits = Limits {
 /// The number of nodes.
 pub(super) const NODES: usize = 3;
 
-/// The clients' address of each node. That of the first is a setting.
+/// The client address of each node. [`World::new`] can set another for the first node.
 const ADDRESSES: [&str; NODES] = ["me:1", "n2:1", "n3:1"];
 
-/// How far the monotonic clock of each node is ahead of the world's time, in nanoseconds. It moves
-/// on to the next one with each restart.
+/// How far each node's monotonic clock is ahead of the world's time, in nanoseconds. A restart
+/// picks one of these offsets anew.
 const CLOCKS_AHEAD: [u64; NODES] = [0, 5_000_000_000_000, 70_000_000_000];
 
 /// The identity of all sessions that [`opened`] opens.
@@ -87,7 +87,7 @@ struct Entry {
 #[derive(Clone)]
 enum EntryContent {
     Batch(Batch),
-    /// The switch to format version 4.
+    /// The switch from format version 3 to the newest.
     Switch,
     /// A process begins to lead.
     Activate {
@@ -103,17 +103,17 @@ pub(super) struct Node {
     applier: Applier,
     /// The format version that it has applied.
     pub(super) version: u8,
-    /// True while the coordinator has heard of all that the table has applied since it was
-    /// activated.
+    /// True while the coordinator has received every outcome since its activation, so that its
+    /// mirror must equal the table.
     pub(super) is_mirrored: bool,
-    /// Entries of the log that are applied.
+    /// The number of log entries that it has applied.
     applied: u64,
-    /// The process's monotonic clock is so many nanoseconds ahead of the world's time.
+    /// How far its monotonic clock is ahead of the world's time, in nanoseconds.
     clock_ahead: u64,
     origin: u64,
     /// The newest epoch that it has begun.
     epoch: LeaderEpoch,
-    /// The status that the coordinator was told last.
+    /// The last status that its coordinator received.
     status: Status,
 }
 
@@ -125,25 +125,25 @@ impl Node {
 
 /// An entry that a node has applied.
 pub(super) struct AppliedEntry {
-    /// `None` where an epoch begins, and for a switch.
+    /// `None` for an activation or a format switch.
     pub(super) batch: Option<(Batch, Applied)>,
     /// The world's time when the entry was made.
     pub(super) made_at: u64,
-    /// True if no other node had applied it before: from now on it can't be lost.
+    /// True if no other node had applied it before, so that it has just become committed.
     pub(super) is_first: bool,
-    /// The effects of the coordinator beside the table.
+    /// The effects of the node's coordinator.
     pub(super) effects: Vec<Effect>,
 }
 
 /// One cluster.
 #[derive(Clone)]
 pub(super) struct World {
-    /// The node that all functions are about.
+    /// The node on which the methods act.
     pub(super) here: usize,
-    /// Nanoseconds.
+    /// Real time, in nanoseconds.
     pub(super) now: u64,
     nodes: Vec<Node>,
-    /// The end of the log; what all nodes have applied is gone.
+    /// The entries that at least one node has not applied yet.
     log: VecDeque<Entry>,
     /// The number of entries before `log`.
     purged: u64,
@@ -151,9 +151,9 @@ pub(super) struct World {
     committed: u64,
     /// The number of elections so far.
     pub(super) term: u64,
-    /// The one that can append to the log.
+    /// The node and epoch that can append to the log.
     leader: Option<(usize, LeaderEpoch)>,
-    /// The number of the next process.
+    /// The origin for the next process that starts.
     next_origin: u64,
     limits: Limits,
     active_keys_max: u32,
@@ -164,12 +164,12 @@ pub(super) struct World {
 #[derive(Clone)]
 struct Recording {
     lines: Vec<String>,
-    /// The world's time as the script has it.
+    /// The time that the script has reached.
     now: u64,
 }
 
 impl World {
-    /// A world without a leader. `own` is the clients' address of the first node.
+    /// Returns a cluster without a leader. `own` is the client address of the first node.
     pub(super) fn new(own: Option<&str>, limits: Limits, active_keys_max: u32) -> Self {
         let node = |index: usize| {
             let address = if index == 0 {
@@ -250,7 +250,7 @@ impl World {
         self.feed(event)
     }
 
-    /// Does the same, but records nothing.
+    /// As [`handle`](Self::handle), but without recording the event.
     pub(super) fn feed(&mut self, event: Event) -> Vec<Effect> {
         let now = self.clock();
         let mut effects = Vec::new();
@@ -269,13 +269,14 @@ impl World {
         self.nodes.iter_mut().for_each(|node| node.version = 3);
     }
 
-    /// Appends the switch to format version 4.
+    /// Appends the switch from format version 3 to the newest.
     pub(super) fn append_switch(&mut self) {
         self.record(|| "format_4".to_owned());
         self.append(EntryContent::Switch);
     }
 
-    /// This node wins an election. What is in the log stays, and its epoch begins behind it.
+    /// Makes this node win an election. The log is kept, and the node's activation is appended to
+    /// it.
     pub(super) fn elect(&mut self) {
         self.record(|| "elect".to_owned());
         self.term += 1;
@@ -296,18 +297,18 @@ impl World {
         effects
     }
 
-    /// Every epoch of this node is over.
+    /// Revokes every epoch of this node.
     pub(super) fn revoke(&mut self) -> Vec<Effect> {
         self.leader.take_if(|(node, _)| *node == self.here);
         self.revoke_until(self.node().epoch)
     }
 
-    /// Every epoch of this node before the newest one is over.
+    /// Revokes every epoch of this node except the newest.
     pub(super) fn revoke_former(&mut self) -> Vec<Effect> {
         self.revoke_until(LeaderEpoch(self.node().epoch.0.saturating_sub(1)))
     }
 
-    /// Every epoch up to this one is over.
+    /// Revokes every epoch up to and including this one.
     pub(super) fn revoke_until(&mut self, epoch: LeaderEpoch) -> Vec<Effect> {
         self.record(|| format!("revoke {}", epoch.0));
         self.tell(|status| status.revoked = epoch)
@@ -332,7 +333,7 @@ impl World {
         })
     }
 
-    /// The disk of this node gets full, or has room again.
+    /// Makes this node's disk full, or frees it again.
     pub(super) fn fill_disk(&mut self, is_low: bool) -> Vec<Effect> {
         self.record(|| format!("disk {}", if is_low { "low" } else { "roomy" }));
         self.tell(|status| status.disk_low = is_low)
@@ -343,7 +344,7 @@ impl World {
         self.node().status.disk_low
     }
 
-    /// Changes the status. The coordinator hears of it only if it is another one then.
+    /// Changes the status, and sends it to the coordinator if it differs from the last one.
     fn tell(&mut self, change: impl FnOnce(&mut Status)) -> Vec<Effect> {
         let node = self.node_mut();
         let before = node.status.clone();
@@ -390,7 +391,7 @@ impl World {
         });
     }
 
-    /// The newest `count` entries are lost, but for those that a node has applied.
+    /// Drops the last `count` entries, except those that a node has applied.
     pub(super) fn lose(&mut self, count: usize) {
         self.record(|| format!("lose {count}"));
         let kept = usize::try_from(self.committed - self.purged).expect("entries in memory");
@@ -405,9 +406,11 @@ impl World {
         matches!(content, Some(EntryContent::Activate { origin, .. }) if *origin == own)
     }
 
-    /// The entries that this node has not applied, each as a number: 0 and 1 where an epoch of
-    /// another process and of this one begins, 2 for a batch of another one, and for an own batch
-    /// how old it is.
+    /// Encodes each entry that this node has not applied as a number, for comparing states:
+    ///
+    /// - 0 is another process's activation, and 1 is this one's;
+    /// - 2 is another process's batch, or a switch;
+    /// - 3 is this process's latest batch, 4 the one before it, and so on.
     pub(super) fn unapplied(&self) -> Vec<usize> {
         let node = self.node();
         let number = |entry: &Entry| match &entry.content {
@@ -473,7 +476,7 @@ impl World {
         })
     }
 
-    /// Tables that have applied the same are the same.
+    /// Checks that all nodes have the same state hash after the same entry.
     fn check_state_hash(&mut self, known: Option<u64>) {
         let node = &self.nodes[self.here];
         let state_hash = node.table().state_hash();
@@ -482,7 +485,7 @@ impl World {
         self.log[at].state_hash = Some(state_hash);
     }
 
-    /// Forgets what all nodes have applied.
+    /// Drops the entries that all nodes have applied.
     fn purge(&mut self) {
         let applied = self.nodes.iter().map(|node| node.applied).min();
         while applied.is_some_and(|applied| applied > self.purged) {
@@ -491,7 +494,7 @@ impl World {
         }
     }
 
-    /// This process ends, and another one takes its place with what was on the disk.
+    /// Replaces this node's process with a new one, which starts from a snapshot of the table.
     pub(super) fn restart(&mut self) {
         self.record(|| "restart".to_owned());
         self.leader.take_if(|(node, _)| *node == self.here);
@@ -523,8 +526,8 @@ impl World {
         self.node_mut().applier.raise(now, floor);
     }
 
-    /// This node gets the snapshot of the one that has applied most, if that is another one. A
-    /// leader has the whole log and gets none.
+    /// Installs a snapshot from the node that has applied the most, if that one is ahead. A leader
+    /// has the whole log, and gets no snapshot.
     pub(super) fn install(&mut self) {
         self.record(|| "install".to_owned());
         let newest = self.nodes.iter().max_by_key(|node| node.applied);
@@ -543,7 +546,7 @@ impl World {
         self.purge();
     }
 
-    /// Writes down from here on what is done, as commands of a golden script.
+    /// Starts to record everything that is done, as commands of a golden script.
     pub(super) fn start_recording(&mut self) {
         let (lines, now) = (Vec::new(), self.now);
         self.recording = Some(Recording { lines, now });

@@ -1,4 +1,4 @@
-//! The job table at its limit, and its state against what random runners did.
+//! Tests the job table at its limit, and compares the state of jobs with what random runners did.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,8 @@ fn a_full_table_evicts_only_unscheduled_jobs_and_reports_a_scheduled_one_without
     for number in 3..JOBS_MAX {
         assert!(run(runners, &format!("{number:04}"), scheduled));
     }
-    // The job, or the one to retire; if it has an entry; the jobs under `j`; the one without room.
+    // Each row has the job to run or retire, whether it has an entry, the jobs kept under `j`, and
+    // the job without room.
     for (job, details, has_entry, kept, without_room) in [
         ("jc", Some(plain), true, "jc", None),
         ("jb", Some(plain), true, "jb jc", None),

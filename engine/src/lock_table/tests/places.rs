@@ -1,4 +1,5 @@
-//! The reserve of places: what may fill each step, and in which format version.
+//! Tests the reserve of places: which requests may use each of its steps, and from which format
+//! version.
 
 use wire::{Label, Lease, RunStep, StickyLease, Token};
 
@@ -88,7 +89,7 @@ impl Table {
         (self.places()..places).for_each(|number| self.lock(&number.to_string()).unwrap());
     }
 
-    /// Checks that a run of `job` may take the place number `last`, and none beyond it.
+    /// Checks that a run of `job` may take place number `last`, and none beyond it.
     fn check_limit_of(&mut self, job: &str, last: usize) {
         let run = |table: &Self, step| table.clone().run(step, job, 99);
         self.fill(last - 2);

@@ -1,12 +1,12 @@
-//! Random logs against a tiny model, and random bytes against the decoder.
+//! Property tests: compares the table with a small model on random logs, and feeds random bytes to
+//! the decoder.
 //!
-//! The model (`Model`) is the lock table written for reading instead of speed: a list of locks that
-//! is scanned. The invariants that a client relies on are checked by themselves (by the `Witness`),
-//! from nothing but what `apply` answered, so that a mistake made in both table and model is found
-//! too.
+//! The model (`Model`) is a lock table written for clarity instead of speed: a list of locks that
+//! is scanned. The `Witness` separately checks the invariants that clients rely on, using only the
+//! outcomes. So a mistake that the table and the model share is found too.
 //!
-//! The first `Retire` of a log brings the switch to format version 4, so that comes at any moment.
-//! The model has no jobs; `jobs` checks them.
+//! The first `Retire` in a log causes the switch to format version 4, so the switch can come at any
+//! moment. The model has no jobs; the module `jobs` tests them.
 
 mod sticky;
 
@@ -27,12 +27,12 @@ use crate::witness::Witness;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Few keys, a cap below their number, so that every refusal comes up. One is also the key of a
+/// A few keys, more than the cap allows, so that every refusal occurs. One is also the key of a
 /// record.
 const KEYS: [&str; 6] = ["a", "b", "a@1", "d", "e", "f"];
 const ACTIVE_KEYS_MAX: u32 = 4;
 
-/// A command whose token is chosen when its place in the log is known.
+/// A command whose token is chosen only when its position in the log is known.
 #[derive(Clone, Debug)]
 enum Intent {
     Sticky(sticky::StickyIntent),
@@ -71,7 +71,7 @@ enum Intent {
 enum TokenIntent {
     /// The one that the key is held under when the batch begins, or 0.
     Current,
-    /// So many below the newest: another client's, perhaps a late one.
+    /// This many below the highest token: another client's, or an old one.
     Back(u64),
     /// Never granted.
     Wild(u64),
@@ -79,13 +79,13 @@ enum TokenIntent {
 
 #[derive(Clone, Debug)]
 enum StampIntent {
-    /// So many nanoseconds after the last one.
+    /// This many nanoseconds after the previous stamp.
     Later(u64),
-    /// So many nanoseconds before the last one.
+    /// This many nanoseconds before the previous stamp.
     Earlier(u64),
     /// Just when the next lock ends, or a nanosecond before.
     AtDeadline { before: bool },
-    /// So many nanoseconds after the last sensible stamp.
+    /// This many nanoseconds after `STAMP_MAX`.
     Beyond(u64),
 }
 
@@ -134,7 +134,8 @@ fn logs() -> impl Strategy<Value = Vec<(StampIntent, Vec<Intent>)>> {
     vec((stamps(), vec(commands(), 0..6)), 0..60)
 }
 
-/// Makes a real log of the intents, playing it to a model to know what is current.
+/// Turns the intents into a real log. It applies them to a model to know the current tokens and
+/// deadlines.
 fn written(intents: Vec<(StampIntent, Vec<Intent>)>) -> Vec<Batch> {
     let mut model = Model::new();
     let mut log = Vec::new();
@@ -234,7 +235,7 @@ fn lease_of(seconds: u8) -> Lease {
     Lease::from_seconds(seconds).unwrap()
 }
 
-/// The lock table, as simple as can be.
+/// The simplest possible lock table.
 struct Model {
     now: u64,
     tokens: u64,
@@ -469,7 +470,7 @@ fn without_jobs(mut applied: Applied) -> Applied {
     applied
 }
 
-/// Applies all of `log`; the outcomes.
+/// Applies all of `log`, and returns the outcomes.
 fn play(table: &mut LockTable, log: &[Batch]) -> Vec<Applied> {
     log.iter().map(|batch| apply(table, batch)).collect()
 }
@@ -603,7 +604,7 @@ proptest! {
         let forged = sealed(body);
         if let Ok(mut table) = LockTable::decode(&forged) {
             prop_assert_eq!(bytes(&table), forged);
-            // It goes on without a panic.
+            // The decoded table must keep working without a panic.
             play(&mut table, &written(then));
         }
     }

@@ -1,5 +1,5 @@
-//! Runs the golden scripts in `testscripts/lock_table`. `UPDATE_GOLDENFILES=1` writes them anew;
-//! read the difference before you keep it.
+//! Runs the golden scripts in `testscripts/lock_table`. `UPDATE_GOLDENFILES=1` rewrites their
+//! expected output, so review the diff before you commit it.
 //!
 //! - `table [max=N] [tokens=N] [now=T]`: starts over with a table that has a cap (or none), has
 //!   granted so many tokens, and whose cluster time is `T`

@@ -1,19 +1,21 @@
-//! Callers that acquire and release one key by name, as docs/reference/PROTOCOL.md prescribes.
+//! Simulated callers that acquire and release one key by name, as docs/reference/PROTOCOL.md
+//! prescribes.
 //!
-//! Each has a name of its own, changes its mode from call to call, and may give up on a frame that
-//! arrives later. They are judged only by what they were told, so this finds two holders even when
-//! the log and every single reply are in order.
+//! Each caller has its own name, changes its limit from call to call, and may give up on a frame
+//! that still arrives later. The check uses only what the callers were promised. So it finds two
+//! conflicting holders even when the log and each single reply are correct.
 
 use wire::{Cause, Reply};
 
 use super::plan::{MILLISECOND, SECOND};
 
-/// Their key, which no other request names.
+/// The callers' key, which no other request uses.
 pub(super) const KEY: &str = "named";
 
 pub(super) const NAMES: usize = 3;
 
-/// A duty of clients that the callers neglect, to show that the simulation finds the result.
+/// A duty of clients that the callers deliberately neglect, to show that the simulation detects the
+/// damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flaw {
     AcquiresByRenewal,
@@ -134,7 +136,8 @@ impl Callers {
         }
     }
 
-    /// Checks that those who were told that they hold the key at `now` accept each other.
+    /// Checks that the callers who believe that they hold the key at `now` are within each other's
+    /// limits.
     pub(super) fn check(&self, now: u64) {
         let holds = self.callers.iter().filter_map(|caller| caller.holds);
         let holds = Vec::from_iter(holds.filter(|(_, until)| now < *until));

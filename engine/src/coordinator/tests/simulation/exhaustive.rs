@@ -1,13 +1,14 @@
-//! Every state to which two sessions and a key can bring a node within some steps, without any
-//! sampling.
+//! Explores every state that a few sessions and keys can bring a node to within a number of steps,
+//! without any sampling.
 //!
-//! The search goes breadth first over real nodes: from each state every step is taken, and what
-//! comes out is followed unless a state like it was seen. Each step is checked as in a simulated
-//! life, and from each new state the life is brought to its end, so that no state is one in which a
-//! request waits for ever or a key is lost.
+//! The search is breadth first, over real nodes. It takes every step from each state, and continues
+//! from the result unless an equivalent state was already seen. Each step is checked as in the
+//! simulation. Each new state is also run to the end of its life, which shows that no request waits
+//! for ever and no key stays locked.
 //!
-//! Two states are alike if they differ only in what the code can't tell apart: names, tokens and
-//! sequence numbers count by their order, times by their order among the other times of the node.
+//! Two states are equivalent if they differ only in ways that the code cannot observe. Names,
+//! tokens and sequence numbers are compared by their order, and times by their order among the
+//! node's other times.
 
 use std::collections::{HashSet, VecDeque};
 use std::env;
@@ -23,13 +24,13 @@ use super::plan::{KEYS, Plan, Setup, Step};
 use super::shrink;
 use crate::coordinator::tests::consistency::waiter_of;
 
-/// The steps that the ordinary tests go.
+/// The depth of the search in an ordinary test run.
 const DEPTH: usize = 6;
 
-/// Everything that is compared to see if two states are alike.
+/// The values that decide whether two states are equivalent.
 type Fingerprint = Vec<usize>;
 
-/// The bounds of a search: nothing more is asked in a state that has reached one.
+/// The bounds of a search. A step that would exceed one is not taken.
 struct Bounds {
     acquires: usize,
     releases: usize,
@@ -54,7 +55,8 @@ impl Bounds {
     }
 }
 
-/// Takes every step from every state that is less than `depth` steps away; the number of states.
+/// Takes every step from every state that is less than `depth` steps from the start. Returns the
+/// number of states.
 fn search(steps: &[Step], bounds: &Bounds, depth: usize) -> usize {
     let setup = Setup::PLAIN;
     let plan = |steps| Plan { setup, steps };
@@ -68,7 +70,7 @@ fn search(steps: &[Step], bounds: &Bounds, depth: usize) -> usize {
             let mut next = life.clone();
             let is_new = shrink::quietly(|| {
                 next.step(step);
-                // All is seen from the first node.
+                // States are compared from the first node's point of view.
                 next.at(0);
                 let is_new = seen.insert(fingerprint(&next));
                 if is_new {
@@ -87,7 +89,7 @@ fn search(steps: &[Step], bounds: &Bounds, depth: usize) -> usize {
     seen.len()
 }
 
-/// The places of `values` in their own order.
+/// Returns the rank of each value among `values`.
 fn ranks(values: &[u64]) -> impl Iterator<Item = usize> {
     let mut order = values.to_vec();
     order.sort_unstable();

@@ -1,4 +1,5 @@
-//! One life of a cluster, with everything that watches it.
+//! Runs one *life*, a simulated cluster from its start to its end, and calls the checks after each
+//! step.
 
 mod clients;
 
@@ -17,15 +18,15 @@ use crate::coordinator::{Effect, Event, SessionId, is_long_list};
 use crate::lock_table::{Listed, STAMP_MAX, Stamp, Sticky, hold_end};
 use crate::witness::Witness;
 
-/// A lease ends at most so much later in a cluster that works, in nanoseconds: ends that lie close
+/// How late a lease may expire in a healthy cluster, in nanoseconds. Deadlines that are close
 /// together share a stamp.
 const END_LATE_NANOS_MAX: u64 = 5_000_000;
 
-/// A new leader may not know of so much time, in nanoseconds: the longest between two stamps.
+/// How much time a failover may add to a lease, in nanoseconds: the longest gap between two stamps.
 const FAILOVER_NANOS_MAX: u64 = 900_000_000;
 
-/// After all requests, time passes in steps of so many nanoseconds until nothing is held, and in so
-/// many steps at most: longer than the longest wait and the longest lease together.
+/// At the end of a life, time passes in steps of this size until nothing is held. `END_STEPS_MAX`
+/// of them outlast the longest wait and the longest lease together.
 const END_STEP_NANOS: u64 = 60 * SECOND;
 const END_STEPS_MAX: usize = 10;
 
@@ -34,16 +35,16 @@ const END_STEPS_MAX: usize = 10;
 struct GrantStart {
     /// See [`Life::worked`].
     worked: u64,
-    /// Elections until then.
+    /// The number of elections until then.
     elections: u64,
 }
 
-/// See the module's documentation.
+/// A simulated cluster, its clients and its checkers.
 #[derive(Clone)]
 pub(super) struct Life {
     pub(super) world: World,
     pub(super) observer: Observer,
-    /// They know only the rules of level 1.
+    /// The model of each node's limits. It is used only at level 1.
     gates: [Gates; NODES],
     setup: Setup,
     pub(super) keys: Vec<Key>,
@@ -55,10 +56,10 @@ pub(super) struct Life {
     calls: Vec<ClaimedAcquire>,
     /// Processes that were told to stop.
     stopped: [bool; NODES],
-    /// The newest token when the node's epoch began: older ones are not its coordinator's to give
-    /// back.
+    /// For each node, the highest token when its epoch began. Its coordinator cannot know whether
+    /// older grants were delivered, so it need not release them.
     first_tokens: [Token; NODES],
-    /// Nanoseconds in which the cluster worked.
+    /// The time for which the cluster has been healthy, in nanoseconds.
     worked: u64,
     /// The grants that are held, with their deadlines.
     grants: BTreeMap<(Token, Stamp), GrantStart>,
@@ -91,7 +92,7 @@ impl Life {
         }
     }
 
-    /// Has the first node serve two sessions.
+    /// Elects the first node, and opens two sessions to it.
     pub(super) fn begin(&mut self) {
         if self.setup.is_time_short {
             self.world.append_foreign(Stamp(STAMP_MAX.0 - SECOND));
@@ -166,14 +167,14 @@ impl Life {
         self.send_for_callers();
     }
 
-    /// Goes to a node, at which the next thing happens.
+    /// Selects the node on which the next action happens.
     pub(super) fn at(&mut self, node: usize) -> &mut Self {
         let leader = self.world.leader().unwrap_or(0);
         self.world.here = if node == LEADER { leader } else { node };
         self
     }
 
-    /// Looks into the node after something happened there.
+    /// Checks the current node's invariants, and updates the model of its limits.
     fn look(&mut self) {
         consistency::check(&self.world, &self.keys);
         if self.setup.level == Level::One {
@@ -213,9 +214,10 @@ impl Life {
         self.observe(&effects);
     }
 
-    /// Something that ends the epoch, if there is one.
+    /// Applies an event that ends the node's epoch, if it has one, and checks which sessions are
+    /// closed.
     fn ending(&mut self, event: impl FnOnce(&mut World) -> Vec<Effect>) {
-        // Waits that are over end first, and may end sessions with them.
+        // Time out the expired waits first, since that may finish their sessions.
         self.handle(Event::Tick);
         let proposed = consistency::proposed_sessions(&self.world);
         let was_serving = self.world.node().coordinator.is_active();
@@ -271,7 +273,8 @@ impl Life {
         if entry.is_first && self.world.node().version >= 4 {
             self.observer.check_slots(&self.world.node().table().held());
         }
-        // A record passes no gate, so it can take the last key from an acquire that was let in.
+        // A record passes no gate, so it can take the last active key from an acquire that was
+        // admitted.
         let is_right = self.setup.level >= Level::Three || !entry.effects.iter().any(is_busy);
         assert!(is_right, "let in and turned away");
         self.observe(&entry.effects);
@@ -302,7 +305,7 @@ impl Life {
         true
     }
 
-    /// The node hears who leads, and then that its former epochs are over.
+    /// Sends the node the current leader, and then revokes its epochs that have ended.
     fn hear(&mut self) {
         let effects = self.world.name_leader();
         self.observe(&effects);
@@ -324,7 +327,7 @@ impl Life {
         self.look();
     }
 
-    /// All that was proposed is committed, applied everywhere and answered.
+    /// Proposes, commits and applies on all nodes, until nothing is left to do.
     fn drain(&mut self, leader: usize) {
         loop {
             let mut is_done = !self.send_for_callers();
@@ -340,8 +343,8 @@ impl Life {
         }
     }
 
-    /// Time passes, and all works: every node hears who leads and applies what there is, the leader
-    /// has its timers and its batches are committed at once.
+    /// Lets time pass without faults. Every node learns of the leader and applies the whole log.
+    /// The leader gets its ticks on time, and its batches commit at once.
     fn run(&mut self, nanos: u64) {
         if self.setup.recovers {
             self.recover();
@@ -379,8 +382,8 @@ impl Life {
         self.at(leader).check_served();
     }
 
-    /// The node leads, and nothing is left to be done: no lease lasts longer than it should, and no
-    /// request waits that could be answered.
+    /// Checks an idle leader: no lease has lasted too long, and no request waits that could be
+    /// answered.
     fn check_served(&mut self) {
         let table = self.world.node().table();
         let listed = table.list("", usize::MAX, table.now()).locks;
@@ -413,8 +416,8 @@ impl Life {
         }
     }
 
-    /// The faults end. Everything is decided, then all time passes, then each key can be taken, and
-    /// when all have gone nothing is left.
+    /// Ends the faults, and lets all waits and leases expire. Then checks that each key can be
+    /// acquired, and that no state is left once all sessions have closed.
     pub(super) fn end(&mut self) {
         self.recover();
         self.run(1);

@@ -1,20 +1,29 @@
-//! Whole clusters from a seed, thousands of times faster than life.
+//! A deterministic simulation of whole clusters, thousands of times faster than real time.
 //!
-//! Three nodes with the real coordinator and the real lock table, a log between them that keeps
-//! what Raft promises, and clients that ask for anything at any time. One thread does all, and time
-//! jumps to the next event. The seed chooses the level of the protocol and the faults: lost
-//! proposals, elections at any point, leaders that do not know that they are replaced, restarts
-//! with another clock, snapshots, full disks, limits that are always reached, the end of cluster
-//! time.
+//! One simulated run is called a *life*. It has three nodes with the real coordinator and the real
+//! lock table, a fake log with Raft's guarantees, and clients that send any request at any time.
+//! Everything runs in one thread, and time jumps to the next event.
 //!
-//! Five views are compared after every step: the invariants inside a node (`consistency`), the
-//! limits (`gates`), the replies (`observer`), what holders by name were told (`callers`), and the
-//! log as a sequential history (the crate's `witness`). While the cluster works, waits and leases
-//! must also end in time; at the end every key can be taken and nothing is left.
+//! A seed chooses the protocol level and the faults: lost proposals, elections at any point,
+//! leaders that don't know that they were deposed, restarts with another clock, snapshots, full
+//! disks, tight limits, and the end of cluster time.
 //!
-//! A life that fails is made shorter, step by step, as long as it still fails. What is left is
-//! printed as a golden script: put it into `testscripts/coordinator` and mend the fault.
-//! `docs/internals/TESTING.md` says how to let it run for longer.
+//! Five checkers follow every step:
+//!
+//! | module | checks |
+//! |---|---|
+//! | `consistency` | the invariants inside a node |
+//! | `gates` | the limits |
+//! | `observer` | the replies |
+//! | `callers` | the promises made to holders by name |
+//! | `witness`, in the crate root | the log, as a sequential history |
+//!
+//! While the cluster is healthy, waits and leases must also end on time. At the end of a life,
+//! every key must be available, and no state may be left.
+//!
+//! A failing life is shrunk, step by step, for as long as it still fails. The result is printed as
+//! a golden script: add it to `testscripts/coordinator`, and fix the bug.
+//! `docs/internals/TESTING.md` explains how to run the simulation for longer.
 
 mod callers;
 mod exhaustive;
@@ -32,10 +41,10 @@ use callers::Flaw;
 use observer::Counts;
 use plan::{Plan, Step};
 
-/// The lives of one run of the ordinary tests.
+/// The number of lives in an ordinary test run.
 const LIVES: u64 = 1_800;
 
-/// The kinds of reply and event that are counted. All occur within [`LIVES`].
+/// The number of kinds of reply and event that are counted. All must occur within [`LIVES`].
 const KINDS: usize = 41;
 
 /// `SIMULATION_SEED` is the first seed. `SIMULATION_LIVES` or `SIMULATION_SECONDS` ends the run.

@@ -1,8 +1,8 @@
-//! The clients' view: keeps account of every request at every node, and checks each effect against
-//! it and against the log.
+//! Checks the cluster from the clients' side. It tracks every request at every node, and checks
+//! each effect against those requests and the log.
 //!
-//! Each request gets one answer, which the log as a sequential history must explain (see
-//! `replies`). A refusal of a session is for acquires that the log never grants.
+//! Each request gets exactly one reply, which the log must explain (see `replies`). If a session is
+//! refused, the log must never grant any of its unanswered acquires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,14 +22,14 @@ use crate::witness::Witness;
 /// The number of replies and other events of each kind.
 pub(super) type Counts = BTreeMap<&'static str, u64>;
 
-/// A session that the coordinator has not been told to forget, and has not told to go.
+/// A session that neither side has closed.
 #[derive(Clone, Debug)]
 struct Session {
     node: usize,
     input: Input,
     refused: bool,
     knows_leader: bool,
-    /// Refusals of requests that can't be told apart.
+    /// The number of refusals that cannot be matched to a request, because they name none.
     refusals: usize,
 }
 
@@ -41,13 +41,13 @@ pub(super) struct Granted {
     owner: u64,
 }
 
-/// Everything that was asked and answered.
+/// The record of all requests and replies.
 #[derive(Clone, Default)]
 pub(super) struct Observer {
     pub(super) witness: Witness,
     pub(super) callers: Callers,
     sessions: BTreeMap<SessionId, Session>,
-    /// By their number in order of arrival, which is also their owner.
+    /// The unanswered requests, by their number in order of arrival, which is also their owner.
     pub(super) asked: BTreeMap<u64, Asked>,
     /// Owners whose sessions were refused: never to be granted.
     refused: BTreeSet<u64>,
@@ -59,7 +59,8 @@ pub(super) struct Observer {
     owners_granted: BTreeSet<u64>,
     /// The grants that have become sticky.
     stuck: BTreeSet<Token>,
-    /// Grants that were told and did not come back undelivered, with the node that told them.
+    /// The grants that were sent to a client and not reported as undelivered, with the node that
+    /// sent each.
     pub(super) told: BTreeMap<Token, usize>,
     newest_told: [Token; NODES],
     /// The newest answer to a watch of each key.
@@ -145,7 +146,7 @@ impl Observer {
         }
         self.sessions.get_mut(&id).expect("it asks").input = input;
         if input == Input::Closed {
-            // No client waits for the others, and no answer may come.
+            // The client waits for no reply to its acquires and watches, and must get none.
             self.asked
                 .retain(|_, asked| asked.session != id || uses_release_lane(&asked.request));
         }
@@ -173,7 +174,8 @@ impl Observer {
         }
     }
 
-    /// The first node has applied a batch whose stamp was read at `taken_at`, by the world's time.
+    /// Checks a batch when it is applied for the first time, on any node. Its stamp was read at
+    /// `taken_at`, by the world's time.
     pub(super) fn committed(&mut self, taken_at: u64, batch: &Batch, applied: &Applied) {
         self.witness.observe(taken_at, batch, applied);
         applied.ended.iter().for_each(|_| self.count("expired"));
@@ -234,7 +236,8 @@ impl Observer {
         });
     }
 
-    /// Checks what an event led to. If it ended the epoch, `ends` are the sessions to be closed.
+    /// Checks the effects of an event. If it ended the epoch, `ends` are the sessions that must be
+    /// closed.
     pub(super) fn observe(
         &mut self,
         world: &World,
@@ -286,7 +289,7 @@ impl Observer {
                 return self.observe_refusal(id, lost);
             }
             Reply::Error(other) => panic!("{other:?} is not for the coordinator to say"),
-            // A switch is pushed. The hello has the number 0.
+            // A format switch announces the new level unasked. A hello would be request number 0.
             Reply::Level(_) if !self.asked.contains_key(&0) => return,
             Reply::Level(_) | Reply::Released { .. } | Reply::NotCurrent { .. } => {
                 let has_no_owner = |one: &_| matches!(one, Request::Hello | Request::Release(_));
@@ -394,8 +397,8 @@ impl Observer {
         }
     }
 
-    /// The leader has done all that there is to do at `now`. Checks that only watches are
-    /// unanswered, and acquires in a queue that `held` blocks.
+    /// Checks a leader that is idle at `now`. The only unanswered requests may be watches, and
+    /// acquires in a queue that `held` blocks.
     pub(super) fn check_served(&self, now: u64, held: &[Lock]) {
         assert_eq!(self.lane, [0; NODES], "the lane has all its places back");
         let mut queues = BTreeMap::new();
@@ -412,7 +415,7 @@ impl Observer {
         assert!(queues.values().all(|is| *is), "stranded: {queues:?}");
     }
 
-    /// All time has passed: every request has had its answer.
+    /// Checks that every request was answered, after all waits have expired.
     pub(super) fn check_all_answered(&self) {
         for (id, session) in &self.sessions {
             assert_eq!(session.input, Input::Open, "{id:?} was not told to finish");

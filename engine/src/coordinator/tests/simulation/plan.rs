@@ -1,8 +1,8 @@
-//! From a seed to what happens in a simulated life.
+//! Turns a seed into a plan: the settings and the steps of one simulated life.
 //!
-//! Each seed has rates of its own for all steps, some of them zero, and its own limits and leases.
-//! A life in which everything happens all the time would miss what needs a quiet moment, or many
-//! steps of one kind in a row ([Groce and others, *Swarm testing*][swarm]).
+//! Each seed has its own limits and leases, and its own rate for each kind of step, which may be
+//! zero. If every kind occurred in every life, the simulation would miss bugs that need a quiet
+//! moment, or many steps of one kind in a row ([Groce and others, *Swarm testing*][swarm]).
 //!
 //! [swarm]: https://www.cs.utah.edu/~regehr/papers/swarm12.pdf
 
@@ -30,10 +30,10 @@ pub(super) const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 /// The keys of records. Only the first two keys have runs.
 pub(super) const RECORDS: [&str; 4] = ["a@1", "a@2", "b@1", "b@2"];
 
-/// In place of a node: the one that leads at that moment.
+/// A node number that stands for the current leader.
 pub(super) const LEADER: usize = NODES;
 
-/// The most steps of a life.
+/// The maximum number of steps in a life.
 const STEPS_MAX: usize = 300;
 
 /// The longest pauses, in nanoseconds.
@@ -45,8 +45,8 @@ const PAUSES: [u64; 5] = [
     600 * SECOND,
 ];
 
-/// One thing that happens. Numbers choose from what there is at that moment, so that a life without
-/// some of its steps is a life, too.
+/// One step of a life. Its numbers select among the sessions, grants or calls that exist at that
+/// moment, so a plan stays valid when steps are removed from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// A client connects.
@@ -73,11 +73,11 @@ pub(super) enum Step {
     Arrive { back: usize },
     /// The client has stopped sending pings.
     Silent { session: usize },
-    /// The client closes its side, or sends what can't be read.
+    /// The client closes its side, or sends malformed input.
     EndInput { session: usize, malformed: bool },
     /// The session is gone.
     Close { session: usize },
-    /// A grant that was told did not reach its client.
+    /// A grant that was sent did not reach its client.
     Undelivered { token: usize },
     /// A coordinator's next batch is taken.
     Take { node: usize, commands_max: usize },
@@ -85,24 +85,24 @@ pub(super) enum Step {
     Apply { node: usize },
     /// Time passes, and no process runs.
     Pass { nanos: u64 },
-    /// Time passes until a coordinator wants its tick, and it gets that.
+    /// Time passes until a coordinator's wakeup, and the coordinator gets its tick.
     Wake { node: usize },
-    /// Time passes in a cluster that works.
+    /// Time passes without faults.
     Run { nanos: u64 },
-    /// A node wins an election, and the newest entries that no node has applied are lost. The
-    /// former leader does not hear of it.
+    /// A node wins an election, and the last `lost` entries are dropped unless a node has applied
+    /// them. The old leader is not notified.
     Elect { node: usize, lost: usize },
-    /// A node hears who leads and that its own former epochs are over.
+    /// A node learns of the current leader, and that its own earlier epochs have ended.
     Hear { node: usize },
-    /// A leader does not hear from a quorum for too long, and knows it.
+    /// A leader notices that it has lost its quorum.
     Revoke { node: usize },
     /// A process ends and starts again.
     Restart { node: usize },
-    /// A process is told to stop: it refuses all, until it is restarted.
+    /// A process begins to shut down, and refuses everything until it is restarted.
     Stop { node: usize },
-    /// A node gets the state of the one that is ahead of all.
+    /// A node installs a snapshot from the node that has applied the most.
     Install { node: usize },
-    /// The switch to format version 4 is appended.
+    /// The switch from format version 3 to the newest is appended.
     Switch,
     /// A disk gets full, or has room again.
     FillDisk { node: usize, is_low: bool },
@@ -129,7 +129,7 @@ pub(super) struct Setup {
     pub(super) limits: Limits,
     pub(super) active_keys_max: u32,
     pub(super) hold_seconds_max: Option<u32>,
-    /// Cluster time is nearly over when the life begins, and with it all grants.
+    /// The life begins just before the end of cluster time, after which nothing is granted.
     pub(super) is_time_short: bool,
     /// Clients leave refused sessions, and each [`Step::Run`] ends an outage. Requests that build
     /// on each other would seldom get far otherwise.
@@ -150,7 +150,7 @@ impl Setup {
     };
 }
 
-/// A life before it is lived.
+/// The settings and the steps of a life.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) setup: Setup,
@@ -273,8 +273,8 @@ impl Plan {
         } else {
             [["a", "a|b"][rng.usize(..2)], "0|1|3|9", "1|2|3"]
         };
-        // The last sensible stamp is the longest lease before the last number, and no life with
-        // short pauses gets that far.
+        // `STAMP_MAX` is one longest lease before `u64::MAX`. With short pauses, no life covers
+        // that distance.
         let (lengths, pauses) = match level {
             One if setup.is_time_short => (1..=STEPS_MAX / 3, &PAUSES[..2]),
             One => (1..=STEPS_MAX, PAUSES.as_slice()),

@@ -1,4 +1,5 @@
-//! The replies that each request may get, and what each promises.
+//! Checks each reply against its request and the log: whether the request may get that reply, and
+//! whether the reply is true.
 
 use wire::{Attributes, Cause, Key, Limit, Reply, Request, RunStep, StickForm, Token, Wait};
 
@@ -6,7 +7,7 @@ use super::plan::MILLISECOND;
 use crate::coordinator::SessionId;
 use crate::witness::Witness;
 
-/// The least time before its end at which a wait may be over, in nanoseconds.
+/// A wait may time out at most this much early, in nanoseconds.
 const MARGIN: u64 = 100 * MILLISECOND;
 
 /// An unanswered request.
@@ -17,7 +18,7 @@ pub(super) struct Asked {
     pub(super) attributes: Attributes,
     /// The world's time when it was read.
     pub(super) sent: u64,
-    /// The place in the log at that time.
+    /// The position in the log at that time.
     pub(super) place: u64,
     /// Its node led at that time.
     pub(super) led: bool,

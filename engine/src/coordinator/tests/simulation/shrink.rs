@@ -1,4 +1,4 @@
-//! From a life that fails to the shortest one that still does, as a golden script.
+//! Shrinks a failing life until no step can be removed, and prints it as a golden script.
 
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
@@ -9,11 +9,11 @@ use super::observer::Counts;
 use super::plan::Plan;
 
 thread_local! {
-    /// While this is set, it receives the message of a panic in this thread, which is not printed.
+    /// While this is set, a panic in this thread stores its message here instead of printing it.
     static MESSAGE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Runs `job`, and returns the place and the message of its panic as the error.
+/// Runs `job`. If it panics, returns the location and the message as the error.
 pub(super) fn quietly<T>(job: impl FnOnce() -> T) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -29,7 +29,7 @@ pub(super) fn quietly<T>(job: impl FnOnce() -> T) -> Result<T, String> {
     done.map_err(|_| message.unwrap_or_default())
 }
 
-/// Lives `plan`.
+/// Runs the life that `plan` describes.
 pub(super) fn live(plan: &Plan) -> Result<Counts, String> {
     let mut life = Life::new(plan.setup);
     play(&mut life, plan).map(|()| life.observer.counts)
@@ -57,7 +57,8 @@ fn shrink(mut plan: Plan) -> Plan {
                 Err(_) => plan = shorter,
             }
         }
-        // What was left out last may have been what kept an earlier step.
+        // Removing a step may have made an earlier one removable, so repeat the last pass until it
+        // removes nothing.
         if count > 1 || plan.steps.len() == length {
             count /= 2;
         }
@@ -65,7 +66,7 @@ fn shrink(mut plan: Plan) -> Plan {
     plan
 }
 
-/// Returns the error and the script of the shortest life that is part of `plan`, and fails too.
+/// Shrinks the failing `plan`, and returns the resulting error and script.
 pub(super) fn minimise(plan: Plan) -> (String, String) {
     let plan = shrink(plan);
     let (mut life, limits) = (Life::new(plan.setup), plan.setup.limits);
@@ -82,7 +83,7 @@ pub(super) fn minimise(plan: Plan) -> (String, String) {
     (format!("{error}\nafter {:?}", plan.steps), script)
 }
 
-/// Fails with the shortest life that fails like `plan`, which came from `origin`.
+/// Panics with the shrunk form of the failing `plan`. `origin` describes where the plan came from.
 pub(super) fn report(origin: &str, plan: Plan) -> ! {
     let (error, script) = minimise(plan);
     panic!("{origin} {error}, which is the script\n{script}");

@@ -1,4 +1,5 @@
-//! The commands of format versions 3 and 4: their intents, and their part of the model.
+//! Extends the property tests to the commands of format versions 3 and 4: generates them, and
+//! implements them in the model.
 
 use std::sync::Arc;
 

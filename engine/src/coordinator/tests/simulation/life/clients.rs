@@ -1,4 +1,4 @@
-//! The clients' side of a life: sessions, and the requests on them.
+//! The clients' part of a life: opens and closes sessions, and sends their requests.
 
 use wire::{Envelope, Key, Level, Owner, Reason, Request};
 
@@ -12,7 +12,7 @@ use crate::lock_table::Lock;
 use crate::testscripts::{claim_number, time};
 
 impl Life {
-    /// Goes to the node of one of the newest sessions.
+    /// Picks one of the newest sessions, and selects its node.
     pub(super) fn session(&mut self, back: usize) -> Option<SessionId> {
         let is_known = |id| !self.setup.recovers || self.observer.is_usable(id);
         let mut known = self.sessions.iter().filter(|(id, _)| is_known(*id));
@@ -126,7 +126,7 @@ impl Life {
         }
     }
 
-    /// Checks that each watch that still waits has seen `held`, by asking afresh.
+    /// Checks that each waiting watch has seen `held`, by sending a new watch.
     pub(super) fn check_watches(&mut self, held: &[Lock]) {
         for asked in self.observer.asked.clone().into_values() {
             if let Request::Watch(watch) = asked.request
@@ -158,7 +158,7 @@ impl Life {
         if let Ok(Request::Watch(watch)) = request.as_ref().map(|it| &it.message) {
             rest += &format!(" after={}", watch.after.0);
         }
-        // What is due ends before the request is looked at.
+        // End the waits that have expired before the request is handled.
         self.handle(Event::Tick);
         self.world
             .record(|| format!("{name} s{} {rest} late={}", session.0, time(late)));
