@@ -1,25 +1,34 @@
-//! From the acquires of sessions to the queues of keys.
+//! Admits an acquire, and places it in the queue of its key.
 //!
-//! Every acquire joins the queue of its key. The first is put to the lock table when the mirror
-//! shows that there is room for it, or will be after the releases that are proposed; the next one
-//! follows by the same rule. So no later acquire can reach the log first, and no waiter is asked
-//! for in vain. An acquire without a wait is one whose wait is over at once: it gets its `T` as
-//! soon as that is [confirmed](super::waiters), unless it has come to be first by then.
+//! Every acquire joins the queue, even if the key is free. The head of the queue is proposed when
+//! the mirror shows that the key has room for it, or will have after the releases that are already
+//! proposed. The next one follows by the same rule. So a later acquire cannot reach the log first,
+//! and none is proposed only to find the key held.
 //!
-//! # Repeated claims
+//! An acquire without a wait (a *try*) is treated as a waiter whose wait has already expired. It
+//! times out once a commit [confirms](super::waiters) that it is blocked, unless it was proposed
+//! before.
 //!
-//! A higher attempt takes the place of the one before it. If that one is queued, it is refused and
-//! its successor stands where it stood. If it is proposed, the successor stands first and waits for
-//! the outcome. If it holds the key, the successor goes to the front, and the grant that it will
-//! replace does not count against it. All this only decides the order: whether a grant is replaced
-//! is decided by the table, from the attempt that is stored in the grant. The place at the front
-//! lasts only as long as that grant: see [`replacements`](super::replacements).
+//! # Retries under one claim
+//!
+//! A higher attempt takes over the place of the attempt before it:
+//!
+//! | the earlier attempt | the new attempt |
+//! |---|---|
+//! | is queued | takes its place, and the earlier one is refused |
+//! | is proposed | goes to the front, and waits for that outcome |
+//! | holds the key | goes to the front, and is not blocked by the grant that it will replace |
+//!
+//! This only decides the order. The table decides whether a grant is replaced, by the attempt
+//! number stored in the grant. The place at the front lasts only as long as that grant: see
+//! [`replacements`](super::replacements).
 //!
 //! # Urgent acquires
 //!
-//! An urgent acquire differs only in its place, so it ends no grant and passes no limit. It stays
-//! behind proposed acquires and replacements, and behind one whose turn was due on arrival. That
-//! one is not counted as a waiter, so it would otherwise wait unlisted and outside the limits.
+//! An urgent acquire only gets a better place in the queue. It ends no grant, and is subject to
+//! every limit. It stays behind proposed acquires and replacements, and also behind an acquire that
+//! could be proposed as soon as it arrived. That one is not counted as a waiter, so if it were
+//! overtaken it would wait unlisted and outside the limits on waiters.
 
 use std::sync::Arc;
 
@@ -38,11 +47,11 @@ use super::waiters::{Place, Waiter, WaiterId};
 use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::Applicant;
 
-/// How much before its limit a wait ends in `T`, in nanoseconds: the reply is to reach the client
-/// before the client's own deadline.
+/// A wait times out this much early, so that the reply reaches the client before the client's own
+/// deadline.
 const WAIT_MARGIN_NANOS: u64 = 100_000_000;
 
-/// An acquire of either level that has just arrived.
+/// An acquire that has just arrived, in one form for all protocol levels.
 pub(super) struct Arrival {
     pub(super) session: SessionId,
     pub(super) requester: Arc<Requester>,
@@ -52,7 +61,7 @@ pub(super) struct Arrival {
     pub(super) lease: Lease,
     pub(super) owner: Owner,
     pub(super) key: Key,
-    /// An acquire of level 1 is an exclusive one without a claim.
+    /// For level 1, this is an exclusive applicant without a claim.
     pub(super) applicant: Arc<Applicant>,
     pub(super) holder: Option<HolderName>,
     pub(super) flags: Flags,
@@ -66,7 +75,7 @@ enum Refusal {
 }
 
 impl Serving {
-    /// Takes in an acquire of a session that may ask.
+    /// Handles an acquire: queues it, or refuses it at once.
     pub(super) fn acquire(&mut self, arrival: Arrival, disk_low: bool, step: &mut Step) {
         let wait = arrival.wait.nanos().saturating_sub(WAIT_MARGIN_NANOS);
         let mut waiter = Waiter {
@@ -91,7 +100,8 @@ impl Serving {
         }
     }
 
-    /// Prepares an acquire for its queue, or counts its refusal and returns the cause.
+    /// Runs the checks for an acquire, and sets its place in the queue. If it is refused, counts
+    /// the refusal and returns the cause.
     pub(super) fn let_in(
         &mut self,
         waiter: &mut Waiter,
@@ -117,7 +127,8 @@ impl Serving {
         Err(cause)
     }
 
-    /// Returns the reply that refuses an acquire, in the words of its level.
+    /// Returns the reply that refuses an acquire. Level 1 has no causes, so there it is always
+    /// busy.
     pub(super) fn refusal(&mut self, waiter: Waiter, cause: Cause) -> Reply {
         let is_claimed = waiter.claim().is_some();
         let Waiter { owner, key, .. } = waiter;
@@ -132,7 +143,7 @@ impl Serving {
         Reply::Refused { owner, cause, key }
     }
 
-    /// Decides where an acquire stands in its queue, and which limit counts it.
+    /// Checks rights, limits and quota, and sets the acquire's `place` and `counted_as`.
     fn place(
         &mut self,
         waiter: &mut Waiter,
@@ -146,18 +157,22 @@ impl Serving {
         if waiter.flags.is_urgent {
             let allowed = identity.check_right(Right::Urgent);
             allowed.map_err(denied(Right::Urgent))?;
-            // It may block an acquire without a wait, whose timeout only another batch can confirm.
+            // This acquire may overtake and block a try that is still queued. Tries time out only
+            // when a batch is applied, so make sure that there is one.
             self.stamp_due |= self.waiters.any_expired();
         }
         self.check_name(waiter, step.now).map_err(Refusal::Other)?;
-        // Releases and renewals go on: the log can still take them.
+        // Only acquires are refused, which leaves the log's reserve to releases and renewals.
         if disk_low {
             return Err(Refusal::Other(Cause::DiskFull));
         }
         let inherited = self.succeed(waiter, step)?;
         let is_due = self.is_due(waiter);
+        // An acquire that can be proposed at once must not be overtaken by an urgent one.
         waiter.place = waiter.place.ranked(is_due || waiter.flags.is_urgent);
         waiter.counted_as = match inherited {
+            // A retry keeps the room of the attempt that it replaces, even if the gate has closed
+            // since.
             Some(CountedAs::Waiter) => CountedAs::Waiter,
             _ => self.admit(waiter, is_due, step.now).ok_or(Refusal::Limit)?,
         };
@@ -165,8 +180,8 @@ impl Serving {
             .map_err(denied(Right::Acquire))
     }
 
-    /// Gives `waiter` the place of an earlier attempt under its claim. Returns the limit that
-    /// counted that attempt if it was queued.
+    /// Gives `waiter` the place of an earlier attempt under its claim, if there is one. If that
+    /// attempt was still queued, refuses it and returns the limit that it counted against.
     fn succeed(
         &mut self,
         waiter: &mut Waiter,
@@ -180,15 +195,18 @@ impl Serving {
         let queued = queued.map(|id| (id, self.waiters.get(id)));
         let granted = held.map(|held| held.applicant.attempt);
         let asked = queued.map(|(_, earlier)| earlier.applicant.attempt);
+        // A delayed or duplicated request must not displace the attempt that the client is using.
         if Some(waiter.applicant.attempt) <= granted.max(asked) {
             return Err(Refusal::Other(Cause::Repeated));
         }
         if held.is_some() || queued.is_some_and(|(_, earlier)| earlier.proposed) {
             waiter.place = Place::Holder;
         } else if let Some((_, earlier)) = queued {
-            // A call that has only now become urgent stays behind the other urgent ones.
+            // Take the better of the two places. A call that only now becomes urgent thus stays
+            // behind the other urgent ones.
             waiter.place = waiter.place.min(earlier.place);
         }
+        // A proposed attempt cannot be refused any more. Its outcome will answer it.
         let Some((id, earlier)) = queued.filter(|(_, earlier)| !earlier.proposed) else {
             return Ok(None);
         };
@@ -198,7 +216,8 @@ impl Serving {
         Ok(Some(counted_as))
     }
 
-    /// Returns true if `waiter` will be the first in line, and its turn is due.
+    /// Returns true if `waiter` need not wait: it will be first in the queue, and the key will have
+    /// room once the pending releases are applied.
     fn is_due(&self, waiter: &Waiter) -> bool {
         self.keys.get(&waiter.key).is_none_or(|state| {
             let passes = |(first, _): &(Place, _)| waiter.flags.is_urgent && waiter.place < *first;
@@ -208,13 +227,14 @@ impl Serving {
         })
     }
 
-    /// Returns the limit that counts an acquire which has just arrived, if there is room for it.
+    /// Returns the limit that a new acquire counts against, or `None` if a limit refuses it.
     fn admit(&self, waiter: &Waiter, is_due: bool, now: u64) -> Option<CountedAs> {
         let state = self.keys.get(&waiter.key);
         let needs_place = state.is_none_or(|state| state.needs_place(waiter.limit()));
         if needs_place && !self.keys.are_admitted() && !self.replaces_permit(waiter) {
             return None;
         }
+        // One of the next batches will grant it or time it out, so it does not count as a waiter.
         if is_due || waiter.deadline <= now {
             self.admission
                 .acquires
@@ -233,13 +253,14 @@ impl Serving {
         let (charge, is_counted) = (Charge::of(waiter), self.replaces_permit(waiter));
         self.quotas
             .check(identity, &waiter.key, charge, is_counted)?;
+        // A try on a busy key may use none of the quota above, so tries have a limit of their own.
         if waiter.counted_as == CountedAs::InFlight && !is_due {
             self.quotas.check_try(identity)?;
         }
         Ok(())
     }
 
-    /// Ends every wait that is over, if its `T` is confirmed.
+    /// Times out the waiters whose wait has expired, and that a commit has already confirmed.
     pub(super) fn end_waits(&mut self, step: &mut Step) {
         while let Some(id) = self.waiters.due(step.now) {
             self.conclude(id, Answer::TimedOut, step);
@@ -261,9 +282,8 @@ impl Serving {
         }
     }
 
-    /// Drops the acquires of a session whose input is over, since no client waits for them. What is
-    /// proposed stays until its outcome is known, and after malformed input so does what needs no
-    /// waiting.
+    /// Drops the watches and queued acquires of a session whose input has ended, since no client
+    /// waits for them. Proposed acquires stay until their outcomes arrive.
     pub(super) fn input_ended(&mut self, id: SessionId, step: &mut Step) {
         let Some(session) = step.sessions.get_mut(id) else {
             return;
@@ -271,14 +291,16 @@ impl Serving {
         self.watches.drop_all(std::mem::take(&mut session.watches));
         let malformed = matches!(session.input, Input::Malformed(_));
         for waiter in self.unproposed(session) {
+            // After malformed input the client can still read, so it gets the replies that need no
+            // waiting.
             if !(malformed && self.waiters.get(waiter).counted_as == CountedAs::InFlight) {
                 self.remove_waiter(waiter, step.sessions);
             }
         }
     }
 
-    /// Drops the waiters and watches of a session that is gone. What is proposed stays until its
-    /// outcome is known.
+    /// Drops the watches and queued acquires of a closed session. Proposed acquires stay until
+    /// their outcomes arrive, so that their grants can be released.
     pub(super) fn closed(&mut self, session: Session, step: &mut Step) {
         for waiter in self.unproposed(&session) {
             self.remove_waiter(waiter, step.sessions);
@@ -286,7 +308,7 @@ impl Serving {
         self.watches.drop_all(session.watches);
     }
 
-    /// Returns the session's acquires that are in no batch.
+    /// Returns the session's acquires that have not been proposed.
     pub(super) fn unproposed(&self, session: &Session) -> Vec<WaiterId> {
         let is_unproposed = |id: &WaiterId| !self.waiters.get(*id).proposed;
         let ids = session.waiters.iter().copied();

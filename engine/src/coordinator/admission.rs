@@ -1,41 +1,41 @@
-//! The limits on acquires and on keys, and their hysteresis.
+//! The limits on acquires and on keys.
 //!
-//! Faults answered:
+//! Every unanswered acquire counts against exactly one of two limits ([`CountedAs`]), so together
+//! they bound the memory that a flood can take. Each overall limit is a [`Gate`], which closes at
+//! 90 % and opens again only below 75 %. A full coordinator thus refuses steadily instead of
+//! flapping.
 //!
-//! - *A flood.* Every unanswered acquire holds exactly one [`CountedAs`], so the limits on acquires
-//!   in flight and on waiters together bound what the coordinator keeps of clients. A gate that has
-//!   closed at 90 % opens only below 75 %, so that a full coordinator answers `B` steadily instead
-//!   of flapping.
-//! - *A place that is counted late.* If an acquire was let in and took its place in a queue, or its
-//!   key's place among the active keys, only when the lock table had answered, later requests could
-//!   take that place first: the earlier one would get the `B`, or a burst would pass the limit. So
-//!   all places are taken on arrival and kept until the answer, and `B` comes on arrival or not at
-//!   all. Only a replacement whose grant has ended is admitted a second time.
+//! An acquire takes all its places when it arrives, and keeps them until it is answered. If it took
+//! them only when the lock table had answered, later requests could take them first. Then either
+//! the earlier acquire would be refused, or a burst would exceed the limit. So these limits refuse
+//! an acquire on arrival or not at all. The exception is a retry whose grant ends while it waits to
+//! replace it, which is admitted a second time.
 //!
-//! | limit | who takes a place, on arrival | until |
+//! | limit | counts | until |
 //! |---|---|---|
-//! | acquires in flight | an acquire that one of the next batches answers | it is answered |
-//! | waiters of a key, waiters in all | any other acquire | it is answered |
-//! | active keys | a key that is neither held nor asked for, with its first acquire | it is neither again |
+//! | acquires in flight | an acquire that one of the next batches will answer | it is answered |
+//! | waiters, per key and in total | any other acquire | it is answered |
+//! | active keys | a key, from its first acquire | it has neither grants nor acquires |
 //!
-//! Releases have a lane of their own, in which a session takes a place before it hands a release to
-//! the coordinator. What the coordinator gives back by itself is at most one release per held key.
+//! Releases use the lane instead, in which a session takes a place before it passes a release to
+//! the coordinator. The coordinator's own releases need no limit: there is at most one for each
+//! grant.
 
-/// The limits that the coordinator keeps. The one on active keys is replicated and comes with the
-/// activation.
+/// The coordinator's limits. The cap on active keys is not among them: it is replicated, and comes
+/// with the activation.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Waiters in one key's queue; no hysteresis.
+    /// The maximum number of waiters in one key's queue. It has no hysteresis.
     pub waiters_per_key_max: usize,
-    /// Waiters in all queues together.
+    /// The maximum number of waiters in all queues together.
     pub waiters_max: usize,
-    /// Acquires in flight.
+    /// The maximum number of acquires that one of the next batches will answer.
     pub acquires_in_flight_max: usize,
-    /// Single mode accepts runs and sticky locks, although a restart forgets them.
+    /// True if single mode accepts runs and sticky locks, although a restart forgets them.
     pub allows_volatile_state: bool,
 }
 
-/// Closes at 90 % of its limit and opens again below 75 %.
+/// A counter with hysteresis. It closes at 90 % of its limit, and opens again below 75 %.
 #[derive(Clone, Debug)]
 pub(super) struct Gate {
     limit: usize,
@@ -44,7 +44,7 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    /// A gate of which no place is taken.
+    /// Returns a gate with all its places free.
     pub(super) fn new(limit: usize) -> Self {
         Self {
             limit,
@@ -53,7 +53,7 @@ impl Gate {
         }
     }
 
-    /// Returns true if one more may come in.
+    /// Returns true if another request may be admitted.
     pub(super) fn is_open(&self) -> bool {
         !self.closed
     }
@@ -63,7 +63,8 @@ impl Gate {
         self.used
     }
 
-    /// Takes a place, also past the limit: keys that are held when an epoch begins don't ask.
+    /// Takes a place, even beyond the limit. Grants that already exist, such as those at the start
+    /// of an epoch, must be counted in any case.
     pub(super) fn enter(&mut self) {
         self.used += 1;
         self.update();
@@ -84,16 +85,16 @@ impl Gate {
     }
 }
 
-/// The limit that counts an acquire, from its arrival to its answer.
+/// The limit that an acquire counts against, from its arrival until its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CountedAs {
-    /// Acquires in flight: one of the next batches answers it.
+    /// Acquires in flight: one of the next batches will answer it.
     InFlight,
-    /// Waiters, of its key and in all.
+    /// Waiters, both per key and in total.
     Waiter,
 }
 
-/// The gates of one epoch, but for that of [`Keys`](super::keys::Keys).
+/// The limits on acquires in one epoch. The gate for active keys is in [`Keys`](super::keys::Keys).
 #[derive(Clone, Debug)]
 pub(super) struct Admission {
     /// Acquires in flight.
@@ -105,7 +106,7 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Everything is free.
+    /// Returns the gates with all their places free.
     pub(super) fn new(limits: Limits) -> Self {
         Self {
             acquires: Gate::new(limits.acquires_in_flight_max),
@@ -114,7 +115,7 @@ impl Admission {
         }
     }
 
-    /// The gate that counts acquires with such a place.
+    /// Returns the gate that counts such an acquire.
     pub(super) fn gate(&mut self, counted_as: CountedAs) -> &mut Gate {
         match counted_as {
             CountedAs::InFlight => &mut self.acquires,

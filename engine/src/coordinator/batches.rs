@@ -1,9 +1,11 @@
-//! From what is pending to the next batch.
+//! Builds the next batch from the pending requests.
 //!
-//! Who is asked for is chosen here, at the last moment: the first in the queue now, not the first
-//! when the reason to ask came up. From here on that waiter is proposed, and only the outcome
-//! answers it. The waiters that a release makes room for follow it directly, so a hand-over takes
-//! one commit, and so does a run of readers.
+//! The waiter for a key is chosen here, at the last moment, because the head of the queue may have
+//! changed since the key got its turn. From then on the waiter counts as *proposed*, and only its
+//! outcome can answer it.
+//!
+//! The waiters that a release makes room for follow it directly in the batch. So a handover takes
+//! one commit, and so does admitting a whole group of readers.
 
 use std::sync::Arc;
 
@@ -17,7 +19,8 @@ use crate::feed::LeaderEpoch;
 use crate::lock_table::{Batch, Command};
 
 impl Serving {
-    /// Takes the next batch, if there is anything to ask, to confirm or to stamp.
+    /// Builds and stamps the next batch. Returns `None` if there is no command to propose, no
+    /// timeout to confirm, and no stamp due.
     pub(super) fn take_batch(
         &mut self,
         now: u64,
@@ -32,16 +35,21 @@ impl Serving {
             && let Some(mut request) = self.pop_pending()
         {
             let command = self.command(&mut request, &requests, now, sessions);
+            // This command may have made room for the key's next waiter. Put that turn at the
+            // front, so that the waiter follows directly.
             if self.mark_due(&request.key) {
                 self.pending.push_front(TableRequest::turn(&request.key));
             }
             if let Some(command) = command {
-                // A command with a holder name may be larger than any acquire, but not twice.
+                // Commands from format version 3 on can be up to twice the size of an acquire.
+                // Count them as two, to keep the batch's size bounded.
                 room = room.saturating_sub(if command.version() < 3 { 1 } else { 2 });
                 commands.push(command);
                 requests.push(request);
             }
         }
+        // An empty batch is still useful: its commit confirms timeouts, and its stamp expires
+        // leases.
         if commands.is_empty() && !self.waiters.need_batch() && !self.stamp_due {
             return None;
         }
@@ -61,7 +69,8 @@ impl Serving {
         Some((self.epoch, batch))
     }
 
-    /// Makes the command of `request`, which follows `ahead`; `None` if the reason for it is gone.
+    /// Returns the command for `request`, or `None` if it is no longer needed. `ahead` holds the
+    /// requests that are already in this batch.
     fn command(
         &mut self,
         request: &mut TableRequest,
@@ -75,6 +84,8 @@ impl Serving {
             RequestKind::Acquire(chosen) => {
                 self.keys.get_mut(&key)?.acquire_pending = false;
                 let id = self.next_waiter(&key)?;
+                // The waiter is a retry that must not replace its claim's grant. Release the grant
+                // instead. The retry is queued again when the grant has ended.
                 if let Some(token) = self.irreplaceable(self.waiters.get(id), self.clock.at(now)) {
                     request.kind = RequestKind::own_release(token, self.waiters.get(id).claim());
                     return self.command(request, ahead, now, sessions);
@@ -83,7 +94,7 @@ impl Serving {
                 let level = self.level;
                 Some(acquire_command(self.propose(id, sessions), level))
             }
-            // The grant that was to be given back has ended by itself.
+            // No client waits for this release, and its grant has already ended.
             RequestKind::Release { session: None, .. } | RequestKind::GiveBack { .. }
                 if !is_marked =>
             {
@@ -98,6 +109,8 @@ impl Serving {
             RequestKind::Sticky(sticky) => {
                 Some(self.sticky_command(sticky, ahead, self.clock.at(now)))
             }
+            // `Force` exists from format version 3. Before that, a plain release has the same
+            // effect.
             RequestKind::Release {
                 token,
                 is_forced: true,
@@ -140,8 +153,8 @@ impl Serving {
     }
 }
 
-/// Returns the command that asks for the grant of `waiter`. Until the format switch, the log takes
-/// only the old command, which names no client. Only acquires of level 1 are let in until then.
+/// Returns the acquire command for `waiter`. Format version 1 has only `Acquire`, which names no
+/// client. That loses no claim, because only acquires of level 1 are accepted until the switch.
 fn acquire_command(waiter: &Waiter, level: Level) -> Command {
     let (key, lease) = (waiter.key.clone(), waiter.lease);
     match level {

@@ -1,51 +1,50 @@
-//! Cluster time, as a leader tells it.
+//! The leader's clock, which makes the stamps of one epoch.
 //!
-//! Fault answered: a lease that ends early after a failover. Time goes on from what the table knew
-//! when this process applied the entry that last moved it, by this process's own monotonic clock:
-//! what has passed since the stamp was given is never less than what has passed since it was
-//! applied here, so cluster time never runs ahead of real time. Stamps never go back.
+//! It starts from the last stamp in the log, and adds the monotonic time since this process applied
+//! that stamp. An entry is applied after it was stamped, so cluster time never runs ahead of real
+//! time, and no lease ends early after a failover. Stamps never go back.
 //!
-//! A lock ends only when a stamp says so. So while any lock is held a batch is stamped at the next
-//! end of a lease, and at least once a second in any case (a node that has just restarted and
-//! counts from its replay is then hardly behind). Ends that lie close together share a stamp, so
-//! that a thousand leases that end in the same blink don't become a thousand batches.
+//! Only a stamp can expire a lease. So while any grant can expire, a batch is stamped at the next
+//! deadline, and at least once a second. The latter limits the time that a restarted node loses by
+//! counting from its replay. Deadlines that are close together share a stamp, so that a thousand
+//! leases that expire at once don't cause a thousand batches.
 //!
-//! Sticky grants last for days, so while there are no others, a stamp a minute is enough. Without
-//! it, each restart would forget all the idle time before it.
+//! Sticky grants last for days, so one stamp a minute is enough while there are no others. Without
+//! it, each restart would lose all the idle time before it.
 //!
 //! # Outages
 //!
-//! Handles: *a job that ends during an outage, and runs again.* If all of the outage counted, the
-//! first stamp after it would end the runner's grant before its finish could arrive. So the last
-//! [`FINISH_NANOS`] of a runner's lease pass only while batches commit: within them, no stamp is
-//! more than [`COMMIT_STEP_NANOS`] after the epoch's start or its newest commit. That covers a
-//! lost quorum, a paused process and a stalled disk alike, without telling them apart.
+//! Suppose that a job finishes during an outage. If all of the outage counted, the first stamp
+//! after it would expire the runner's grant before its finish could arrive, and the job would run
+//! again. So the last [`FINISH_NANOS`] of a runner's lease pass only while batches commit. Within
+//! them, no stamp is more than [`COMMIT_STEP_NANOS`] after the start of the epoch or its latest
+//! commit. This one rule covers a lost quorum, a paused process and a stalled disk.
 //!
-//! The time beyond that limit is left out for good, since the grants made meanwhile count from
-//! their stamps. Cluster time may always stand still, and only the leader's stamps change, so nodes
-//! of any release apply them alike. The price is that a dead runner keeps its key for those last
-//! seconds, and that all other leases last longer by the time left out. Without a run in progress
-//! there is no limit.
+//! The time beyond that limit is left out for good. Catching up later would shorten the leases that
+//! were granted meanwhile. Holding cluster time back is always safe, and only the leader's stamps
+//! change, so nodes of any release apply them alike.
+//!
+//! The price is that a dead runner keeps its key for those last seconds, and that all other leases
+//! last longer by the time left out. When no run is in progress, there is no limit.
 
 use crate::lock_table::Stamp;
 
-/// While a lock is held, stamps are at most this far apart, in nanoseconds: a second, less what a
-/// timer may be late.
+/// The maximum time between stamps while a lock is held: a second, less an allowance for a late
+/// timer.
 pub(super) const STAMP_NANOS_MAX: u64 = 900_000_000;
 
-/// The same while all grants are sticky: a minute, less what a timer and a commit may be late.
+/// The same while all grants are sticky: a minute, less an allowance for a late timer and a commit.
 pub(super) const IDLE_STAMP_NANOS_MAX: u64 = 59_000_000_000;
 
-/// A batch that only carries time comes at least this long after the stamp before it, in
-/// nanoseconds.
+/// The minimum time between a stamp and an empty batch that only moves time forward.
 const STAMP_NANOS_MIN: u64 = 5_000_000;
 
-/// How much of its lease an outage leaves to a runner, in nanoseconds. A client needs up to 8 s to
-/// give up a silent connection.
+/// The part of a runner's lease that an outage does not use up. A client needs up to 8 s to give up
+/// on a silent connection.
 const FINISH_NANOS: u64 = 10_000_000_000;
 
-/// How far each commit lets time advance within that part, in nanoseconds. It exceeds
-/// [`STAMP_NANOS_MAX`], so a cluster that works leaves nothing out.
+/// How far each commit lets time advance within [`FINISH_NANOS`]. It exceeds [`STAMP_NANOS_MAX`],
+/// so a healthy cluster leaves no time out.
 const COMMIT_STEP_NANOS: u64 = 1_000_000_000;
 
 /// Cluster time of one epoch.
@@ -53,16 +52,16 @@ const COMMIT_STEP_NANOS: u64 = 1_000_000_000;
 pub(super) struct ClusterClock {
     /// Cluster time at `base_at`.
     base: Stamp,
-    /// Monotonic time in nanoseconds.
+    /// The monotonic time, in nanoseconds, from which time is added to `base`.
     base_at: u64,
-    /// The newest stamp given, or known from before.
+    /// The latest stamp: this epoch's, or else the one that it started from.
     last: Stamp,
-    /// Time stands still here until the next commit.
+    /// Cluster time stops here until the next commit. It is `u64::MAX` if no run is in progress.
     limit: Stamp,
 }
 
 impl ClusterClock {
-    /// Goes on from `base`, which the table had at the monotonic time `base_at`.
+    /// Continues from the stamp `base`, which was applied at the monotonic time `base_at`.
     pub(super) fn new(base: Stamp, base_at: u64) -> Self {
         Self {
             base,
@@ -72,28 +71,31 @@ impl ClusterClock {
         }
     }
 
-    /// Counts the gap before an epoch that begins at `now`. `runner_end` is the first deadline of a
-    /// run in progress. The leader's own first entry has just committed, so time runs from here.
+    /// Starts the epoch at `now`. `runner_end` is the earliest deadline of any run in progress.
+    ///
+    /// The time without a leader counts only up to the limit. The activation is itself a commit, so
+    /// time may advance one step from there.
     pub(super) fn activated(&mut self, now: u64, runner_end: Option<Stamp>) {
         self.limit = limit(self.base, runner_end);
         self.committed(now, self.at(now), runner_end);
     }
 
-    /// Moves the limit after the batch with the stamp `applied`.
+    /// Moves the limit forward, because the batch with the stamp `applied` has committed.
     pub(super) fn committed(&mut self, now: u64, applied: Stamp, runner_end: Option<Stamp>) {
+        // First, or time would jump forward when the limit is raised.
         self.leave_out_excess(now);
         let step = Stamp(applied.0.saturating_add(COMMIT_STEP_NANOS));
         self.limit = limit(step, runner_end);
     }
 
-    /// The stamp of a batch that is handed over at `now`.
+    /// Returns the stamp for a batch that is proposed at `now`.
     pub(super) fn stamp(&mut self, now: u64) -> Stamp {
         self.leave_out_excess(now);
         self.last = self.at(now);
         self.last
     }
 
-    /// Returns what [`stamp`](Self::stamp) would, without giving it.
+    /// Returns cluster time at `now`, without recording it as a stamp.
     pub(super) fn at(&self, now: u64) -> Stamp {
         self.last.max(self.unlimited(now).min(self.limit))
     }
@@ -103,19 +105,21 @@ impl ClusterClock {
         Stamp(self.base.0.saturating_add(passed))
     }
 
+    /// Moves the base if the limit has held time back, so that the excess is never made up.
     fn leave_out_excess(&mut self, now: u64) {
         if self.unlimited(now) > self.at(now) {
             (self.base, self.base_at) = (self.at(now), now);
         }
     }
 
-    /// The newest stamp given.
+    /// Returns the latest stamp.
     pub(super) fn last(&self) -> Stamp {
         self.last
     }
 
-    /// When the next stamp is due, in monotonic time, while a lock is held. `end`: the first lease
-    /// that ends after [`last`](Self::last); one that ends earlier has its stamp already.
+    /// Returns the monotonic time at which the next stamp is due: at `end`, but at most `nanos_max`
+    /// after the last stamp. `end` is the first deadline after [`last`](Self::last). Earlier
+    /// deadlines already have a stamp that expires them.
     pub(super) fn due_at(&self, end: Option<Stamp>, nanos_max: u64) -> u64 {
         let latest = self.last.0.saturating_add(nanos_max);
         let wanted = end.map_or(latest, |end| end.0.min(latest));
@@ -124,7 +128,8 @@ impl ClusterClock {
     }
 }
 
-/// Returns how far time may advance without a commit, which is at least to `floor`.
+/// Returns how far time may advance without a commit: to [`FINISH_NANOS`] before `runner_end`, but
+/// at least to `floor`.
 fn limit(floor: Stamp, runner_end: Option<Stamp>) -> Stamp {
     let kept = |end: Stamp| floor.max(Stamp(end.0.saturating_sub(FINISH_NANOS)));
     runner_end.map_or(Stamp(u64::MAX), kept)

@@ -9,14 +9,14 @@ use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::{Applicant, Applied, Tenure};
 use wire::{Envelope, Key, Owner, Reason, Reply, Request, Token};
 
-/// One authenticated client connection of this process; never reused.
+/// Identifies one authenticated client connection of this process. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
-/// Something that happened. Every event comes with the process's monotonic time in nanoseconds.
+/// An input to the coordinator. Each is handled with the process's monotonic time in nanoseconds.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A connection came through its handshake.
+    /// A connection has completed its handshake.
     Opened(SessionId, Arc<Requester>),
     /// The identity of a session was changed: its later requests are judged by the new one.
     IdentityChanged(SessionId, Arc<Requester>),
@@ -24,38 +24,41 @@ pub enum Event {
     Request {
         /// The requester.
         session: SessionId,
-        /// Monotonic time, in nanoseconds, at which the frame was complete: a wait counts from it.
+        /// The monotonic time, in nanoseconds, at which the whole frame had been read. A wait
+        /// counts from then.
         arrived: u64,
         /// The request.
         request: Envelope<Request>,
     },
-    /// The wall clock, in milliseconds from 1970. It precedes each step of a run, whose command
-    /// carries it into the log. Nothing is decided by it.
+    /// The wall clock, in milliseconds since 1970. Send it before each step of a run, whose command
+    /// carries it into the log. It orders runs and reveals callers with a wrong clock, but never
+    /// affects a lease.
     WallClock(u64),
     /// The reply to an [`Effect::Name`].
     Named(SessionId, Envelope<Reply>),
-    /// The session's input is over: no more requests will come. With `last` the input was
-    /// malformed, or its auth token was withdrawn: what was asked before and needs no waiting is
-    /// still answered, then `last` is sent. Without it the client closed its side: undecided
-    /// acquires are given back when granted.
+    /// No more requests will come from the session.
+    ///
+    /// With `last`, the input was malformed or its auth token was withdrawn. Earlier requests that
+    /// need no waiting are still answered, and then `last` is sent. Without `last`, the client has
+    /// closed its side, and any grant that is still made for it is released.
     InputEnded {
         /// The session.
         session: SessionId,
-        /// The last reply.
+        /// The error to send before the session is closed.
         last: Option<Reason>,
     },
-    /// The session has promised to show that it is alive, and has not: its queued acquires are
-    /// dropped. It stays open, and keeps its grants.
+    /// The client has promised to show that it is alive, and has failed to. Its waiters are
+    /// refused, but the session stays open and keeps its grants.
     Silent(SessionId),
     /// The session has written its [long list](super::is_long_list) of holders.
     ListWritten(SessionId),
-    /// The session is gone: nothing can be delivered to it any more.
+    /// The session has closed, and nothing more can be delivered to it.
     Closed(SessionId),
-    /// An `A` could not be handed to the session's socket.
+    /// The reply with a grant could not be written to the session's socket.
     Undelivered {
         /// The lock's name.
         key: Key,
-        /// The grant that no client was told of.
+        /// The grant, which no client knows of.
         token: Token,
     },
     /// An operator ends a grant without its holder.
@@ -67,28 +70,27 @@ pub enum Event {
     },
     /// An operator removes the entry of a job.
     Retire(Key),
-    /// The apply stream: this process may serve.
+    /// From the feed: this process may begin to serve.
     Activated(Activation),
-    /// The apply stream: the log takes the commands of this format version.
+    /// From the feed: the log accepts the commands of this format version.
     FormatVersion(u8),
-    /// The apply stream: a batch was applied.
+    /// From the feed: a batch was applied.
     Applied {
-        /// The epoch it belongs to; one that is not the coordinator's current one is ignored.
+        /// The batch's epoch. The event is ignored unless this is the current one.
         epoch: LeaderEpoch,
         /// The outcomes.
         applied: Applied,
     },
-    /// The newest truth about leadership.
+    /// The latest state of leadership.
     Status(Status),
     /// The process is stopping: refuse everything from here on.
     Stopping,
-    /// Time passed: the moment that [`Coordinator::wakeup`](super::Coordinator::wakeup) named has
-    /// come.
+    /// The time that [`Coordinator::wakeup`](super::Coordinator::wakeup) returned has come.
     Tick,
 }
 
-/// Returns true if `request` needs a place in the release lane. A new kind of request must be
-/// named here, so this has no catch-all arm.
+/// Returns true if `request` needs a place in the release lane. There is no catch-all arm, so that
+/// each new kind of request forces a decision.
 pub fn uses_release_lane(request: &Request) -> bool {
     match request {
         Request::Release(_)
@@ -106,24 +108,24 @@ pub fn uses_release_lane(request: &Request) -> bool {
     }
 }
 
-/// Something to do, in this order.
+/// An output of the coordinator. The caller must carry effects out in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Put a reply into a session's outbox.
     Reply(SessionId, Envelope<Reply>),
     /// Name a run by its schedule, without delaying other events.
     Name(Box<Naming>),
-    /// Write what is in this session's outbox and then this last reply, and close it. The
-    /// coordinator has forgotten the session.
+    /// Write the session's outbox and then this last reply, if any, and close the session. The
+    /// coordinator has forgotten it.
     Finish(SessionId, Option<Reply>),
-    /// Close this session: what became of one of its requests is unknown, and only the missing
-    /// answer may say so. What is in its outbox already was decided, so it still goes out as far as
-    /// the socket takes it; nothing is put behind it. The coordinator has forgotten the session.
+    /// Close the session without another reply. The outcome of one of its acquires is unknown, and
+    /// no reply can express that. The replies already in its outbox are valid, so send as many as
+    /// the socket takes. The coordinator has forgotten the session.
     Close(SessionId),
     /// A place in the release lane is free again. Exactly one for each request that
     /// [`uses_release_lane`].
     ReleaseSettled,
-    /// Count and log a request that its identity may not make. Its reply is an effect of its own.
+    /// Count and log a request that its identity may not make. The reply is a separate effect.
     Denied {
         /// The client that asked.
         requester: Arc<Requester>,
@@ -134,7 +136,7 @@ pub enum Effect {
         /// The reason.
         denial: Denial,
     },
-    /// Log a grant that has ended by its lease.
+    /// Log a grant whose lease has expired.
     Expired {
         /// The lock's name.
         key: Key,
@@ -144,7 +146,7 @@ pub enum Effect {
         holder: Option<Arc<Requester>>,
         /// Its identity and label, which every leader knows.
         applicant: Arc<Applicant>,
-        /// The holder name of a sticky grant is in here.
+        /// Its tenure, which has the holder name if it was sticky.
         tenure: Option<Arc<Tenure>>,
     },
     /// Add a wait to the history. An acquire that did not queue behind others causes none.

@@ -1,8 +1,8 @@
-//! The lists with which watches are answered.
+//! Builds and caches the lists of holders that answer watches.
 //!
-//! Handles: *many watches of a key with many holders.* A long list is built and hashed once for
-//! each state of its key, and all answers share it. The cache has at most one list for each key, so
-//! the grants bound it: for 65,536 of them, the lists take 9 MiB.
+//! A key with many holders may also have many watches. So a long list is built and hashed once for
+//! each state of its key, and all replies share it. The cache has at most one list for each key, so
+//! the number of grants bounds it: 65,536 grants take 9 MiB.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,12 +21,12 @@ pub fn is_long_list(holders: &Holders) -> bool {
     holders.len() > SHORT_LIST_MAX
 }
 
-/// The long lists that are current.
+/// The long lists whose holders have not changed since they were built.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HolderLists(BTreeMap<Key, Arc<Holders>>);
 
 impl HolderLists {
-    /// Returns the holders of `key`, and the number of bytes that had to be built for that.
+    /// Returns the holders of `key`, and the number of bytes that were built: 0 for a cached list.
     pub(super) fn get(&mut self, key: &Key, keys: &Keys) -> (Arc<Holders>, usize) {
         if let Some(list) = self.0.get(key) {
             return (Arc::clone(list), 0);
@@ -35,7 +35,7 @@ impl HolderLists {
         let holders = grants
             .iter()
             .map(|held| (held.grant.token, held.applicant.label()));
-        // Tokens alone would not do: single mode reuses them after a restart.
+        // Hash the labels as well as the tokens, because single mode reuses tokens after a restart.
         let fields = holders
             .clone()
             .flat_map(|(token, label)| [token.get(), text_hash(label)]);

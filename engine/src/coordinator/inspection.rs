@@ -1,4 +1,4 @@
-//! The holder and the queue of a key, for people who ask why they wait.
+//! Reports the holder and the queue of a key, for operators who want to know why a client waits.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub struct InspectedWaiter {
     pub applicant: Arc<Applicant>,
     /// Time since its call joined the queue, in nanoseconds.
     pub waited: u64,
-    /// Time until its wait is over, in nanoseconds.
+    /// Time until its wait expires, in nanoseconds.
     pub remaining: u64,
     /// True if it asked to go ahead of ordinary waiters.
     pub is_urgent: bool,

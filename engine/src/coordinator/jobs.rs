@@ -1,5 +1,6 @@
-//! The coordinator's part in the state of jobs. The lock table keeps that state, and there is no
-//! mirror of it: this module translates between attributes and commands.
+//! Translates between the attributes of a run's steps and the lock table's commands and outcomes,
+//! and passes on requests to retire a job. The state of jobs is only in the table, and has no
+//! mirror.
 
 use wire::{Attributes, GRACE_SECONDS_DEFAULT, Key, Level, TIME_MAX, name};
 
@@ -8,13 +9,14 @@ use super::run_warnings::CallTiming;
 use super::serving::{RequestKind, Serving, TableRequest};
 use crate::lock_table::{Due, DueChange, Lock, Outcome, RunDetails, Verdict, WallTime};
 
-/// The maximum number of retirements without an outcome.
+/// The maximum number of requests to retire a job that may await their outcomes.
 pub const RETIREMENTS_MAX: usize = 256;
 
 impl Serving {
-    /// Removes the entry of a job. The operator checks the listing, and so notices a request that
-    /// was dropped here or lost in a failover.
+    /// Proposes to remove a job's entry. There is no reply: the operator checks the listing, and so
+    /// notices if the request was dropped here or lost in a failover.
     pub(super) fn retire(&mut self, key: Key) {
+        // The command, like the entries, exists only from format version 4.
         if self.level >= Level::Four && self.retirements < RETIREMENTS_MAX {
             self.retirements += 1;
             let kind = RequestKind::Retire;
@@ -33,7 +35,7 @@ pub(super) fn run_details(options: &Options, unix_ms: u64) -> RunDetails {
                 grace_seconds: options.grace.unwrap_or(GRACE_SECONDS_DEFAULT),
             }),
             None if options.flags.wants_details => DueChange::Keep,
-            // A client of level 3 cannot move the due time on, so its job would stay overdue.
+            // A client of level 3 cannot advance the due time, so its job would stay overdue.
             None => DueChange::Remove,
         },
         max_attempts: options.max_attempts.unwrap_or(1),
@@ -55,14 +57,15 @@ pub(super) fn run_attributes(outcome: &Outcome, timing: &CallTiming) -> Attribut
     {
         attributes = attributes.with(name::ATTEMPT, attempt);
         if let Some(id) = last_success {
-            // An id comes from a snapshot too, so an invalid one is left out rather than trusted.
+            // The id may come from a snapshot. If it is not a valid attribute, leave it out instead
+            // of panicking.
             let _ = attributes.push(name::LAST_SUCCESS, id);
         }
     } else if let Some(outcome) = change.sticky.as_ref().and_then(Lock::outcome) {
         attributes = attributes.with(name::OUTCOME, outcome);
     }
     if let Some(warning) = timing.warning(change) {
-        // It may quote an id, too.
+        // A warning may quote such an id, too.
         let _ = attributes.push(name::WARNING, &warning.replace(char::is_control, " "));
     }
     attributes

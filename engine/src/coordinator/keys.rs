@@ -1,13 +1,13 @@
-//! One record per key: the grants that the lock table is known to have, and the queue.
+//! The coordinator's state for each key: the *mirror* of its grants, and its queue.
 //!
-//! The mirror of the table is exact as of the newest applied batch: it starts from the activation
-//! and follows every outcome in log order. That a lock ended by its lease is read off cluster time
-//! itself, by the table's own rule (deadline ≤ now), so even a release that was missed could leave
-//! a lock in the mirror no longer than its lease.
+//! The mirror is an exact copy of the table's grants as of the latest applied batch. It starts from
+//! the activation, and follows every outcome in log order. It expires leases by the table's own
+//! rule (deadline ≤ now), so even a missed release could not keep a grant in the mirror beyond its
+//! lease.
 //!
-//! A key has a record while it is held or asked for, and a record is what takes a place among the
-//! active keys: so a key that may come to be held is counted before it is. Shared grants and the
-//! acquires for them take one place each, the first of which is the record's.
+//! A key has a [`KeyState`] while it has a grant or an acquire, and each state counts as one active
+//! key. So a key is counted before it is granted. On a shared key, each shared grant or acquire
+//! after the first counts as one more.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,10 +22,10 @@ use crate::identity::{DEFAULT_NAME, Requester};
 use crate::key_map::KeyMap;
 use crate::lock_table::{Applicant, Ends, Grant, Lock, Slot, Stamp, Sticky, Tenure, fits};
 
-/// A map with fewer places than this is never shrunk, in keys.
+/// The map of keys is never shrunk if its capacity is at most this.
 const KEYS_KEPT: usize = 1024;
 
-/// A grant, as of the newest applied batch.
+/// A grant as of the latest applied batch, and what only the leader knows about it.
 #[derive(Clone, Debug)]
 pub(super) struct MirroredGrant {
     pub(super) grant: Grant,
@@ -34,24 +34,24 @@ pub(super) struct MirroredGrant {
     /// When the holder got the key.
     pub(super) since: Stamp,
     pub(super) applicant: Arc<Applicant>,
-    /// The client that got it, and the monotonic time of that in nanoseconds, if it was granted in
-    /// this epoch.
+    /// The client that got it, and when, in monotonic nanoseconds. `None` unless an acquire of this
+    /// epoch made the grant.
     pub(super) granted: Option<(Arc<Requester>, u64)>,
-    /// How far a release or withdrawal of this very grant has come.
+    /// The progress of a release or withdrawal of this grant.
     pub(super) release: ReleaseProgress,
     /// True if it was renewed in this epoch.
     pub(super) renewed: bool,
     /// `None` for an ordinary grant.
     pub(super) tenure: Option<Arc<Tenure>>,
-    /// The number of unanswered requests that may take its claim away; see
-    /// [`sticky`](super::sticky).
+    /// The number of unanswered conversions and steps of runs that name this grant. While there are
+    /// any, it is *unsettled*: it may lose its claim. See [`sticky`](super::sticky).
     pub(super) unsettled: u32,
-    /// True if it must not be converted any more; see [`names`](super::names).
+    /// True if it must not be converted to a sticky grant any more; see [`names`](super::names).
     pub(super) is_barred: bool,
 }
 
 impl MirroredGrant {
-    /// Mirrors a grant that no acquire of this epoch has made.
+    /// Mirrors a grant from an earlier epoch, or the record of a run.
     pub(super) fn of(lock: Lock) -> Self {
         Self {
             grant: lock.grant,
@@ -71,8 +71,8 @@ impl MirroredGrant {
         self.tenure.as_ref()?.sticky()
     }
 
-    /// Returns its deadline and token if it has begun a run that can still finish. A restored grant
-    /// has no claim, so it cannot.
+    /// Returns its deadline and token if it has begun a run that can still finish. A grant that was
+    /// restored from a backup has no claim, so its run cannot.
     fn runner_end(&self) -> Option<(Stamp, Token)> {
         let is_runner = matches!(self.tenure.as_deref(), Some(Tenure::Reserving(_)));
         (is_runner && self.applicant.claim.is_some())
@@ -103,30 +103,31 @@ impl MirroredGrant {
     pub(super) fn charged_to(&self) -> Option<&str> {
         match &self.granted {
             Some((requester, _)) => requester.identity.charged_name(),
+            // The identity's quota is not known here, so count the grant for any named identity.
             None => Some(self.applicant.identity())
                 .filter(|name| self.applicant.is_recorded() && *name != DEFAULT_NAME),
         }
     }
 }
 
-/// How far the release of a grant has come.
+/// The progress of a grant's release. The variants are compared, so their order matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ReleaseProgress {
-    /// No session has asked for it, nor has the coordinator.
+    /// Neither a session nor the coordinator has requested one.
     NotAsked,
-    /// It goes into one of the next batches, and takes the first waiters along.
+    /// The release waits for a batch. The next waiters will follow it directly.
     Pending,
-    /// It is in a batch that was taken: whatever is asked from now on finds the grant gone.
+    /// The release is in a batch, so any command proposed from now on finds the grant gone.
     Proposed,
 }
 
-/// Everything about one key.
+/// The grants and the queue of one key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyState {
     /// In order of token.
     pub(super) grants: Few<MirroredGrant>,
-    /// Unanswered acquires with their limits: first the proposed ones, then the others in the order
-    /// in which they are served.
+    /// The unanswered acquires, with their limits. The proposed ones sort first, and the others
+    /// follow in the order in which they will be served.
     pub(super) queue: BTreeMap<(Place, WaiterId), Limit>,
     /// The number of those in `queue` that are counted as waiters.
     pub(super) queued: usize,
@@ -134,7 +135,7 @@ pub(super) struct KeyState {
     shared: u32,
     /// The number of sticky grants without an end.
     pub(super) endless: u16,
-    /// One of the next batches will ask for whichever waiters are first then.
+    /// True if the key has a turn among the pending requests.
     pub(super) acquire_pending: bool,
 }
 
@@ -150,20 +151,22 @@ impl KeyState {
             .find(|held| held.has_claim(waiter.claim()))
     }
 
-    /// Returns the acquires that are in no batch, in the order in which they are served.
+    /// Returns the acquires that have not been proposed, in the order in which they will be served.
     pub(super) fn unproposed(&self) -> impl Iterator<Item = WaiterId> {
         let first = (Place::Holder, WaiterId::default());
         self.queue.range(first..).map(|((_, id), _)| *id)
     }
 
-    /// Returns the first acquire in line if it fits in a batch that is taken now.
+    /// Returns the first acquire that has not been proposed, if it can be proposed now. Later ones
+    /// are not considered even if they would fit, so readers cannot starve a writer.
     pub(super) fn next(&self, waiters: &Waiters) -> Option<WaiterId> {
         let first = self.unproposed().next();
         let first = first.filter(|id| !self.awaits_outcome(waiters.get(*id), waiters));
         first.filter(|id| self.has_room(waiters.get(*id), ReleaseProgress::Proposed))
     }
 
-    /// Returns true if a batch in flight decides whether `waiter` has a grant to replace.
+    /// Returns true if `waiter` is a retry, and an unanswered request will decide whether it has a
+    /// grant to replace.
     fn awaits_outcome(&self, waiter: &Waiter, waiters: &Waiters) -> bool {
         let is_ending =
             |held: &MirroredGrant| held.release == ReleaseProgress::Proposed || held.unsettled > 0;
@@ -172,8 +175,8 @@ impl KeyState {
                 || waiters.proposed_attempt(waiter).is_some())
     }
 
-    /// Returns true if `waiter` fits once the proposed acquires are granted and the grants are gone
-    /// whose release has come as far as `gone`.
+    /// Returns true if the key will have room for `waiter`. This assumes that all proposed acquires
+    /// are granted, and that every grant ends whose release has reached the stage `gone`.
     pub(super) fn has_room(&self, waiter: &Waiter, gone: ReleaseProgress) -> bool {
         let staying = self.others(waiter).filter(|held| held.release < gone);
         let proposed = self.queue.range(..(Place::Holder, WaiterId::default()));
@@ -184,7 +187,7 @@ impl KeyState {
         )
     }
 
-    /// Returns true if the grants that are current leave no room for `waiter`.
+    /// Returns true if the current grants leave no room for `waiter`, regardless of any release.
     pub(super) fn blocks(&self, waiter: &Waiter) -> bool {
         !fits(
             waiter.limit(),
@@ -192,7 +195,8 @@ impl KeyState {
         )
     }
 
-    /// Returns true if one more acquire with this limit needs a place among the active keys.
+    /// Returns true if another acquire with this limit counts as another active key. Only shared
+    /// ones do, since each may become a grant beside the others.
     pub(super) fn needs_place(&self, limit: Limit) -> bool {
         limit != Limit::EXCLUSIVE && self.shared > 0
     }
@@ -209,7 +213,7 @@ impl KeyState {
         self.grants.is_empty() && self.queue.is_empty() && !self.acquire_pending
     }
 
-    /// Counts a grant or an acquire that has come.
+    /// Counts a grant or an acquire that was added.
     fn enter(&mut self, limit: Limit, gate: &mut Gate) {
         if self.needs_place(limit) {
             gate.enter();
@@ -217,7 +221,7 @@ impl KeyState {
         self.shared += u32::from(limit != Limit::EXCLUSIVE);
     }
 
-    /// Counts a grant or an acquire that has gone.
+    /// Counts a grant or an acquire that was removed.
     fn leave(&mut self, limit: Limit, gate: &mut Gate) {
         self.shared -= u32::from(limit != Limit::EXCLUSIVE);
         if self.needs_place(limit) {
@@ -226,20 +230,21 @@ impl KeyState {
     }
 }
 
-/// The records of all keys that are held or asked for.
+/// The states of all keys that have a grant or an acquire.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
-    /// Looked up, never walked.
+    /// Never iterate this map: its order is random.
     states: KeyMap<KeyState>,
+    /// All grants, by deadline.
     ends: Ends,
-    /// The ends of the grants that have a run in progress.
+    /// The deadlines of the grants that have a run in progress.
     runner_ends: BTreeSet<(Stamp, Token)>,
     /// The gate for new keys and shared grants.
     gate: Gate,
 }
 
 impl Keys {
-    /// No records, and room for `active_keys_max`.
+    /// Returns an empty set of keys, with room for `active_keys_max`.
     pub(super) fn new(active_keys_max: usize) -> Self {
         Self {
             states: KeyMap::default(),
@@ -249,22 +254,22 @@ impl Keys {
         }
     }
 
-    /// True if an acquire is admitted that needs a place among the active keys.
+    /// Returns true if the gate for active keys is open.
     pub(super) fn are_admitted(&self) -> bool {
         self.gate.is_open()
     }
 
-    /// Returns the record of `key`, if it has one.
+    /// Returns the state of `key`, if it has one.
     pub(super) fn get(&self, key: &Key) -> Option<&KeyState> {
         self.states.get(key)
     }
 
-    /// Returns the record of `key`, if it has one.
+    /// Returns the state of `key`, if it has one.
     pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut KeyState> {
         self.states.get_mut(key)
     }
 
-    /// Returns the record of `key`, made if there is none, and counts a grant or acquire for it.
+    /// Counts a new grant or acquire of `key`. Returns the key's state, which is created if needed.
     fn enter(&mut self, key: &Key, limit: Limit) -> &mut KeyState {
         let state = match self.states.entry(key.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),
@@ -277,27 +282,27 @@ impl Keys {
         state
     }
 
-    /// Puts an acquire into the queue of its key, and returns the key's record.
+    /// Adds an acquire to the queue of its key, and returns the key's state.
     pub(super) fn enqueue(&mut self, id: WaiterId, waiter: &Waiter) -> &mut KeyState {
         let state = self.enter(&waiter.key, waiter.limit());
         state.queue.insert((waiter.position(), id), waiter.limit());
         state
     }
 
-    /// Takes an acquire out of its queue, and returns the key's record. [`tidy`](Self::tidy) it
+    /// Removes an acquire from its queue, and returns the key's state. [`tidy`](Self::tidy) the key
     /// afterwards.
     pub(super) fn dequeue(&mut self, id: WaiterId, waiter: &Waiter) -> &mut KeyState {
         let state = self.states.get_mut(&waiter.key).expect("it is queued");
         state.queue.remove(&(waiter.position(), id));
         if state.queue.is_empty() {
-            // Frees the tree's last node, which a held key would keep.
+            // An emptied `BTreeMap` keeps its last node. Free it, or every held key would have one.
             state.queue.clear();
         }
         state.leave(waiter.limit(), &mut self.gate);
         state
     }
 
-    /// Notes a grant whose token is the newest of `key`.
+    /// Adds a grant, whose token must be the highest of `key`.
     pub(super) fn hold(&mut self, key: &Key, held: MirroredGrant) {
         self.ends
             .insert(held.grant, key.clone(), held.tenure.is_some());
@@ -312,7 +317,8 @@ impl Keys {
         grants.find(|held| held.grant.token == token)
     }
 
-    /// Changes the grant of `key` with this token, if there is one, and its place among the ends.
+    /// Changes the grant of `key` with this token, if there is one, and updates the indexes by
+    /// deadline.
     pub(super) fn amend(
         &mut self,
         key: &Key,
@@ -333,7 +339,7 @@ impl Keys {
         }
     }
 
-    /// Notes that the grant of `key` that `is_named` picks has ended, and returns it.
+    /// Removes and returns the grant of `key` that matches `is_named`.
     pub(super) fn free(
         &mut self,
         key: &Key,
@@ -351,7 +357,7 @@ impl Keys {
 
     /// Numbers the grants of each key in order of token, as the table does at its format switch.
     pub(super) fn assign_slots(&mut self) {
-        // The map has no fixed order, so this goes by the ends.
+        // The map must not be iterated, so find the grants through their deadlines.
         let mut ends = self.ends.clone();
         while let Some((grant, key)) = ends.first() {
             let grants = &mut self.states.get_mut(key).expect("it is held").grants;
@@ -367,7 +373,7 @@ impl Keys {
         (grant.deadline <= now).then(|| (key.clone(), grant.token))
     }
 
-    /// Forgets `key` if there is nothing to know about it, and gives memory back after a crowd.
+    /// Drops the state of `key` if it is idle, and shrinks the map once it is mostly empty.
     pub(super) fn tidy(&mut self, key: &Key) {
         if self.states.get(key).is_some_and(KeyState::is_idle) {
             self.states.remove(key);
@@ -394,13 +400,13 @@ impl Keys {
         self.ends.len()
     }
 
-    /// The number of keys that have a record, and of the places that they take.
+    /// Returns the number of keys that have a state, and the number of places that they take.
     #[cfg(test)]
     pub(super) fn len(&self) -> (usize, usize) {
         (self.states.len(), self.gate.used())
     }
 
-    /// For how many keys there is room without growing.
+    /// Returns the capacity of the map of keys.
     #[cfg(test)]
     pub(super) fn capacity(&self) -> usize {
         self.states.capacity()

@@ -1,16 +1,18 @@
-//! The requests of the release lane: releases, renewals and withdrawals. Those of
-//! [`sticky`](super::sticky) use it too.
+//! Releases, renewals and withdrawals, which reach the next batch through the *lane*. The requests
+//! of [`sticky`](super::sticky) use the lane too.
 //!
-//! No gate, quota or full disk refuses them, because that would cost a holder its lock or keep a
-//! key from being freed. The lane bounds them: a session takes a place before it hands one over,
-//! and [`Effect::ReleaseSettled`] gives the place back.
+//! No gate, quota or full disk refuses these three, because that would cost a holder its lock, or
+//! keep a key from being freed. The lane's size bounds them instead: a session takes a place before
+//! it passes one to the coordinator, and [`Effect::ReleaseSettled`] returns the place.
 //!
-//! # Requests that an identity may not make
+//! # A release without the right
 //!
-//! Such a release must *not* get its `N` at once. A client counts a lease from the sending of a
-//! release that was answered before the grant. An `N` that overtook a grant in flight would make
-//! the client believe in a lease that is over. So the release goes through the log like any other,
-//! under a token that frees nothing. No client counts from a refused renewal or withdrawal.
+//! Such a release must *not* be answered at once. A client of level 1 counts its lease from when it
+//! sent the last release that was answered before the grant. If that reply overtook a grant in
+//! flight, the client would start counting too late, and rely on a lease that has expired. So the
+//! release goes through the log like any other, with a token that frees nothing.
+//!
+//! No client counts a lease from a refused renewal or withdrawal, so those are refused at once.
 
 use std::sync::Arc;
 
@@ -23,12 +25,11 @@ use super::serving::{RequestKind, Serving, TableRequest};
 use super::step::Step;
 use crate::identity::Right;
 
-/// The token that is never issued. Clients release it to learn the time, which needs no right.
+/// A token that is never issued. A waiting client releases it as a probe, which needs no right.
 pub(super) const NO_TOKEN: Token = Token::new(0);
 
 impl Serving {
-    /// Takes in a release of a session that may ask. It always goes to the table, whatever its
-    /// token.
+    /// Handles a release. It always goes through the log, even if the mirror has no such grant.
     pub(super) fn release(&mut self, id: SessionId, release: Release, step: &mut Step) {
         let Release { token: echo, key } = release;
         let is_allowed = echo == NO_TOKEN || is_allowed(id, Right::Release, &key, step);
@@ -41,7 +42,7 @@ impl Serving {
         self.enter_lane(id, TableRequest { key, kind }, step);
     }
 
-    /// Takes in a renewal of a session that may ask. The table says if the grant is current.
+    /// Handles a renewal. Only the table decides whether the grant is still current.
     pub(super) fn renew(&mut self, session: SessionId, renew: Renew, step: &mut Step) {
         if !is_allowed(session, Right::Acquire, &renew.key, step) {
             self.metrics.renewals_refused += 1;
@@ -57,10 +58,12 @@ impl Serving {
         self.enter_lane(session, TableRequest { key, kind }, step);
     }
 
-    /// Takes in a withdrawal of a session that may ask. An acquire under the claim that is already
-    /// proposed stands before it in the log, so the table ends that grant.
+    /// Handles a withdrawal. If an acquire under the claim is already proposed, it precedes the
+    /// withdrawal in the log, so the table ends the grant that it makes.
     pub(super) fn withdraw(&mut self, session: SessionId, withdraw: Withdraw, step: &mut Step) {
         let key = withdraw.key.clone();
+        // Without a token, the client cancels its call. That includes attempts that are still
+        // queued, which the table does not know. Cancelling those needs no right to release.
         if withdraw.token.is_none() {
             let ids = self.waiters.of_claim(withdraw.claim, &key);
             let queued: Vec<_> = ids.filter(|id| !self.waiters.get(*id).proposed).collect();
@@ -76,10 +79,10 @@ impl Serving {
         self.enter_lane(session, TableRequest { key, kind }, step);
     }
 
-    /// Releases a grant that no client was told of.
+    /// Releases a grant whose reply could not be delivered.
     pub(super) fn give_back(&mut self, key: &Key, token: Token) {
         let held = self.keys.get(key).and_then(|state| state.grant(token));
-        // The client of a sticky grant has learned of it after all.
+        // Only a client that knows the token can make a grant sticky, so this one is in use.
         let Some(held) = held.filter(|held| held.sticky().is_none()) else {
             return;
         };
@@ -98,8 +101,8 @@ impl Serving {
         self.metrics.forced += u64::from(self.release_without_session(key, token, kind));
     }
 
-    /// Releases a grant and returns true, unless it has ended or is being released anyway. So there
-    /// is at most one such release per grant, and it needs no admission.
+    /// Queues a release and returns true, unless the grant has ended or is already being released.
+    /// So there is at most one such release for each grant, and it needs no place in the lane.
     fn release_without_session(&mut self, key: &Key, token: Token, kind: RequestKind) -> bool {
         let held = self.keys.get(key).and_then(|state| state.grant(token));
         if held.is_none_or(|held| held.release != ReleaseProgress::NotAsked) {
@@ -110,6 +113,7 @@ impl Serving {
         true
     }
 
+    /// Queues a session's request for the next batch.
     pub(super) fn enter_lane(&mut self, id: SessionId, request: TableRequest, step: &mut Step) {
         let session = step.sessions.get_mut(id).expect("the session may ask");
         session.releases += 1;
@@ -117,13 +121,14 @@ impl Serving {
         self.push(request);
     }
 
-    /// Answers a request that has been through the table, and gives its place back.
+    /// Replies to a request whose outcome has arrived, and returns its place in the lane.
     pub(super) fn leave_lane(&mut self, id: SessionId, reply: Envelope<Reply>, step: &mut Step) {
         self.releases -= 1;
         if let Some(session) = step.sessions.get_mut(id) {
             session.releases -= 1;
             step.reply(id, reply);
         }
+        // Also if the session has closed, or the lane would lose the place for good.
         step.effects.push(Effect::ReleaseSettled);
         step.finish_if_done(id);
     }
@@ -133,7 +138,8 @@ impl Serving {
         self.pending.push_back(request);
     }
 
-    /// Notes how far `request` has come on the grant that it ends. Returns false if it ends none.
+    /// Records `progress` on the grant that `request` releases. Returns false if it releases no
+    /// grant in the mirror.
     pub(super) fn mark_release(
         &mut self,
         request: &TableRequest,
@@ -149,7 +155,8 @@ impl Serving {
         let Some(held) = state.and_then(|state| state.grants.iter_mut().find(is_named)) else {
             return false;
         };
-        // A conversion may come first, and then only a release by token ends the grant.
+        // An unsettled grant may become sticky first, and lose its claim. A withdrawal would then
+        // end nothing, so no waiter may be proposed behind it. A release by token still would.
         if held.unsettled == 0 || matches!(request.kind, RequestKind::Release { .. }) {
             held.release = held.release.max(progress);
         }
@@ -171,7 +178,7 @@ pub(super) fn is_allowed(id: SessionId, right: Right, key: &Key, step: &mut Step
     false
 }
 
-/// Refuses a request that has not entered the lane.
+/// Refuses a request before it is queued, and returns the place that its session took in the lane.
 pub(super) fn refuse(id: SessionId, owner: wire::Owner, cause: Cause, key: Key, step: &mut Step) {
     step.reply(id, Reply::Refused { owner, cause, key });
     step.effects.push(Effect::ReleaseSettled);

@@ -1,7 +1,7 @@
-//! The leader's address, as sessions are told it: by an `L`, and in the refusal of a request.
+//! Tells sessions the leader's address: in a notification (`L`), and in a redirect (`M`).
 //!
-//! A cluster's node serves no session before it has sent that session an `L`. Clients rely on that
-//! to tell it from a single server.
+//! A node of a cluster always sends a session an `L` before it serves that session. Clients rely on
+//! this to tell a cluster from a single server.
 
 use wire::{Reason, Reply};
 
@@ -9,19 +9,20 @@ use super::event::{Effect, SessionId};
 use super::sessions::Sessions;
 use crate::feed::Leadership;
 
-/// The leader's address, and what sessions know of it. `serves` is true while this process serves.
+/// The leader's address, and the one that was last announced. In the methods, `serves` is true
+/// while this process has a leader epoch.
 #[derive(Clone, Debug)]
 pub(super) struct LeaderAddress {
-    /// This node's client address; `None` in single mode, where no `L` and no `M` is ever said.
+    /// This node's client address. `None` in single mode, which never sends `L` or `M`.
     own: Option<String>,
     /// From the newest status.
     pub(super) leadership: Leadership,
-    /// The address that all sessions were told last, if it still holds.
+    /// The address that was last sent to all sessions. `None` while no leader is known.
     announced: Option<String>,
 }
 
 impl LeaderAddress {
-    /// Unknown, to a node whose own client address is `own`.
+    /// Starts without a known leader. `own` is this node's client address.
     pub(super) fn unknown(own: Option<String>) -> Self {
         Self {
             own,
@@ -35,14 +36,14 @@ impl LeaderAddress {
         self.own.is_some()
     }
 
-    /// Tells a new session who leads, if that is known.
+    /// Sends the leader's address to a new session, if it is known.
     pub(super) fn tell(&self, serves: bool, id: SessionId, effects: &mut Vec<Effect>) {
         if let Some(address) = self.known(serves) {
             effects.push(Effect::Reply(id, Reply::Leader(address.to_owned()).into()));
         }
     }
 
-    /// Tells every session who leads now, if that is known and is news.
+    /// Sends the leader's address to every session, if it is known and has changed.
     pub(super) fn announce(
         &mut self,
         serves: bool,
@@ -61,10 +62,10 @@ impl LeaderAddress {
         self.announced = known;
     }
 
-    /// Returns the reply to a request that is not even tried.
+    /// Returns the reply to a request that this node does not serve.
     pub(super) fn refusal(&self, serves: bool, stopping: bool) -> Reply {
         match &self.leadership {
-            // This process serves, but the session was refused before.
+            // This process serves, but the session was refused earlier, and so stays refused.
             _ if serves => Reply::Error(Reason::NotActive),
             Leadership::Other(address) => Reply::Moved(address.clone()),
             Leadership::Unknown if !stopping => Reply::Error(Reason::NoLeader),
@@ -72,7 +73,8 @@ impl LeaderAddress {
         }
     }
 
-    /// The leader's client address. This node names itself only while it serves.
+    /// Returns the leader's client address. This node names itself only while it serves, since it
+    /// would otherwise refuse the clients that it attracts.
     fn known(&self, serves: bool) -> Option<&str> {
         let own = self.own.as_deref()?;
         match &self.leadership {

@@ -2,7 +2,8 @@
 
 use support::metrics::Histogram;
 
-/// Bounds of waits and holds, in nanoseconds: 1 ms to a week. Both can outlast any single lease.
+/// The histogram buckets for waits and holds, in nanoseconds: from 1 ms to a week. Both can outlast
+/// any single lease.
 const SPAN_NANOS: &[u64] = &[
     1_000_000,
     2_500_000,
@@ -29,14 +30,15 @@ const SPAN_NANOS: &[u64] = &[
     604_800_000_000_000,
 ];
 
-/// Counters and histograms since the process started, of the time in which it served.
+/// Counters and histograms, summed over all leader epochs since the process started.
 #[derive(Clone, Debug)]
 pub struct CoordinatorMetrics {
-    /// Leases that ended by themselves.
+    /// Grants whose lease expired, not counting records.
     pub expired: u64,
-    /// Those of them that this leader had renewed: the holder died, was cut off, or had to stop.
+    /// Those expired grants that this leader had renewed: the holder died, was cut off, or had to
+    /// stop.
     pub expired_renewed: u64,
-    /// Grants that no client could be told of, and that the coordinator releases itself.
+    /// Grants that could not be delivered, and that the coordinator released itself.
     pub given_back: u64,
     /// Grants that an operator released by force.
     pub forced: u64,
@@ -54,17 +56,18 @@ pub struct CoordinatorMetrics {
     pub silent: u64,
     /// Grants that a higher attempt of their claim replaced.
     pub replaced: u64,
-    /// Acquires of level 2 that were refused for a cause that is a `B` at level 1.
+    /// Acquires with a claim that were refused for a cause that level 1 reports as busy.
     pub claims_busy: u64,
     /// Acquires that met a limit while a gate was closed, by gate.
     pub busy: BusyByGate,
-    /// From an acquire's arrival to its grant, in nanoseconds; only of those that were granted.
+    /// The time from an acquire's arrival to its grant, in nanoseconds.
     pub waits: Histogram,
     /// From a grant to its release or the end of its lease, in nanoseconds.
     pub holds: Histogram,
 }
 
-/// Counts of acquires that got `B`. They also show a gate that was closed for a moment only.
+/// Counts of acquires that were refused as busy. Unlike a gauge, they also reveal a gate that was
+/// closed only briefly.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BusyByGate {
     /// While the gate for acquires in flight was closed.
@@ -98,19 +101,19 @@ impl Default for CoordinatorMetrics {
 }
 
 impl CoordinatorMetrics {
-    /// Counts an acquire that `arrived` then and is granted `now`.
+    /// Records the wait of an acquire that is granted at `now`.
     pub(super) fn waited(&mut self, arrived: u64, now: u64) {
         self.waits.observe(now.saturating_sub(arrived));
     }
 
-    /// Counts an acquire that has met a limit.
+    /// Counts an acquire that a limit has refused, once for each closed gate.
     pub(super) fn turned_away(&mut self, closed: ClosedGates) {
         self.busy.acquires += u64::from(closed.acquires);
         self.busy.waiters += u64::from(closed.waiters);
         self.busy.keys += u64::from(closed.keys);
     }
 
-    /// Counts a grant that has ended. One from before this epoch has no known beginning.
+    /// Records how long a grant was held. `since` is `None` if this epoch did not see it begin.
     pub(super) fn held(&mut self, since: Option<u64>, now: u64) {
         if let Some(since) = since {
             self.holds.observe(now.saturating_sub(since));
@@ -121,7 +124,7 @@ impl CoordinatorMetrics {
 /// The size of everything that the coordinator keeps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CoordinatorGauges {
-    /// Sessions that are open, or not yet told to finish.
+    /// Sessions that the coordinator has not closed or finished yet.
     pub sessions: usize,
     /// Acquires that are counted as waiters.
     pub waiters: usize,
@@ -129,7 +132,7 @@ pub struct CoordinatorGauges {
     pub watches: usize,
     /// Acquires that one of the next batches answers.
     pub acquires_in_flight: usize,
-    /// Releases, renewals and withdrawals of sessions that are not settled.
+    /// Unanswered requests in the lane, such as releases and renewals.
     pub releases_in_flight: usize,
     /// Grants, as of the newest applied batch.
     pub active_keys: usize,
@@ -137,18 +140,18 @@ pub struct CoordinatorGauges {
     pub endless_with_waiters: usize,
     /// Commands that wait for the next batch.
     pub pending: usize,
-    /// Batches that were taken and not applied.
+    /// Batches that were proposed and not applied yet.
     pub batches_in_flight: usize,
-    /// The limits at which requests are turned away now.
+    /// The limits that currently refuse requests.
     pub closed: ClosedGates,
 }
 
-/// The limits that were reached, each until there is room again.
+/// For each limit, true while it refuses requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClosedGates {
     /// Acquires in flight.
     pub acquires: bool,
-    /// Waiters in all.
+    /// Waiters in all queues.
     pub waiters: bool,
     /// Active keys.
     pub keys: bool,

@@ -1,67 +1,70 @@
-//! The coordinator: the leader's sessions, queues and unanswered requests, as plain data. Events
-//! in, effects out, time passed in; no sockets, no clock, no randomness.
+//! The coordinator: the leader's sessions, queues and unanswered requests. It takes [`Event`]s and
+//! the time, and returns [`Effect`]s. It has no sockets, clock or randomness of its own.
 //!
-//! The lock table says who holds what. The coordinator knows who *asks*: the sessions, the queues,
-//! what is proposed and not applied yet. It mirrors the table from the outcomes that it is fed in
-//! log order, queues by the mirror, and puts acquires whose turn has come, and all releases, to the
+//! The lock table knows who holds each key, and the coordinator knows who is asking. It keeps a
+//! *mirror* of the table's grants, which it updates from the outcomes in log order. The mirror
+//! tells it when a waiter's turn has come. Those acquires, and all releases and renewals, go to the
 //! table in batches ([`Coordinator::take_batch`]).
+//!
+//! The comments name some replies by their letters in the protocol: `T` is a timeout, `B` is busy,
+//! `M` redirects to the leader, `L` announces the leader, and `E` is an error.
 //!
 //! # Why the answers are safe
 //!
-//! - **The mirror alone answers nothing but a watch.** A leader may have been deposed without
-//!   knowing. Grants, renewals and releases come from an applied batch and nowhere else,
-//!   and a `T` follows a
-//!   batch that was taken after the acquire had arrived (see `waiters`), so such a leader can't say
-//!   them.
-//! - **What is said at once is about this process.** `B` names a limit of its own (of the active
-//!   keys it counts what it let in). `M` and `E` promise that nothing of the session was proposed
-//!   here and nothing will be. The address in `L` and `M` is where to ask next, and the node there
-//!   answers for itself; status, metrics and the numbers of waiters are one process's view, and say
-//!   whose.
-//! - **Every request is answered once.** An acquire is in its key's queue from its arrival until it
-//!   is answered. A session that ended is not answered, and a grant that comes out for it is
-//!   released by the coordinator itself.
-//! - **No waiter overtakes another, unless it is urgent.** Only the first in a key's queue is asked
-//!   for, and only if it fits beside the holders and those asked for before it.
-//! - **No waiter is stranded.** While a key has a queue, the first is proposed, or an acquire for
-//!   it is pending, or the key is held by the mirror; and whenever one of these ends, the next
-//!   begins. A held key ends by a stamp at the latest, and [`Coordinator::wakeup`] sees to stamps.
-//! - **A refusal is definitive.** When the epoch ends, a session of which an acquire was proposed
-//!   is closed without a word, because the acquire may
-//!   commit later. Of any other session nothing was proposed, and nothing ever will be: all that
-//!   belonged to the epoch is dropped as a whole, and the session is marked. Every later
-//!   request of a marked session is refused, too, even when this node serves again.
-//! - **No command reaches the log before every node can read it.** Requests of a level are refused
-//!   until [`Event::FormatVersion`] reports its format switch. Before the first, acquires make old
-//!   commands.
-//! - **Everything is bounded.** Acquires by their gates, releases and renewals by the lane whose
-//!   places [`Effect::ReleaseSettled`] gives back, own releases by the number of grants, watches by
-//!   their limits, sessions by the listener.
-//!   What ends is taken out at once, in O(log n).
+//! - **No grant, release or timeout comes from the mirror alone.** A leader may have been deposed
+//!   without knowing it. So grants, renewals and releases are answered only from an applied batch,
+//!   and a timeout only after a batch that was proposed after the acquire arrived (see `waiters`).
+//!   A deposed leader cannot commit such a batch. Only watches, which are advisory, report holders
+//!   straight from the mirror.
+//! - **An immediate reply is only about this process.** `B` reports one of its own limits. `M` and
+//!   `E` promise that none of the session's unanswered acquires was proposed here, or will be. The
+//!   address in `L` and `M` is only a hint, and the node there answers for itself. The status, the
+//!   metrics and the numbers of waiters are this process's view.
+//! - **Every request is answered once.** An acquire stays in its key's queue from its arrival until
+//!   its reply. A session that has closed gets no reply, and the coordinator releases any grant
+//!   that is still made for it.
+//! - **No waiter overtakes another, unless it is urgent.** Only the head of a queue is proposed,
+//!   and only if it fits beside the holders and the acquires proposed before it.
+//! - **No waiter is stranded.** While a key has a queue, its head is proposed, or the key has a
+//!   pending turn, or the key is held. Whenever one of these ends, the queue is served again. A
+//!   lease expires with a stamp, and [`Coordinator::wakeup`] makes sure that there is one.
+//! - **A refusal is definitive.** When the epoch ends, a session with a proposed acquire is closed
+//!   without a reply, because that acquire may still commit. The acquires of all other sessions
+//!   were never proposed, and are dropped with the epoch, so they can be refused. A session that
+//!   was refused once stays refused, even if this node serves again.
+//! - **No command reaches the log before every node can read it.** The requests of a protocol level
+//!   are refused until [`Event::FormatVersion`] reports the switch to its format. Before the first
+//!   switch, acquires use the command of format version 1.
+//! - **Everything is bounded.** Acquires are bounded by their gates, releases and renewals by the
+//!   lane, the coordinator's own releases by the number of grants, watches by their limits, and
+//!   sessions by the listener. Anything that ends is removed at once, in O(log n).
 //!
 //! # The modules
 //!
+//! To follow a request, read `acquires` or `lane`, then `batches`, then `outcomes`.
+//!
 //! | module | contents |
 //! |---|---|
-//! | `event` | what comes in and goes out |
-//! | `sessions`, `waiters`, `keys` | one record for each session, unanswered acquire and key |
+//! | `event`, `step` | the inputs and outputs, and the context for handling one event |
+//! | `serving` | all the state of one epoch |
+//! | `sessions`, `waiters`, `keys` | the state of each session, unanswered acquire and key |
+//! | `acquires`, `lane` | acquires, and releases and renewals, as they arrive |
+//! | `batches`, `outcomes` | building a batch, and replying once it is applied |
 //! | `options` | the attributes of a request |
-//! | `admission` | limits, and what counts against which |
-//! | `quotas` | the same for each identity |
-//! | `inspection` | holders and queues, for people |
+//! | `admission`, `quotas` | the limits of the server, and of each identity |
 //! | `cluster_clock` | the stamps of one epoch |
-//! | `serving` | all of these for one epoch, and the requests that wait for a batch or an outcome |
-//! | `acquires` or `lane`, then `batches`, `outcomes` | the three steps of a request through `serving` |
-//! | `replacements` | when a repeated claim may pass the queue |
+//! | `replacements` | when a retry may skip the queue |
 //! | `sticky` | requests about sticky grants and runs, and their outcomes |
-//! | `names` | what a name's grant means for an acquire or a release under that name |
-//! | `jobs` | the attributes of a run's steps and replies; retirement |
+//! | `names` | acquires and releases by a name that may already hold the key |
+//! | `jobs` | the attributes of a run's steps and replies; retiring a job |
+//! | `run_warnings`, `slow_clock` | callers with a wrong clock or schedule |
 //! | `naming` | requests that name a run by its schedule |
 //! | `watches`, `watch_table`, `holder_lists` | requests that wait for a change of holders |
-//! | `leader` | the address that sessions are told |
+//! | `leader` | the leader's address, as sent to sessions |
+//! | `inspection`, `queue_lengths`, `metrics` | reports for operators |
 //!
-//! What is deliberately missing: the outboxes, the release lane and the bound on how long a
-//! session may take to finish. They belong to the owner of the sockets.
+//! The outboxes, the places of the lane and the time limit for a session to finish are not here.
+//! They belong to the server's driver, which runs the coordinator.
 
 mod acquires;
 mod admission;
@@ -120,33 +123,35 @@ use serving::Serving;
 use sessions::{Input, Sessions};
 use step::Step;
 
-/// See the module's documentation.
+/// The state machine that serves clients. Every node has one, and it refuses requests unless its
+/// process has a leader epoch.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
     limits: Limits,
     sessions: Sessions,
     leader: LeaderAddress,
-    /// Every epoch up to this one is over.
+    /// Every epoch up to and including this one has ended.
     revoked: LeaderEpoch,
     stopping: bool,
     disk_low: bool,
-    /// The level whose commands the log takes. It never falls.
+    /// The highest protocol level that the log's format version can store. It never falls.
     level: Level,
-    /// True after the switch to format version 5.
+    /// True after the switch to format version 5, which can store the ticks, peeks and reasons of
+    /// runs. That version has no protocol level of its own.
     takes_extras: bool,
     /// The newest [`Event::WallClock`].
     unix_ms: u64,
-    /// The number of the newest batch; goes on from epoch to epoch.
+    /// The number of the latest batch. It continues across epochs.
     sequence: u64,
-    /// There only while the coordinator is active.
+    /// The state of the current epoch. `None` while this process does not serve.
     serving: Option<Serving>,
-    /// The metrics so far, while there is no epoch that counts.
+    /// The metrics between epochs. During an epoch, they are in `serving`.
     metrics: CoordinatorMetrics,
 }
 
 impl Coordinator {
-    /// A coordinator that does not serve yet. `own` is this node's client address, as configured;
-    /// `None` in single mode, where no `L` and no `M` is ever said.
+    /// Returns a coordinator that does not serve yet. `own` is this node's client address, as
+    /// configured. It is `None` in single mode, which never sends `L` or `M`.
     pub fn new(own: Option<String>, limits: Limits) -> Self {
         Self {
             limits,
@@ -164,8 +169,8 @@ impl Coordinator {
         }
     }
 
-    /// Takes an event in at `now`, the process's monotonic time in nanoseconds, and adds what is to
-    /// be done, in order, to `effects`.
+    /// Handles an event, and appends the resulting effects to `effects`. `now` is the process's
+    /// monotonic time in nanoseconds.
     pub fn handle(&mut self, now: u64, event: Event, effects: &mut Vec<Effect>) {
         if let Some(serving) = &mut self.serving {
             let mut step = Step {
@@ -173,9 +178,11 @@ impl Coordinator {
                 sessions: &mut self.sessions,
                 effects,
             };
+            // Each tick allows another burst of replies to watches.
             if let Event::Tick = event {
                 serving.watch_bytes = 0;
             }
+            // Before the event, which could otherwise give the key to a waiter that has timed out.
             serving.end_waits(&mut step);
             serving.answer_watches(&mut step);
         }
@@ -269,10 +276,13 @@ impl Coordinator {
         }
     }
 
-    /// Takes the next batch to propose, with at most `commands_max` commands, stamped at `now`
-    /// (read after the last event was taken in); `None` when there is nothing. Hand it over before
-    /// the next one is taken, and never a second time: a batch under an old stamp would stretch the
-    /// argument that stamps rest on.
+    /// Returns the next batch to propose, with at most `commands_max` commands, or `None` if none
+    /// is needed. The batch is stamped at `now`, which must be read after the last event was
+    /// handled.
+    ///
+    /// Propose each batch before taking the next, and never propose one twice. The argument that
+    /// [no lease ends early](crate::applier) needs batches to enter the log in the order in which
+    /// they were stamped, each in its own epoch.
     pub fn take_batch(&mut self, now: u64, commands_max: usize) -> Option<(LeaderEpoch, Batch)> {
         let serving = self.serving.as_mut()?;
         let (sequence, sessions) = (self.sequence + 1, &mut self.sessions);
@@ -281,17 +291,19 @@ impl Coordinator {
         Some(taken)
     }
 
-    /// Returns the number of batches that were taken and not applied yet; 0 after the end of an
-    /// epoch.
+    /// Returns the number of batches of the current epoch that were taken and not applied yet.
     pub fn batches_in_flight(&self) -> usize {
         self.serving
             .as_ref()
             .map_or(0, |serving| serving.in_flight.len())
     }
 
-    /// Returns when to send [`Event::Tick`] next, in the same time as `now`. Ask again after every
-    /// event and every batch. A tick that came is not asked for again, so a caller that can't take
-    /// a batch just then does not spin. Only [due watches](Self::has_due_watches) ask again.
+    /// Returns the monotonic time at which to send the next [`Event::Tick`]. Call it again after
+    /// every event and every batch.
+    ///
+    /// Once a tick has been handled, the same deadline is not returned again, so a caller that
+    /// cannot take a batch yet does not spin. Only [due watches](Self::has_due_watches) request one
+    /// tick after another.
     pub fn wakeup(&self) -> Option<u64> {
         let serving = self.serving.as_ref()?;
         let wakeups = [
@@ -368,15 +380,15 @@ impl Coordinator {
         gauges
     }
 
-    /// Begins to serve, unless that is over already: a revocation comes on a way of its own and may
-    /// be the faster one.
+    /// Begins an epoch, unless it has already been revoked. The status and the feed are separate
+    /// channels, so a revocation can arrive before its activation.
     fn activated(&mut self, now: u64, activation: Activation, effects: &mut Vec<Effect>) {
         let serving = self.serving.as_ref();
         let newest = serving.map_or(self.revoked, |serving| serving.epoch);
         if self.stopping || activation.epoch <= newest.max(self.revoked) {
             return;
         }
-        // An epoch follows another one only when that one is over.
+        // The previous epoch has ended, even if the status has not reported that yet.
         self.end_epoch(effects);
         let metrics = std::mem::take(&mut self.metrics);
         let durable = self.leader.is_cluster();
@@ -391,8 +403,8 @@ impl Coordinator {
         self.announce(effects);
     }
 
-    /// Takes the newest status. Who leads comes first, so that a session whose request is refused
-    /// learns where to go.
+    /// Handles a new status. The leader is announced before any request is refused, so that the
+    /// client knows where to retry.
     fn status(&mut self, status: Status, effects: &mut Vec<Effect>) {
         self.disk_low = status.disk_low;
         self.leader.leadership = status.leadership;
@@ -405,15 +417,18 @@ impl Coordinator {
         }
     }
 
-    /// Ends the epoch, if there is one. Where an acquire was proposed, only silence is true: its
-    /// session is closed. All others are told, once for each request, that nothing of theirs was
-    /// done. (A release may be done nevertheless; it is safe to ask for again.)
+    /// Ends the current epoch, if there is one, and refuses every unanswered request.
+    ///
+    /// A request in the lane, such as a release, may already be proposed, and may still commit.
+    /// Refusing it is safe all the same, because the client can repeat it.
     fn end_epoch(&mut self, effects: &mut Vec<Effect>) {
         let Some(serving) = self.serving.take() else {
             return;
         };
         let refusal = self.refusal();
         self.sessions.retain(|id, session| {
+            // If an acquire was proposed, its outcome is unknown, so close the session without a
+            // reply.
             if session.is_proposed() {
                 effects.push(Effect::Close(id));
                 return false;
@@ -428,6 +443,7 @@ impl Coordinator {
             effects.extend(finish);
             goes_on
         });
+        // The requests in the lane will get no outcome here, so return their places.
         effects.extend(repeat_n(Effect::ReleaseSettled, serving.releases));
         self.metrics = serving.metrics;
     }
@@ -441,7 +457,7 @@ impl Coordinator {
         self.leader.refusal(self.is_active(), self.stopping)
     }
 
-    /// Offers a higher level from now on, and tells the sessions that have asked for one.
+    /// Raises the protocol level, and announces it to the sessions that have sent a hello.
     fn raise_level(&mut self, level: Level, effects: &mut Vec<Effect>) {
         if level <= self.level {
             return;
@@ -455,6 +471,8 @@ impl Coordinator {
         effects.extend(greeted.map(|id| Effect::Reply(id, Reply::Level(level).into())));
     }
 
+    /// Handles the requests that need no epoch, and refuses those that cannot be served. Passes the
+    /// rest to [`serve`](Self::serve).
     fn request(
         &mut self,
         now: u64,
@@ -473,19 +491,23 @@ impl Coordinator {
             Level::One
         };
         match &mut self.serving {
-            // On any node, and without an effect on later requests.
+            // Every node answers a hello, even for a session that was refused.
             _ if matches!(request.message, Request::Hello) => {
                 session.greeted = true;
                 effects.push(Effect::Reply(id, Reply::Level(self.level).into()));
                 return;
             }
+            // The client was not offered this level, or the log cannot store it yet. Treat the
+            // request like an unknown frame.
             _ if request.level() > offered => {
                 self.input_ended(now, id, Some(Reason::BadOp), effects);
             }
-            // It has no reply, so not even a follower refuses it.
+            // A ping has no reply, so not even a follower refuses it.
             _ if matches!(request.message, Request::Ping) => {}
             Some(_) if !session.refused => return self.serve(now, id, arrived, request, effects),
             _ => {
+                // The refusal promises that none of the session's unanswered acquires is granted.
+                // The client may already have sent more, so refuse those too.
                 session.refused = true;
                 let refusal = self.leader.refusal(is_active, self.stopping);
                 effects.push(Effect::Reply(id, refusal.into()));
@@ -494,7 +516,7 @@ impl Coordinator {
         effects.extend(settle(&request.message));
     }
 
-    /// Passes a request that may be made to the epoch.
+    /// Checks a request's attributes, and passes it to its handler in the current epoch.
     fn serve(
         &mut self,
         now: u64,
@@ -603,7 +625,8 @@ impl Coordinator {
     }
 }
 
-/// Returns the effect that frees the place of a request that does not enter the release lane.
+/// Returns the effect that frees a request's place in the lane, if its session has taken one. Use
+/// it for a request that is dropped or refused before it is queued.
 fn settle(request: &Request) -> Option<Effect> {
     uses_release_lane(request).then_some(Effect::ReleaseSettled)
 }

@@ -1,22 +1,22 @@
-//! Judges a name's grant for an acquire or a release under that name.
+//! Acquires and releases by a holder name that may already hold the key.
 //!
-//! The lock table extends whichever grant the name has. That is right for a renewal, but an acquire
-//! promises more. Handles:
+//! The lock table simply extends whichever grant the name has. That is right for a renewal, but an
+//! acquire promises more. So the coordinator handles these cases:
 //!
-//! - *An acquire that is stricter than the grant.* Two names that share a key would both be told
-//!   that they have it alone.
-//! - *An acquire whose lease the maximum hold cuts short.* Its caller would count on all of it.
-//! - *An acquire during a quarantine.* The grant comes from a backup, and the lost cluster may have
+//! - *The acquire has a lower limit than the grant.* If it succeeded, two names that share a key
+//!   could each believe that they hold it alone.
+//! - *The maximum hold would cut the lease short.* The caller would count on the whole lease.
+//! - *The cluster is in quarantine.* The grant comes from a backup, and the lost cluster may have
 //!   given the key to someone else since.
-//! - *A release that arrives late.* A client looks up the token first, so that its release cannot
-//!   end a later grant of the name.
-//! - *A convert that arrives late.* Its caller has given up and released by name, so no process
-//!   would know of the lock. A look-up therefore *bars* the name's short grants from becoming
-//!   sticky. A caller that is still there starts over. The next leader does not know of the bar.
+//! - *A release arrives late.* A client first looks up the name's token, so that its release cannot
+//!   end a later grant of that name.
+//! - *A conversion arrives late,* after its caller has given up and released by name. No process
+//!   would know of the resulting lock. So a look-up *bars* the name's short grants from becoming
+//!   sticky, and a caller that is still alive starts over. The bar is lost in a failover.
 //!
-//! Every reply is decided when the request's command has been applied, at which point the mirror is
-//! exact. So a deposed leader decides nothing, and neither does a grant that changed on the way. A
-//! request that must change nothing sends a release of no token through the log.
+//! Each reply is decided after the request's command has been applied, when the mirror is exact. So
+//! a deposed leader decides nothing, and a grant that changed meanwhile is seen as it is. A request
+//! that must change nothing still needs a commit, and proposes a release of token 0.
 
 use wire::{Cause, HolderName, Key, Reply};
 
@@ -39,10 +39,10 @@ impl Serving {
             .find(|held| held.belongs_to(holder, identity))
     }
 
-    /// Returns the command of `request` for a batch with this stamp, in which it follows `ahead`.
+    /// Returns the command for `request`, in a batch with this stamp that already contains `ahead`.
     ///
-    /// An acquire that may be refused must not extend the grant or replace its label. Only now are
-    /// the stamp and all earlier commands known.
+    /// An acquire that may be refused must not extend the grant or replace its label. That can only
+    /// be decided here, where the stamp and all earlier commands are known.
     pub(super) fn sticky_command(
         &mut self,
         request: &StickyRequest,
@@ -58,6 +58,7 @@ impl Serving {
                 let Some((token, claim)) = stick.short else {
                     return no_change(key.clone());
                 };
+                // The short grant will not be converted, so free it for the next waiter.
                 let (key, token) = (key.clone(), Some(token));
                 return Command::Withdraw { key, token, claim };
             }
@@ -66,19 +67,19 @@ impl Serving {
         request.command.clone()
     }
 
-    /// Bars every short grant that may have been acquired for `holder`.
+    /// Bars every short grant that may have been acquired for `holder` from becoming sticky.
     fn bar_converts(&mut self, key: &Key, holder: &HolderName, identity: &str) {
         let state = self.keys.get_mut(key);
         for held in state.into_iter().flat_map(|state| state.grants.iter_mut()) {
-            // The log does not record the name, so an inherited grant may be for any.
+            // The log does not record the name, so a grant from an earlier epoch may be for any.
             let is_for_name =
                 held.granted.is_none() || self.acquired_for.get(&held.grant.token) == Some(holder);
             held.is_barred |= is_for_name && held.applicant.identity() == identity;
         }
     }
 
-    /// Returns true if the acquire converts a barred grant, or if there is an objection to any
-    /// grant that its name can have when its command is applied.
+    /// Returns true if the acquire would convert a barred grant, or if its name may have a grant
+    /// that does not satisfy it by the time its command is applied.
     fn may_be_refused(
         &self,
         key: &Key,
@@ -108,13 +109,15 @@ impl Serving {
             } else if demand.short == Some(held.grant.token) {
                 held.is_barred
             } else {
-                // Few grants pass the first two tests, so the requests are seldom searched.
+                // A conversion ahead of this command may make this grant the name's. The search for
+                // one is slow, so it comes last.
                 held.unsettled > 0 && objects() && is_being_converted(held)
             }
         })
     }
 
-    /// Returns why `held`, as the name's grant, does not satisfy an acquire at cluster time `now`.
+    /// Returns the cause for refusing an acquire at cluster time `now`, if the name's grant `held`
+    /// does not satisfy it.
     pub(super) fn objection(
         &self,
         held: &MirroredGrant,
@@ -123,17 +126,19 @@ impl Serving {
         now: Stamp,
     ) -> Option<Cause> {
         if now < self.quarantine_end {
-            // The client continues with `n`, whose refusal it already knows how to wait out.
+            // The client then sends a queued acquire (`n`), and already knows how to wait when that
+            // is refused for the quarantine.
             return Some(Cause::Ended);
         }
-        // The acquire's own grant has its limit, and its hold began after the call did. A
-        // refusal here would fail every acquire whose lease equals the maximum hold.
+        // The grant that this call has just acquired has the right limit. Its hold began a moment
+        // ago, so the check below would refuse every lease that equals the maximum hold.
         if demand.short == Some(held.grant.token) {
             return None;
         }
         let mut latest_end = hold_end(held.since, identity.hold_seconds_max);
-        // A lease from before the maximum was lowered still counts. A record's does not: it is
-        // exempt from the maximum, and must not serve as a lock beyond it.
+        // A lease that was granted before the maximum was lowered still counts. A record's lease
+        // does not: records are exempt from the maximum, and must not be a way to hold a lock
+        // longer.
         if !held.sticky().is_some_and(Sticky::is_record) {
             latest_end = latest_end.max(held.grant.deadline);
         }
@@ -144,11 +149,11 @@ impl Serving {
         } else {
             return None;
         };
-        // Clients expect no other refusal of a convert. They start over, as all do.
+        // Clients expect only `Ended` as the refusal of a conversion, and start over on it.
         Some(demand.short.map_or(cause, |_| Cause::Ended))
     }
 
-    /// Answers a look-up at cluster time `now`.
+    /// Returns the reply to a look-up of the name's token, at cluster time `now`.
     pub(super) fn look_up(
         &mut self,
         key: &Key,
@@ -159,8 +164,10 @@ impl Serving {
         if let Some(held) = self.grant_of_name(key, holder, &request.identity.name) {
             return self.held_reply(request, held.grant, now);
         }
-        // No release will follow, so this counts in its place.
+        // The client will send no release after this, so count the failed release here.
         self.metrics.claims_not_current += 1;
+        // The same name may hold the key under another identity. Reveal that only to a client that
+        // may read the key.
         let mut names = self.grants(key).filter_map(MirroredGrant::sticky);
         let has_namesake = names.any(|sticky| sticky.holder == *holder);
         let may_read = request.identity.check(Right::Read, key.as_str()).is_ok();
@@ -186,7 +193,7 @@ impl Serving {
     }
 }
 
-/// Returns a command that only shows that this node still leads.
+/// Returns a command that changes nothing. Its commit proves that this node still leads.
 pub(super) fn no_change(key: Key) -> Command {
     let (token, next) = (NO_TOKEN, None);
     Command::Release { key, token, next }

@@ -1,8 +1,8 @@
-//! Requests that only name a run by its schedule.
+//! Requests that only ask for the name of a run, given its schedule and a time.
 //!
-//! That takes time and zone files, so it is left to the coordinator's owner. The reply depends on
-//! no lock, so it needs no commit. The request gives its place in the release lane back at once: a
-//! queue of slow schedules must not hold up renewals.
+//! Evaluating a schedule is slow and reads time zone files, so the coordinator leaves it to the
+//! server's driver. The reply depends on no lock, so it needs no commit. The request returns its
+//! place in the lane at once, so that a queue of slow schedules cannot hold up renewals.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl Naming {
 }
 
 impl Serving {
-    /// Handles a `u` with a schedule.
+    /// Handles a step of a run that carries a schedule, and so only asks for the run's name.
     pub(super) fn name_run(&self, id: SessionId, run: &Run, call: ScheduledCall, step: &mut Step) {
         let (owner, key) = (run.owner, run.key.job().clone());
         if !is_allowed(id, Right::Acquire, &key, step) {
@@ -60,8 +60,8 @@ impl Serving {
 }
 
 impl Step<'_> {
-    /// Passes on the reply to a [`Naming`], unless the end of its epoch has refused it already. A
-    /// refused session is never served again, so the count cannot belong to a later request.
+    /// Sends the reply to a [`Naming`], unless the request was refused when its epoch ended. A
+    /// refused session is never served again, so a count above 0 cannot be from a later request.
     pub(super) fn named(&mut self, id: SessionId, reply: Envelope<Reply>) {
         if let Some(session) = self.sessions.get_mut(id).filter(|it| it.namings > 0) {
             session.namings -= 1;

@@ -1,11 +1,11 @@
 //! Checks the attributes of a request, and turns them into plain fields.
 //!
-//! Handles: *a client that counts on an attribute that has no effect.* Each kind of request takes
-//! the attributes that it uses, and whatever is left over refuses the request.
+//! A client must not rely on an attribute that has no effect. So each kind of request takes the
+//! attributes that it uses, and is refused if any is left over.
 //!
-//! Handles: *a finished run that is repeated because its finish was refused.* So `reason` and
-//! `retry` are ignored after a success, and a reason is cleaned instead of checked, and dropped
-//! if the log cannot hold it yet.
+//! The finish of a run is treated more leniently, because refusing it would make the run repeat.
+//! After a success, `reason` and `retry` are ignored. A reason is cleaned up instead of validated,
+//! and is dropped if the log cannot store it yet.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -37,7 +37,7 @@ const NOT_DURABLE: &str = "a server in single mode refuses runs and sticky locks
 /// The flags of a request. All are false if it has no attribute.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Flags {
-    /// The reply may have attributes.
+    /// The request had attributes, so the client can read them in the reply.
     pub(super) wants_details: bool,
     pub(super) is_urgent: bool,
     pub(super) is_endless: bool,
@@ -53,14 +53,14 @@ pub(super) struct Options {
     pub(super) outcome: Option<RunOutcome>,
     pub(super) retry: bool,
     pub(super) extras: RunExtras,
-    /// With a tick: the caller's clock.
+    /// The caller's clock, in seconds since 1970. It is sent only with a tick.
     pub(super) now: Option<u64>,
-    /// With a tick: the seconds by which the call came after it.
+    /// The seconds from the tick to the call. It is sent only with a tick.
     pub(super) late: Option<u64>,
     pub(super) scheduled: Option<Box<ScheduledCall>>,
 }
 
-/// A call whose run is to be named. Its texts are not checked yet, and times are seconds from 1970.
+/// The input for naming a run. The strings are not validated yet, and times are seconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduledCall {
     /// The cron schedule.
@@ -140,10 +140,11 @@ impl AttributeRefusal {
     }
 }
 
-/// Refuses a request that would begin a run or a sticky lock, for a server that cannot store them.
+/// Refuses a request that would begin a run or a sticky lock, on a server that cannot store them.
+/// After a restart, the run would be repeated and the lock would be gone.
 ///
-/// Handles: *a restart that repeats a run, or drops a freeze.* A renewal, a look-up or a release by
-/// name creates nothing, so it gets its usual reply: the name does not hold the key.
+/// A renewal, a look-up or a release by name creates nothing, so it gets its usual reply: the name
+/// does not hold the key.
 pub(super) fn check_volatile(request: &Request) -> Result<(), AttributeRefusal> {
     let creates_state = match request {
         Request::Named(_) | Request::Run(_) => true,
@@ -160,7 +161,8 @@ pub(super) fn check_volatile(request: &Request) -> Result<(), AttributeRefusal> 
 }
 
 impl Options {
-    /// `takes_extras` is false before the switch to format version 5.
+    /// Parses the attributes of `request`. `takes_extras` is false before the switch to format
+    /// version 5, and a tick or a peek is then refused.
     pub(super) fn of(
         request: &Envelope<Request>,
         takes_extras: bool,
@@ -205,7 +207,8 @@ impl Options {
             match self.outcome {
                 Some(RunOutcome::Ok) => _ = unread.text(RETRY),
                 Some(_) => (self.retry, self.extras.reason) = (unread.flag(RETRY)?, reason),
-                // The label decides, and a success has no use for the reason.
+                // The outcome will be read from the label. If it is a success, the reason is
+                // unused.
                 None => self.extras.reason = reason,
             }
         } else if step == RunStep::Begin
@@ -247,7 +250,7 @@ impl Options {
     }
 }
 
-/// Makes `text` fit to be the reason of a failed run, which pages, logs and terminals show: one
+/// Turns `text` into the reason of a failed run, which web pages, logs and terminals show: one
 /// short line of printable ASCII. Returns `None` if it is blank.
 pub fn clean_reason(text: &str) -> Option<String> {
     const CUT: &str = "...";

@@ -1,7 +1,9 @@
-//! From the outcomes of a batch to replies.
+//! Handles an applied batch: updates the mirror from its outcomes, and replies to its requests.
 //!
-//! Outcomes are taken in log order, and each is answered at once: so of one session's replies that
-//! the table decided an earlier one was decided earlier, which is what a client's probe relies on.
+//! Outcomes are handled in log order, and each is answered at once. So a session gets the table's
+//! replies in the order in which the table decided them. Clients of level 1 rely on that. While
+//! they wait they send *probes*, releases that free nothing, and a probe that is answered before
+//! the grant proves that the lease began after the probe was sent.
 
 use std::sync::Arc;
 
@@ -20,18 +22,20 @@ use crate::lock_table::{Applicant, Applied, Attempt, Outcome, Slot, Stamp, Stick
 
 pub(super) const NANOS_PER_MILLISECOND: u64 = 1_000_000;
 
-/// A client adds the time that it waited to its lease, by its own clock. That clock may run slower
-/// than the leader's, so one part in this many is left out: twice the most that NTP slews a clock.
+/// A grant reports how long it waited, and the client moves the start of its lease by that much.
+/// The client's clock may run slower than the leader's, so the reported wait is reduced by one part
+/// in this many. That is twice the maximum rate at which NTP slews a clock.
 const CLOCK_TOLERANCE: u64 = 1_000;
 
-/// The end of an acquire.
+/// How an acquire ends.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Answer {
-    /// With the monotonic time at which its batch was stamped, which is before the lease began.
+    /// The token, and the monotonic time at which the batch was stamped. The lease began no
+    /// earlier.
     Granted(Token, u64),
     TimedOut,
     Refused(Cause),
-    /// No token is left, for any client, ever.
+    /// The token counter or cluster time has run out, so no client can get a grant.
     Exhausted,
 }
 
@@ -39,8 +43,9 @@ impl Answer {
     fn of(attempt: Attempt, taken_at: u64) -> Self {
         match attempt {
             Attempt::Granted(grant) => Self::Granted(grant.token, taken_at),
-            // The coordinator asks only for keys that have room by then, but a record passes no
-            // queue. The wait has not expired, so this is no timeout.
+            // The coordinator proposes an acquire only if the key will have room, but the record of
+            // a run can take a key without queueing. The wait has not expired, so report busy, not
+            // a timeout.
             Attempt::Held(_) => Self::Refused(Cause::Limit),
             Attempt::Repeated => Self::Refused(Cause::Repeated),
             Attempt::HeldTooLong => Self::Refused(Cause::Forbidden),
@@ -52,14 +57,17 @@ impl Answer {
 }
 
 impl Serving {
-    /// Answers the requests of a batch that was applied. A batch that is not the oldest in flight
-    /// (there is none such in this epoch) is not this coordinator's: it only moves the mirror's
-    /// clock.
+    /// Updates the mirror from an applied batch, and replies to the batch's requests.
+    ///
+    /// Every batch of this epoch should be the oldest one in flight. Any other only moves time
+    /// forward, and answers no request.
     pub(super) fn applied(&mut self, applied: Applied, step: &mut Step) {
+        // The table expires leases before it runs the batch's commands, and the mirror must do the
+        // same.
         while let Some((key, token)) = self.keys.first_expired(applied.now) {
             let ended = self.end_grant(&key, Some(token), step);
             let ended = ended.expect("it was just found");
-            // A record is meant to expire.
+            // A record is meant to expire, so that is not worth a log line or a metric.
             if ended.sticky().is_some_and(Sticky::is_record) {
                 continue;
             }
@@ -83,16 +91,21 @@ impl Serving {
             for (request, outcome) in batch.requests.into_iter().zip(applied.outcomes) {
                 self.decided(request, outcome, (applied.now, batch.taken_at), step);
             }
+            // After the outcomes, so that the timeouts are judged by the holders that this batch
+            // left.
             self.confirm(batch.next_waiter, step);
         }
+        // The commit shows that the cluster works, so a runner's lease may continue to run out.
         let runner_end = self.keys.first_runner_end();
         self.clock.committed(step.now, applied.now, runner_end);
         self.answer_watches(step);
     }
 
-    /// Takes out the batch in flight that was applied, which is always the oldest.
+    /// Removes and returns the oldest batch in flight, if that is the one that was applied.
     fn land(&mut self, applied: &Applied) -> Option<BatchInFlight> {
         let oldest = self.in_flight.front()?;
+        // Outcomes are matched to requests by position, so those of another batch would go to the
+        // wrong clients.
         if self.origin != applied.origin || oldest.sequence != applied.sequence {
             return None;
         }
@@ -110,7 +123,9 @@ impl Serving {
     ) {
         let (session, reply) = match (kind, outcome) {
             (RequestKind::Acquire(Some(id)), Outcome::Acquired(attempt)) => {
-                // The old command is exclusive, and a switch may have overtaken it.
+                // This is the command of format version 1, whose outcome has no slot. It may still
+                // be applied after the switch that introduces slots. It is exclusive, so its slot
+                // is then 0.
                 let slot = (self.level >= Level::Four).then_some(0);
                 return self.attempted(
                     id,
@@ -132,8 +147,10 @@ impl Serving {
                 },
                 outcome,
             ) => {
-                // Whatever the outcome, the grant is not current any more.
+                // Either this release has ended the grant, or the grant had ended before.
                 self.end_grant(&key, Some(token), step);
+                // The coordinator's own releases and forced ones have no session to reply to, and
+                // no place in the lane.
                 let Some(session) = session else { return };
                 match outcome.is_released() {
                     true => (session, Reply::Released { token: echo, key }),
@@ -145,6 +162,8 @@ impl Serving {
                     (held.grant.deadline, held.renewed) = (deadline, true);
                 });
                 self.metrics.renewed += 1;
+                // The maximum hold may have capped the deadline, so report the time that is really
+                // left, not the lease that was requested.
                 let (owner, lease_ms) = (renew.owner, milliseconds(deadline.0 - stamp.0));
                 (
                     session,
@@ -163,6 +182,8 @@ impl Serving {
             (RequestKind::Withdraw { session, withdraw }, Outcome::Withdrawn(token)) => {
                 self.end_grant(&key, token, step);
                 let (owner, released) = (withdraw.owner, token.is_some());
+                // With a token, a withdrawal is how a client releases its lock. Without one, it
+                // cancels an acquire. The metrics keep the two apart.
                 match withdraw.token {
                     None => self.metrics.withdrawn += u64::from(released),
                     Some(_) if released => self.metrics.claims_released += 1,
@@ -182,12 +203,16 @@ impl Serving {
                 return;
             }
             (RequestKind::Sticky(mut request), outcome) => {
+                // This was only the peek that checks a slow caller. Now propose the real begin. The
+                // request keeps its place in the lane, and gets no reply yet.
                 if request.passes_clock_check(&outcome) {
                     let kind = RequestKind::Sticky(request);
                     return self.pending.push_back(TableRequest { key, kind });
                 }
                 let refusal = request.slow_clock_refusal(&outcome);
                 let refusal = refusal.map(|refusal| refusal.reply(request.owner, &key));
+                // Also after a refusal for a slow clock, because this undoes the marks and the
+                // quota charge that the request made when it arrived.
                 let reply = self.sticky_decided(key, &request, outcome, stamp, step);
                 let reply = refusal.unwrap_or(reply);
                 return self.leave_lane(request.session, reply, step);
@@ -213,7 +238,8 @@ impl Serving {
         self.holders_changed(key);
     }
 
-    /// Removes the grant with this token, if there is one, and serves the key's queue.
+    /// Removes the grant with this token from the mirror, if it is there, and serves the key's
+    /// queue. Returns the grant.
     pub(super) fn end_grant(
         &mut self,
         key: &Key,
@@ -221,6 +247,7 @@ impl Serving {
         step: &mut Step,
     ) -> Option<MirroredGrant> {
         let ended = self.free(key, |held| Some(held.grant.token) == token, step.now);
+        // A retry that stood at the front to replace this grant has lost its right to that place.
         self.requeue(
             key,
             ended.as_ref().and_then(|held| held.applicant.claim),
@@ -230,7 +257,7 @@ impl Serving {
         ended
     }
 
-    /// Removes the grant that `is_named` picks from the mirror, and counts its end.
+    /// Removes the grant that matches `is_named` from the mirror, the quotas and the counts.
     fn free(
         &mut self,
         key: &Key,
@@ -248,7 +275,7 @@ impl Serving {
         Some(held)
     }
 
-    /// Answers an acquire that was proposed.
+    /// Handles the outcome of an acquire that was proposed.
     fn attempted(
         &mut self,
         id: WaiterId,
@@ -257,13 +284,16 @@ impl Serving {
         (stamp, taken_at): (Stamp, u64),
         step: &mut Step,
     ) {
-        // The waiter goes before the grant comes, so that the two never take two places at a gate.
+        // Remove the waiter before adding its grant. On a shared key, both would otherwise count as
+        // active keys for a moment, which could close the gate.
         let waiter = self.unqueue(id, step.sessions);
         if let Some(session) = step.sessions.get_mut(waiter.session) {
             session.waiters_proposed -= 1;
         }
         if let Attempt::Granted(grant) = attempt {
             let (claim, mut since) = (waiter.claim(), stamp);
+            // The table has replaced any earlier grant of this claim. The new one inherits its
+            // start, so that a retry does not reset the maximum hold.
             if claim.is_some() {
                 let replaced = self.free(&waiter.key, |held| held.has_claim(claim), step.now);
                 self.metrics.replaced += u64::from(replaced.is_some());
@@ -286,16 +316,16 @@ impl Serving {
             }
             self.hold(&waiter.key, held);
         } else {
+            // A later attempt may stand at the front to replace the grant that this one did not
+            // get.
             self.requeue(&waiter.key, waiter.claim(), step);
         }
         self.promote(&waiter.key);
         self.answer(waiter, Answer::of(attempt, taken_at), step);
     }
 
-    /// Says `T` to those whose wait is over and that had arrived, before `next`, when the batch was
-    /// taken that is applied now. An acquire without a wait gets it only if the holders leave no
-    /// room for it or for the first in line; else it stays, because those before it may go, and it
-    /// is asked for when it is the first.
+    /// Times out the expired waiters that arrived before the applied batch was proposed, which are
+    /// those with an id below `next`. The batch's commit proves that this node still led.
     fn confirm(&mut self, next: WaiterId, step: &mut Step) {
         for id in self.waiters.confirm(next) {
             let waiter = self.waiters.get(id);
@@ -303,19 +333,23 @@ impl Serving {
             let first = state.unproposed().next().map(|id| self.waiters.get(id));
             let is_blocked =
                 || state.blocks(waiter) || first.is_some_and(|first| state.blocks(first));
+            // An acquire without a wait expires on arrival, but must not time out on a key that is
+            // free. So it stays unless the holders block it, or block the head of the queue. The
+            // acquires ahead of it may yet leave, and then it is proposed.
             if !waiter.is_try() || is_blocked() {
                 self.conclude(id, Answer::TimedOut, step);
             }
         }
     }
 
-    /// Answers an acquire that is not proposed.
+    /// Removes an acquire that has not been proposed from its queue, and replies to it.
     pub(super) fn conclude(&mut self, id: WaiterId, answer: Answer, step: &mut Step) {
         let waiter = self.remove_waiter(id, step.sessions);
         self.answer(waiter, answer, step);
     }
 
-    /// Tells an acquire's session its answer. A grant that can't be told is given back.
+    /// Replies to an acquire that has left its queue. If the session cannot take a grant, the grant
+    /// is released.
     pub(super) fn answer(&mut self, waiter: Waiter, answer: Answer, step: &mut Step) {
         if waiter.counted_as == CountedAs::Waiter {
             step.effects.push(Effect::Waited(Waited {
@@ -330,6 +364,7 @@ impl Serving {
         }
         let (id, wants_details) = (waiter.session, waiter.flags.wants_details);
         let session = step.sessions.get(id);
+        // No client would learn of this grant, so it would block the key for its whole lease.
         if let Answer::Granted(token, _) = answer
             && !session.is_some_and(|session| session.takes_grants())
         {
@@ -337,6 +372,7 @@ impl Serving {
         }
         if let Some(session) = session.filter(|session| session.input != Input::Closed) {
             let reply = match answer {
+                // The session was promised that none of its unanswered acquires is granted.
                 _ if session.refused => Reply::Error(Reason::NotActive),
                 Answer::Granted(token, taken_at) => {
                     self.metrics.waited(waiter.first_arrived, step.now);
@@ -368,9 +404,9 @@ impl Serving {
         reply.into()
     }
 
-    /// Tokens are exhausted: refuses what else the session has asked for and not proposed. The
-    /// refusal is definitive, as it must be: no acquire behind this one is ever granted. What is
-    /// proposed is refused when its outcome is here.
+    /// Refuses a session once tokens are exhausted, and with it all its acquires that are not
+    /// proposed. The refusal must be definitive, and is: the table grants no later acquire either.
+    /// The proposed ones are refused when their outcomes arrive.
     fn refuse(&mut self, id: SessionId, step: &mut Step) {
         let Some(session) = step.sessions.get_mut(id) else {
             return;
@@ -383,13 +419,15 @@ impl Serving {
     }
 }
 
-/// Returns the reply that grants an acquire, in the words of its level.
+/// Returns the reply that grants an acquire: `Granted` at level 1, or `Claimed` if it has a claim.
 fn grant_reply(waiter: Waiter, token: Token, taken_at: u64) -> Reply {
     let is_claimed = waiter.claim().is_some();
     let Waiter { owner, key, .. } = waiter;
     if !is_claimed {
         return Reply::Granted { token, owner, key };
     }
+    // The client starts its lease this long after it sent the request, so the wait must not be
+    // overstated. Count only until the stamp, not until now, and from this attempt's arrival.
     let waited = taken_at.saturating_sub(waiter.arrived);
     Reply::Claimed {
         token,
@@ -399,7 +437,8 @@ fn grant_reply(waiter: Waiter, token: Token, taken_at: u64) -> Reply {
     }
 }
 
-/// Rounds down, so that a client never counts on more than there is.
+/// Converts to milliseconds. It rounds down, so that a client never counts on more time than it
+/// has.
 fn milliseconds(nanos: u64) -> u32 {
     u32::try_from(nanos / NANOS_PER_MILLISECOND).unwrap_or(u32::MAX)
 }

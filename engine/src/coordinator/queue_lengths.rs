@@ -1,5 +1,4 @@
-//! The keys that have waiters, in order of their number, so that an operator's question for the
-//! longest queues walks neither keys nor waiters.
+//! An index of keys by their number of waiters, so that listing the longest queues needs no scan.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

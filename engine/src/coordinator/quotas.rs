@@ -1,17 +1,17 @@
-//! The keys and waiters of each identity that has a [quota](crate::identity::Quota).
+//! Counts the keys and waiters of each identity that has a [quota](crate::identity::Quota), so that
+//! one client cannot take all the keys or all the room in the queues.
 //!
-//! Fault answered: one client that takes all keys, or all places in queues, from the others. As in
-//! [`admission`](super::admission), an acquire takes its places when it arrives. So a key counts
-//! from the identity's first acquire for it until the identity neither holds it nor asks for it,
-//! and neither a burst nor waiters that are granted later can pass the limit.
+//! As in [`admission`](super::admission), an acquire is counted when it arrives. A key counts from
+//! the identity's first acquire of it until the identity has neither a grant nor an acquire for it.
+//! So the quota cannot be exceeded by a burst, or by waiters that are granted later.
 //!
-//! An acquire without a wait that finds its key taken is no waiter and needs no further key, yet it
-//! holds a place among the acquires in flight until its `T` is confirmed. A flood of those would
-//! close that gate for all identities, so they have a bound too: [`Quotas::check_try`].
+//! A *try*, an acquire without a wait, may count as neither a waiter nor another key. Yet it is an
+//! acquire in flight until its timeout is confirmed, and a flood of tries would close that gate for
+//! all identities. So they have a limit too: [`Quotas::check_try`].
 //!
-//! Identities are told apart by name, so the counts stay when a quota is changed. A grant from
-//! before this epoch counts for the identity that the log names, since it may be renewed for ever.
-//! Shared grants of one key count as one key each, as they do among the active keys.
+//! The counts are kept by the identity's name, so they survive a change of its quota. A grant from
+//! an earlier epoch counts for the identity that the log names, since it may be renewed for ever.
+//! Each shared grant counts as one key, as it does among the active keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +22,13 @@ use super::admission::CountedAs;
 use super::waiters::Waiter;
 use crate::identity::{Denial, Identity};
 
-/// Acquires in flight up to which even the smallest quota admits a try. Hosts that share an
-/// identity and try one key at the same moment must learn that it is held, not that they are over a
-/// limit.
+/// Even the smallest quota admits tries until the identity has this many acquires in flight. Hosts
+/// that share an identity and try one key at the same moment must learn that it is held, not that
+/// they have exceeded a limit.
 const TRIES_MIN: usize = 32;
 
-/// The same for the largest quota: a quarter of what a server allows for all identities together.
+/// Even the largest quota admits no try beyond this. It is a quarter of the server's limit for all
+/// identities together.
 const TRIES_MAX: usize = 1024;
 
 /// The part of its quota that an identity uses.
@@ -98,8 +99,8 @@ struct Charges {
 pub(super) struct Quotas(BTreeMap<Arc<str>, Charges>);
 
 impl Quotas {
-    /// Checks that the quota of `identity` has room for one more charge. `is_counted` says that
-    /// the charge replaces another, and so is no further key.
+    /// Checks that the quota of `identity` has room for one more charge. With `is_counted`, the
+    /// charge replaces an existing one, and so does not count as another key.
     pub(super) fn check(
         &self,
         identity: &Identity,

@@ -1,14 +1,14 @@
-//! Words the warning for a call of `once` that is valid, but probably not what its owner meant.
+//! Warns about a call of `once` that is valid, but probably a mistake.
 //!
-//! Handles: *runs that are lost or doubled in silence,* because callers disagree about the schedule
-//! or the time. The leader decides and words it, so that all clients give the same warning.
+//! If callers disagree about the schedule or the time, runs are silently lost or doubled. The
+//! leader detects that and formats the warning, so that all clients show the same text.
 
 use wire::GRACE_SECONDS_DEFAULT;
 
 use super::options::Options;
 use crate::lock_table::{AHEAD_SECONDS_MAX, Change, Verdict};
 
-/// The time that a scheduler may take to start a call, which is never late.
+/// The time that a scheduler may take to start a call. A call within it never counts as late.
 const START_SECONDS_MAX: u64 = 30;
 
 /// The sentence that only the warning for a late call has. The command line finds that warning by
@@ -16,14 +16,14 @@ const START_SECONDS_MAX: u64 = 30;
 pub const LATE_CALL_HINT: &str =
     "If cron made the call, its time zone or its fields differ from the schedule's.";
 
-/// Ends the warning for a run whose tick is in the future.
+/// Appended to the warning for a run whose tick is in the future.
 const LAST_SUCCESS_STAYS: &str = ". This run will not become the last success \
     (TICKETING_LAST_SUCCESS), so a job that continues from there will repeat its work";
 
-/// The facts about a begin that are known when it arrives. All times are seconds.
+/// The timing of a run's begin, as measured when it arrives. All values are in seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CallTiming {
-    /// The caller's clock, from 1970.
+    /// The caller's clock, since 1970.
     pub(super) clock: Option<u64>,
     /// How far the caller's clock is ahead of the leader's, if that is too far.
     clock_ahead: Option<u64>,
@@ -36,8 +36,9 @@ pub(super) struct CallTiming {
 }
 
 impl CallTiming {
-    /// `now` is the leader's clock. The caller has read its own during the `held` seconds of its
-    /// grant, so a begin that was retried during an outage is not taken for a slow clock.
+    /// `now` is the leader's wall clock, and `held` is how long the caller has held the job's key.
+    /// The caller may have read its clock that long ago. Allowing for that keeps a begin that was
+    /// retried during an outage from looking like a slow clock.
     pub(super) fn of(options: &Options, now: u64, held: u64) -> Self {
         let excess = |later: u64, earlier: u64, allowed: u64| {
             later.checked_sub(earlier).filter(|gap| *gap > allowed)
@@ -56,8 +57,8 @@ impl CallTiming {
         }
     }
 
-    /// Returns the warning for the step that has made `change`. A wrong clock comes first, because
-    /// it also explains the others.
+    /// Returns the warning, if any, for the step that caused `change`. A wrong clock takes
+    /// priority, because it would also explain the other symptoms.
     pub(super) fn warning(&self, change: &Change) -> Option<String> {
         let clock = |seconds, side| {
             format!(

@@ -1,8 +1,8 @@
-//! Everything that belongs to one leader epoch, and ends with it.
+//! [`Serving`] holds all the state of one leader epoch. The other modules of the coordinator add
+//! their methods to it.
 //!
-//! The end of an epoch drops this as a whole: no waiter, no pending request and no batch in flight
-//! of an old epoch can be answered, proposed or matched by a later one, because nothing of it is
-//! left.
+//! When the epoch ends, the whole value is dropped. So no waiter, pending request or batch of an
+//! old epoch can be answered or proposed in a later one, or be matched with its outcomes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,11 +27,11 @@ use crate::feed::{Activation, LeaderEpoch};
 use crate::identity::Identity;
 use crate::lock_table::{Command, Stamp};
 
-/// A queue of pending requests with fewer places than this is never shrunk.
+/// The queue of pending requests is never shrunk if its capacity is at most this.
 const PENDING_KEPT: usize = 1024;
 
-/// A request to the lock table about one key, from the moment at which it is due until its outcome
-/// is there.
+/// A request to the lock table about one key. It is first *pending*, then part of a batch in
+/// flight, and ends when its outcome arrives.
 #[derive(Clone, Debug)]
 pub(super) struct TableRequest {
     pub(super) key: Key,
@@ -39,7 +39,7 @@ pub(super) struct TableRequest {
 }
 
 impl TableRequest {
-    /// Returns true if it is a release or a withdrawal that names `held`, a grant of its key.
+    /// Returns true if this is a release or withdrawal of `held`, which must be a grant of its key.
     pub(super) fn ends(&self, held: &MirroredGrant) -> bool {
         match &self.kind {
             RequestKind::Release { token, .. } => *token == held.grant.token,
@@ -57,7 +57,7 @@ impl TableRequest {
         }
     }
 
-    /// Returns the request that asks for the first waiter of `key`.
+    /// Returns a *turn* for `key`: a request to propose whichever waiter is first in its queue.
     pub(super) fn turn(key: &Key) -> Self {
         Self {
             key: key.clone(),
@@ -69,15 +69,17 @@ impl TableRequest {
 /// The kind of a [`TableRequest`], with its requester.
 #[derive(Clone, Debug)]
 pub(super) enum RequestKind {
-    /// The waiter is chosen when the batch is taken, because until then it may still go or get its
-    /// `T`.
+    /// A key's turn. The waiter is `None` until the batch is taken, because until then the head of
+    /// the queue may still disconnect or time out.
     Acquire(Option<WaiterId>),
     Release {
-        /// The token that the lock table is asked to release.
+        /// The token that goes into the command: 0, which frees nothing, if the requester lacks the
+        /// right to release.
         token: Token,
-        /// The token in the request and its reply; it differs if the requester may not release it.
+        /// The token that the client sent, which the reply repeats.
         echo: Token,
-        /// The requester. `None` for a forced release, or a compensating one without a claim.
+        /// The requester. `None` for a forced release, and for the coordinator's own release of a
+        /// grant without a claim.
         session: Option<SessionId>,
         /// True if an operator asked for it.
         is_forced: bool,
@@ -91,7 +93,8 @@ pub(super) enum RequestKind {
         session: SessionId,
         withdraw: Withdraw,
     },
-    /// A compensating release. It names the claim, so it cannot end a grant that has become sticky.
+    /// The coordinator's own release of a grant that no client will use. It names the claim, so it
+    /// cannot end a grant that has become sticky meanwhile.
     GiveBack {
         token: Token,
         claim: Claim,
@@ -102,7 +105,7 @@ pub(super) enum RequestKind {
 }
 
 impl RequestKind {
-    /// Returns a release that no session has asked for, by claim if there is one.
+    /// Returns the request with which the coordinator itself releases a grant.
     pub(super) fn own_release(token: Token, claim: Option<Claim>) -> Self {
         match claim {
             Some(claim) => Self::GiveBack { token, claim },
@@ -128,7 +131,8 @@ pub(super) struct StickyRequest {
     pub(super) wants_details: bool,
 }
 
-/// The terms that an acquire asks of the grant of its name.
+/// The limit and lease that an acquire by name needs. The name's grant must satisfy them; see
+/// [`names`](super::names).
 #[derive(Clone, Debug)]
 pub(super) struct Demand {
     pub(super) holder: HolderName,
@@ -138,15 +142,19 @@ pub(super) struct Demand {
     pub(super) short: Option<Token>,
 }
 
-/// The purpose of a [`StickyRequest`], which decides its reply together with the outcome.
+/// The purpose of a [`StickyRequest`]. The reply depends on it as well as on the outcome.
 #[derive(Clone, Debug)]
 pub(super) enum Purpose {
-    /// Nothing: a renewal or a release.
+    /// A renewal or a release by name. The outcome alone decides the reply.
     Plain,
+    /// The begin or the finish of a run.
     Step(CallTiming),
-    /// A begin that is proposed as a peek first, by the rules of [`slow_clock`](super::slow_clock).
+    /// A begin from a caller whose clock is slow. It is proposed as a peek first; see
+    /// [`slow_clock`](super::slow_clock).
     ClockCheck(CallTiming),
+    /// An acquire by name, or the conversion of a short grant.
     Acquire(Demand),
+    /// A look-up of the token that this name holds.
     LookUp(HolderName),
 }
 
@@ -156,7 +164,8 @@ impl StickyRequest {
         Reply::Refused { owner, cause, key }
     }
 
-    /// Returns the grant that this request keeps unsettled.
+    /// Returns the token of the grant that this request has marked as
+    /// [unsettled](MirroredGrant::unsettled).
     pub(super) fn unsettles(&self) -> Option<Token> {
         match &self.command {
             Command::Stick(stick) => stick.short.map(|(token, _)| token),
@@ -165,7 +174,7 @@ impl StickyRequest {
     }
 }
 
-/// The numbers of the mirror's grants that have a tenure.
+/// Counts of the grants in the mirror that have a tenure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StickyCounts {
     /// Sticky grants, records and reservations.
@@ -174,59 +183,78 @@ pub(super) struct StickyCounts {
     pub(super) grants: usize,
     /// Sticky grants without an end.
     pub(super) endless: usize,
-    /// Keys that have one of those, and waiters.
+    /// Keys that have both a sticky grant without an end and waiters.
     pub(super) endless_with_waiters: usize,
 }
 
-/// A batch that was taken and is not applied.
+/// A batch that was proposed and has not been applied yet.
 #[derive(Clone, Debug)]
 pub(super) struct BatchInFlight {
     pub(super) sequence: u64,
-    /// The monotonic time from which its stamp was made, in nanoseconds.
+    /// The monotonic time at which it was stamped, in nanoseconds.
     pub(super) taken_at: u64,
-    /// In the order of its commands.
+    /// The request behind each command, in the same order.
     pub(super) requests: Vec<TableRequest>,
-    /// All acquires before this one had arrived when the batch was taken.
+    /// Every acquire with a lower id had arrived when the batch was taken, so the batch's commit
+    /// confirms their timeouts.
     pub(super) next_waiter: WaiterId,
 }
 
-/// The state of one epoch.
+/// The coordinator's state during one leader epoch.
 #[derive(Clone, Debug)]
 pub(super) struct Serving {
+    /// The epoch that this state belongs to. Outcomes of any other are ignored.
     pub(super) epoch: LeaderEpoch,
-    /// The level whose commands the log takes.
+    /// The highest protocol level that the log's format version can store. It decides which variant
+    /// of a command is proposed.
     pub(super) level: Level,
-    /// In every batch of this process.
+    /// The random number that marks the batches of this process.
     pub(super) origin: u64,
+    /// The *mirror* of the table's grants, and the queue of each key.
     pub(super) keys: Keys,
+    /// Every unanswered acquire. The queues in `keys` refer to them by id.
     pub(super) waiters: Waiters,
+    /// Every unanswered watch.
     pub(super) watches: Watches,
+    /// The cached replies to watches of keys with many holders.
     pub(super) holder_lists: HolderLists,
-    /// The cost of watches since the last tick.
+    /// The bytes of watch replies that were built or sent since the last tick. They are limited, so
+    /// that watches cannot delay renewals.
     pub(super) watch_bytes: usize,
+    /// The keys by the length of their queues, for operators.
     pub(super) queue_lengths: QueueLengths,
+    /// The limits on acquires in flight and on waiters. The limit on active keys is in `keys`.
     pub(super) admission: Admission,
+    /// The keys and waiters that each identity uses.
     pub(super) quotas: Quotas,
+    /// Counts of sticky grants, for their limit, the gauges and the interval between stamps.
     pub(super) sticky: StickyCounts,
-    /// The name in the `n` behind each current grant that such a request got in this epoch.
+    /// The holder name for which each current grant was acquired, if its acquire had one and was
+    /// granted in this epoch. The log does not record that name.
     pub(super) acquired_for: BTreeMap<Token, HolderName>,
-    /// False in single mode.
+    /// True if grants survive a restart, which they don't in single mode. Replies about sticky
+    /// grants and runs report it.
     pub(super) durable: bool,
+    /// The source of this epoch's stamps.
     pub(super) clock: ClusterClock,
-    /// Only an activation sets a quarantine, so this is the table's.
+    /// The table grants nothing before this stamp. Only an activation can begin a quarantine, so
+    /// this copy stays correct for the whole epoch.
     pub(super) quarantine_end: Stamp,
-    /// In order of arrival. Bounded by the keys that have a record (one turn each), the grants (one
-    /// own release each), the release lane and the limit on retirements.
+    /// The requests that wait for the next batch, oldest first. It holds at most one turn for each
+    /// key, one release of the coordinator's own for each grant, the requests in the lane, and the
+    /// retirements, so it is bounded.
     pub(super) pending: VecDeque<TableRequest>,
-    /// In order of sequence, which is the order of the log.
+    /// The batches that were proposed and not applied yet, in log order.
     pub(super) in_flight: VecDeque<BatchInFlight>,
-    /// Requests of the release lane that are not settled.
+    /// The number of unanswered requests in the lane. Each one's place is returned when it is
+    /// answered, or when the epoch ends.
     pub(super) releases: usize,
-    /// Retirements of jobs that have no outcome yet.
+    /// The number of requests to retire a job that have no outcome yet.
     pub(super) retirements: usize,
-    /// A stamp is due, whether there are commands or not.
+    /// True if the next batch must be proposed even if it is empty, to move cluster time or to
+    /// confirm a timeout.
     pub(super) stamp_due: bool,
-    /// Goes on from epoch to epoch.
+    /// The process's metrics, which each epoch takes over from the one before.
     pub(super) metrics: CoordinatorMetrics,
 }
 
@@ -271,16 +299,18 @@ impl Serving {
         serving
     }
 
-    /// Follows a format switch, which comes in log order.
+    /// Handles a format switch. It arrives in log order, so the mirror changes at the same entry as
+    /// the table.
     pub(super) fn raise_level(&mut self, level: Level) {
         self.level = level;
         if level >= Level::Four {
             self.keys.assign_slots();
+            // The cached lists have no slots.
             self.holder_lists = HolderLists::default();
         }
     }
 
-    /// Takes in an acquire that has arrived by `now`.
+    /// Adds an admitted acquire to its queue, its session, the limits and its identity's quota.
     pub(super) fn insert_waiter(&mut self, now: u64, waiter: Waiter, sessions: &mut Sessions) {
         let id = self.waiters.insert(now, waiter);
         let waiter = self.waiters.get(id);
@@ -302,14 +332,15 @@ impl Serving {
         self.promote(&key);
     }
 
-    /// Takes out an acquire that gets no grant. Those behind it may fit now.
+    /// Removes an acquire that gets no grant, and serves its queue: the next one may fit now.
     pub(super) fn remove_waiter(&mut self, id: WaiterId, sessions: &mut Sessions) -> Waiter {
         let waiter = self.unqueue(id, sessions);
         self.promote(&waiter.key);
         waiter
     }
 
-    /// Takes out an acquire whose answer is decided. [`promote`](Self::promote) its key afterwards.
+    /// Reverses [`insert_waiter`](Self::insert_waiter). The caller must [`promote`](Self::promote)
+    /// the key afterwards.
     pub(super) fn unqueue(&mut self, id: WaiterId, sessions: &mut Sessions) -> Waiter {
         let waiter = self.waiters.remove(id);
         if let Some(session) = sessions.get_mut(waiter.session) {
@@ -329,22 +360,22 @@ impl Serving {
         waiter
     }
 
-    /// Returns the waiter to ask for in a batch that is taken now. None is asked for in vain, so
-    /// each is asked for once.
+    /// Returns the waiter of `key` that a batch taken now should propose, if any. A waiter is
+    /// proposed only when the key will have room for it, so it is proposed only once.
     pub(super) fn next_waiter(&self, key: &Key) -> Option<WaiterId> {
         self.keys.get(key)?.next(&self.waiters)
     }
 
-    /// Asks for the first in the key's queue with one of the next batches, if it can be asked for.
-    /// Called after everything that may have made that so, so that no waiter is stranded.
+    /// Gives `key` a turn in one of the next batches, if the head of its queue can be proposed.
+    /// Call it after every change to the key's grants or queue, or a waiter may be stranded.
     pub(super) fn promote(&mut self, key: &Key) {
         if self.mark_due(key) {
             self.pending.push_back(TableRequest::turn(key));
         }
     }
 
-    /// Returns true if the caller must add a turn for `key` to the pending requests. Forgets a key
-    /// that is idle.
+    /// Returns true if `key` needs a turn, which the caller must then add to `pending`. Also drops
+    /// the state of a key that has neither grants nor acquires.
     pub(super) fn mark_due(&mut self, key: &Key) -> bool {
         let Some(state) = self.keys.get_mut(key) else {
             return false;
@@ -353,12 +384,14 @@ impl Serving {
             self.keys.tidy(key);
             return false;
         }
+        // One pending turn is enough: when it is taken, the next waiter gets its own.
         let is_due = !state.acquire_pending && state.next(&self.waiters).is_some();
         state.acquire_pending |= is_due;
         is_due
     }
 
-    /// Returns when the next stamp is due, unless it is due already or no grant has an end.
+    /// Returns the monotonic time at which the next stamp is due. `None` if one is due already, or
+    /// if no grant can expire.
     pub(super) fn stamp_due_at(&self) -> Option<u64> {
         if self.stamp_due || self.keys.held_count() == self.sticky.endless {
             return None;
@@ -373,7 +406,7 @@ impl Serving {
         Some(self.clock.due_at(end, nanos_max))
     }
 
-    /// Takes out the next pending request; gives memory back after a crowd.
+    /// Takes the next pending request, and shrinks the queue once a burst has passed.
     pub(super) fn pop_pending(&mut self) -> Option<TableRequest> {
         let request = self.pending.pop_front();
         let capacity = self.pending.capacity();
@@ -383,7 +416,7 @@ impl Serving {
         request
     }
 
-    /// The epoch's part of the coordinator's gauges.
+    /// Returns the gauges, except for the sessions and the disk, which the coordinator fills in.
     pub(super) fn gauges(&self) -> CoordinatorGauges {
         CoordinatorGauges {
             sessions: 0,

@@ -1,4 +1,4 @@
-//! The sessions, as the coordinator knows them.
+//! The coordinator's state for each session: its unanswered requests, and whether it may send more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,20 +16,21 @@ pub(super) struct WatchId(pub(super) u64);
 /// The state of a session's input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Input {
-    /// Requests may come.
+    /// More requests may arrive.
     Open,
     /// The client closed its side.
     Closed,
-    /// The framing is lost; this is said last.
+    /// The input was malformed, or its auth token was withdrawn. This error is the last reply.
     Malformed(Reason),
 }
 
-/// One session's requests that are not answered, and what was promised to it.
+/// The state of one session.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
     pub(super) requester: Arc<Requester>,
     pub(super) input: Input,
-    /// `M`, `E no_leader` or `E not_active` was sent: every later request is refused as well.
+    /// True once the session has been sent `M`, `E no_leader` or `E not_active`. Every later
+    /// request is refused as well.
     pub(super) refused: bool,
     /// Its acquires that are not answered.
     pub(super) waiters: BTreeSet<WaiterId>,
@@ -43,9 +44,11 @@ pub(super) struct Session {
     pub(super) namings: usize,
     /// Its watches that are not answered.
     pub(super) watches: BTreeSet<WatchId>,
-    /// It was given a long list of holders, and has not written it yet.
+    /// True while it is writing a long list of holders. Its other watches wait until it has
+    /// finished.
     pub(super) writes_list: bool,
-    /// It has sent a hello, so it is told of each level.
+    /// True once it has sent a hello. It may then use levels above 1, and is notified of each new
+    /// level.
     pub(super) greeted: bool,
 }
 
@@ -66,7 +69,8 @@ impl Session {
         }
     }
 
-    /// Returns true if an acquire of it was proposed, and so may be granted without this process.
+    /// Returns true if one of its acquires is proposed. That one may be granted even if this
+    /// process stops leading.
     pub(super) fn is_proposed(&self) -> bool {
         self.waiters_proposed > 0
     }
@@ -76,13 +80,13 @@ impl Session {
         self.waiters.len() + self.releases + self.namings + self.watches.len()
     }
 
-    /// Returns true if it can be told of a grant. No client waits for one at a closed input, and
-    /// one after a refusal would break what the refusal promised.
+    /// Returns true if a grant may be sent to it. A client that has closed its side waits for none,
+    /// and a grant after a refusal would break the refusal's promise.
     pub(super) fn takes_grants(&self) -> bool {
         self.input != Input::Closed && !self.refused
     }
 
-    /// Forgets every request: none of them will be answered any more.
+    /// Forgets all its requests, at the end of an epoch.
     pub(super) fn forget_requests(&mut self) {
         self.waiters.clear();
         self.queued = 0;
@@ -92,7 +96,8 @@ impl Session {
         self.watches.clear();
     }
 
-    /// Returns its last effect, if its input is over and all is decided.
+    /// Returns the effect that finishes the session, if its input has ended and every request is
+    /// answered.
     pub(super) fn finish(&self, id: SessionId) -> Option<Effect> {
         let last = match self.input {
             Input::Open => return None,
@@ -103,18 +108,18 @@ impl Session {
     }
 }
 
-/// All sessions that are open, or are not told to finish yet. Ordered, because some events go
-/// through all of them.
+/// All sessions that the coordinator has not closed or finished. The map is ordered, so that events
+/// that affect every session have a deterministic result.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sessions(BTreeMap<SessionId, Session>);
 
 impl Sessions {
-    /// A connection came through its handshake.
+    /// Adds a session that has completed its handshake.
     pub(super) fn open(&mut self, id: SessionId, requester: Arc<Requester>) {
         self.0.entry(id).or_insert_with(|| Session::new(requester));
     }
 
-    /// The session is gone; what it was.
+    /// Removes and returns a session.
     pub(super) fn remove(&mut self, id: SessionId) -> Option<Session> {
         self.0.remove(&id)
     }
@@ -129,19 +134,19 @@ impl Sessions {
         self.0.get_mut(&id)
     }
 
-    /// The session, if it may ask.
+    /// Returns the session if its input is still open.
     pub(super) fn asking(&mut self, id: SessionId) -> Option<&mut Session> {
         self.0
             .get_mut(&id)
             .filter(|session| session.input == Input::Open)
     }
 
-    /// Goes through all sessions in order and forgets those for which `keep` is false.
+    /// Visits all sessions in order, and removes those for which `keep` returns false.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(SessionId, &mut Session) -> bool) {
         self.0.retain(|id, session| keep(*id, session));
     }
 
-    /// Those that may ask, in order.
+    /// Returns the ids of the sessions whose input is still open, in order.
     pub(super) fn open_ids(&self) -> impl Iterator<Item = SessionId> {
         self.0
             .iter()
@@ -149,7 +154,7 @@ impl Sessions {
             .map(|(id, _)| *id)
     }
 
-    /// How many there are.
+    /// Returns the number of sessions.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }

@@ -1,22 +1,24 @@
-//! Refuses to begin a run that a slow clock has named long after it ran.
+//! Stops a host with a slow clock from repeating an old run.
 //!
-//! Handles: *a host whose clock is so slow that the record of its tick has expired.* It would
-//! repeat a run that the other hosts did. Such a begin is refused if all of these hold:
+//! Suppose that a host's clock is a week behind. It names last week's run, whose record has
+//! expired, and would repeat work that the other hosts have done. Such a begin is refused if all of
+//! these hold:
 //!
 //! | condition | so that |
 //! |---|---|
-//! | the caller's clock is behind the leader's | a caller that is ahead, or a wrong `at`, stops no other |
-//! | it also precedes the job's newest tick | a healthy host's backfill runs, even if the leader is fast |
-//! | the run has no record | a skip stays a skip |
+//! | the caller's clock is well behind the leader's | a caller that is ahead, or a wrong `at`, cannot get the others refused |
+//! | the caller's clock is also before the job's newest tick | a healthy host's backfill runs, even if the leader's clock is fast |
+//! | the run has no record | a recorded run is still skipped |
 //!
-//! The newest run itself is refused if its record has had the time to expire, and the caller's
-//! clock precedes the following tick. So it still runs after `--forget`, or after an interruption.
+//! For the newest run itself, the second condition is different: its record must be old enough to
+//! have expired, and the caller's clock must be before the following tick. So that run can still be
+//! repeated after `--forget`, or after an interruption.
 //!
-//! Only the lock table knows job and record, and what an entry does there belongs to its format
-//! version. So the leader first proposes the begin as a peek, which skips a recorded run as the
-//! begin would, and otherwise changes nothing. Unless it then refuses, it proposes the begin
-//! itself. The caller holds the job's key meanwhile, and the table checks that again. Only a slow
-//! caller pays for the second commit.
+//! Only the lock table knows the job and its record, but the table's rules cannot change without a
+//! new format version. So the leader first proposes the begin as a *peek*, which skips a recorded
+//! run as the begin would, and otherwise changes nothing. If the peek gives no reason to refuse,
+//! the leader proposes the real begin. The caller holds the job's key meanwhile, and the table
+//! checks that again. Only a caller with a slow clock pays for the second commit.
 
 use wire::name::SLOW_CLOCK;
 
@@ -26,14 +28,15 @@ use super::serving::{Purpose, StickyRequest};
 use crate::lock_table::{Change, Command, Outcome};
 
 impl StickyRequest {
-    /// Turns a peek whose outcome allows the run into its begin. Returns true if it has, and the
-    /// request is to be proposed again.
+    /// If this is a clock check whose outcome allows the run, turns the peek into the real begin
+    /// and returns true. The request must then be proposed again.
     pub(super) fn passes_clock_check(&mut self, outcome: &Outcome) -> bool {
         let (Purpose::ClockCheck(timing), Command::RunWithExtras(_, _, extras)) =
             (&self.purpose, &mut self.command)
         else {
             return false;
         };
+        // A peek has a verdict only if it skips the run, and then that is the reply.
         let passes = matches!(outcome, Outcome::Changed(Ok(change))
             if change.verdict.is_none() && slowness(timing, change).is_none());
         if passes {
@@ -43,7 +46,7 @@ impl StickyRequest {
         passes
     }
 
-    /// Returns the refusal of a begin whose peek has found a forgotten run.
+    /// Returns the refusal for a begin whose peek shows that it may repeat a run.
     pub(super) fn slow_clock_refusal(&self, outcome: &Outcome) -> Option<AttributeRefusal> {
         let (Purpose::ClockCheck(timing), Outcome::Changed(Ok(change))) = (&self.purpose, outcome)
         else {

@@ -1,4 +1,4 @@
-//! The handling of one event: its time, the sessions, and its effects.
+//! The context that the handlers of one event share. It is unrelated to the steps of a run.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use super::event::{Effect, SessionId};
 use super::sessions::Sessions;
 use crate::identity::{Denial, Requester, Right};
 
-/// The handling of one event.
+/// The time of an event, the sessions, and the list that collects the event's effects.
 pub(super) struct Step<'a> {
     /// Monotonic time, in nanoseconds.
     pub(super) now: u64,
@@ -18,12 +18,12 @@ pub(super) struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Sends `reply` to a session that is there.
+    /// Sends `reply` to a session, which must still exist.
     pub(super) fn reply(&mut self, id: SessionId, reply: impl Into<Envelope<Reply>>) {
         self.effects.push(Effect::Reply(id, reply.into()));
     }
 
-    /// Has a request counted and logged that its identity may not make.
+    /// Reports a request that its identity may not make, for the log and the metrics.
     pub(super) fn deny(
         &mut self,
         requester: Arc<Requester>,
@@ -39,7 +39,7 @@ impl Step<'_> {
         });
     }
 
-    /// Tells the session to finish, and forgets it, if its input is over and all is decided.
+    /// Finishes and forgets the session, if its input has ended and every request is answered.
     pub(super) fn finish_if_done(&mut self, id: SessionId) {
         let finish = self.sessions.get(id).and_then(|session| session.finish(id));
         if let Some(effect) = finish {

@@ -1,19 +1,21 @@
 //! Requests about sticky grants and runs, and their outcomes.
 //!
-//! They pass the release lane, and the lock table decides them: a deposed leader's mirror would say
-//! that a run has no record when it has one. The coordinator checks rights and quotas, and keeps
-//! its queues true. Handles:
+//! These requests use the lane, and the lock table decides them. The mirror must not: a deposed
+//! leader's mirror could show no record for a run that has one. The coordinator checks rights and
+//! quotas, and keeps its queues consistent with the outcomes. It handles these cases:
 //!
-//! - *A name that waits for its own grant.* Its acquire is refused with `held_by_name`, on arrival
-//!   or when the name gets the key. The client then asks the table, so a stale refusal does no
-//!   harm.
-//! - *A withdrawal that a conversion overtakes.* It ends nothing, so the next waiter must not be
-//!   proposed behind it. A grant is *unsettled* while a conversion or a step of a run names it:
-//!   withdrawals leave no mark on it, and a repeated claim waits for the outcome.
-//! - *A guessed token.* A grant that the mirror does not have yet cannot be marked unsettled. No
-//!   client has been told of it either, so the command names no grant.
-//! - *Records that pass a quota.* The record's key is charged from the arrival of a step, then by
-//!   the reservation, then by the record.
+//! - *A name waits for its own grant.* Its acquire is refused with `held_by_name`, on arrival or
+//!   when the name gets the key. The client then sends a request that the table decides, so a stale
+//!   refusal does no harm.
+//! - *A conversion overtakes a withdrawal.* The withdrawal then ends nothing, so the next waiter
+//!   must not be proposed behind it. A grant is therefore *unsettled* while a conversion or a step
+//!   of a run names it. Withdrawals do not mark such a grant as being released, and a retry under
+//!   its claim waits for the outcome.
+//! - *A client guesses a token.* A grant that is not in the mirror yet cannot be marked as
+//!   unsettled. But no client has been sent its token either, so the command is proposed without
+//!   that token.
+//! - *Records could exceed a quota.* The record's key is charged without a gap: first to the step
+//!   that has arrived, then to the reservation, and then to the record.
 
 use std::sync::Arc;
 
@@ -47,7 +49,8 @@ impl Serving {
             return Ok(());
         };
         match self.grant_of_name(&waiter.key, holder, waiter.applicant.identity()) {
-            // A client that is sent back to its name would only return here.
+            // `HeldByName` would make the client try its name's grant, which is refused in a
+            // quarantine and sends it back here, in a loop.
             Some(_) if self.clock.at(now) < self.quarantine_end => Err(Cause::Quarantine),
             Some(_) => Err(Cause::HeldByName),
             None if self.sticky.places >= PLACES_MAX => Err(Cause::StickyLimit),
@@ -55,7 +58,8 @@ impl Serving {
         }
     }
 
-    /// Handles an `s` in any of its forms.
+    /// Handles a request to renew, acquire or look up a name's sticky grant, or to convert a short
+    /// grant. All four use the frame `s`.
     pub(super) fn stick(&mut self, id: SessionId, stick: Stick, flags: Flags, step: &mut Step) {
         let Stick {
             lease,
@@ -80,14 +84,15 @@ impl Serving {
             StickForm::Renew => (None, None),
             StickForm::Acquire(limit) => (Some(limit), None),
             StickForm::Convert(token, claim) => {
-                // A short grant that has ended took its limit along, so assume the strictest.
+                // If the short grant has ended, its limit is unknown, so assume the strictest.
                 let held = self.grants(&key).find(|held| held.has_claim(Some(claim)));
                 let limit = held.map_or(Limit::EXCLUSIVE, MirroredGrant::limit);
                 (Some(limit), Some((token, claim)))
             }
         };
         let identity = Arc::clone(&requester(id, step).identity);
-        // A right that was withdrawn also stops the renewals of a long lease.
+        // A renewal without a lease reuses the grant's own. If that is long, the identity must
+        // still have the right to it.
         let own = self.grant_of_name(&key, &holder, &identity.name);
         let own = own.and_then(MirroredGrant::sticky);
         let is_long = lease.is_none() && own.is_some_and(|own| own.lease.is_long());
@@ -114,7 +119,7 @@ impl Serving {
         self.submit(id, owner, command, purpose, flags, step);
     }
 
-    /// Takes in a release by name of a session that may ask.
+    /// Handles a release by name.
     pub(super) fn unstick(&mut self, id: SessionId, unstick: Unstick, step: &mut Step) {
         let Unstick {
             owner,
@@ -131,7 +136,7 @@ impl Serving {
         self.submit(id, owner, command, Purpose::Plain, Flags::default(), step);
     }
 
-    /// Takes in a step of a run of a session that may ask.
+    /// Handles the begin or the finish of a run.
     pub(super) fn run(
         &mut self,
         id: SessionId,
@@ -149,6 +154,8 @@ impl Serving {
         }
         let requester = requester(id, step);
         let (identity, charge) = (&requester.identity, Charge::grant(Limit::EXCLUSIVE));
+        // An existing record needs no further room, so a full quota does not turn a skip into a
+        // refusal.
         let is_recorded = self
             .grants(&record)
             .filter_map(MirroredGrant::sticky)
@@ -178,9 +185,12 @@ impl Serving {
         });
         let details = || Box::new(run_details(options, unix_ms));
         let (mut extras, mut purpose) = (options.extras.clone(), Purpose::Step(timing));
+        // The caller's clock is slow, so peek first; see `slow_clock`.
         if timing.clock_behind.is_some() {
             (extras.is_peek, purpose) = (true, Purpose::ClockCheck(timing));
         }
+        // Each format version from 3 to 5 has its own command for a step. Use none that the log
+        // cannot store yet. Before version 5, `Options::of` lets no extras through.
         let command = if extras != *RunExtras::NONE {
             Command::RunWithExtras(command, details(), Box::new(extras))
         } else if self.level >= Level::Four {
@@ -198,13 +208,15 @@ impl Serving {
             .flat_map(|state| state.grants.iter())
     }
 
-    /// Marks a grant as unsettled. Returns false if the mirror does not have it for `identity`.
+    /// Marks a grant as unsettled. Returns false if the mirror has no grant with this token, claim
+    /// and identity.
     fn unsettle(&mut self, key: &Key, (token, claim): (Token, Claim), identity: &str) -> bool {
         let held = self.keys.grant_mut(key, token);
         let held = held.filter(|held| held.applicant.is_claimed_by(claim, identity));
         held.map(|held| held.unsettled += 1).is_some()
     }
 
+    /// Queues a command in the lane, with what is needed to reply to it.
     fn submit(
         &mut self,
         session: SessionId,
@@ -238,6 +250,8 @@ impl Serving {
     ) -> Envelope<Reply> {
         let owner = request.owner;
         let mut of_run = None;
+        // Undo what the request did on arrival: its mark on the grant, and its charge for the
+        // record.
         if let Some(held) = request
             .unsettles()
             .and_then(|token| self.keys.grant_mut(&key, token))
@@ -255,7 +269,7 @@ impl Serving {
                 .remove(request.identity.charged_name(), &run.record, charge);
         }
         let (reply, released) = match outcome {
-            // The short grant was withdrawn instead of converted.
+            // `sticky_command` has withdrawn the short grant instead of converting it.
             Outcome::Withdrawn(token) if matches!(request.purpose, Purpose::Acquire(_)) => {
                 (request.refusal(Cause::Ended), token)
             }
@@ -286,12 +300,14 @@ impl Serving {
                 };
                 (request.refusal(cause), None)
             }
-            // After a command that changes nothing, an acquire starts over unless it is refused.
+            // The command was `no_change`. An acquire starts over, unless an objection replaces
+            // this reply below. A look-up always gets its reply there.
             Outcome::NotCurrent { .. } => (request.refusal(Cause::Ended), None),
             outcome => unreachable!("{outcome:?} is no outcome of {request:?}"),
         };
         self.metrics.claims_released += u64::from(released.is_some());
-        // Also without a release: a repeated claim may have waited for this outcome.
+        // Even if nothing was released, because this also serves the queue, where a retry may have
+        // waited for this outcome.
         self.end_grant(&key, released, step);
         let reply = match &request.purpose {
             Purpose::Plain | Purpose::Step(_) | Purpose::ClockCheck(_) => reply,
@@ -307,12 +323,15 @@ impl Serving {
         }
     }
 
+    /// Returns the reply to a `Stick` or a step of a run that the table has carried out.
     fn reply_to(&self, request: &StickyRequest, change: &Change, now: Stamp) -> Reply {
         if let Command::Stick(_) = request.command {
             let held = change.sticky.as_ref().expect("the name holds the key");
             return self.held_reply(request, held.grant, now);
         }
         let (owner, durable, key) = (request.owner, self.durable, request.command.key().clone());
+        // A caller that is to do the work must not be told that the run is recorded, even if its
+        // own begin has just written the record.
         let record = change
             .sticky
             .as_ref()
@@ -328,7 +347,7 @@ impl Serving {
         }
     }
 
-    /// Takes over a grant that a command has made or changed.
+    /// Copies a grant that a command has created or changed into the mirror.
     fn mirror(&mut self, lock: Lock, step: &mut Step) {
         let (key, token) = (lock.key.clone(), lock.grant.token);
         let before = self.keys.grant_mut(&key, token).cloned();
@@ -336,7 +355,8 @@ impl Serving {
             self.remove_tenure(&key, before);
             let mut held = before.clone();
             (held.grant, held.applicant, held.tenure) = (lock.grant, lock.applicant, lock.tenure);
-            // A sticky grant that expires is no sign of a holder that has died.
+            // `renewed` feeds the metric for holders that have died, and the expiry of a sticky
+            // grant is no sign of that.
             held.renewed &= held.sticky().is_none();
             self.keys.amend(&key, token, |old| old.clone_from(&held));
             self.add_tenure(&key, &held);
@@ -359,8 +379,9 @@ impl Serving {
         }
     }
 
-    /// If the grant `token` has become sticky, refuses the queued acquires of its name. An attempt
-    /// under the `claim` that it had loses its place at the front.
+    /// If the grant `token` has become sticky, refuses the queued acquires of the same name, which
+    /// would wait for their own grant. A retry under the grant's former `claim` loses its place at
+    /// the front.
     fn refuse_namesakes(&mut self, key: &Key, token: Token, claim: Option<Claim>, step: &mut Step) {
         let state = self.keys.get(key).expect("it is held");
         let Some(held) = state.grant(token).filter(|held| held.sticky().is_some()) else {
@@ -380,7 +401,8 @@ impl Serving {
         self.promote(key);
     }
 
-    /// Counts the tenure of a grant of `key`, if it has one. The key must have a record.
+    /// Adds the tenure of a grant, if it has one, to the counts and quotas. `key` must already be
+    /// in the mirror.
     pub(super) fn add_tenure(&mut self, key: &Key, held: &MirroredGrant) {
         let Some(tenure) = &held.tenure else { return };
         self.sticky.places += 1;

@@ -1,20 +1,21 @@
-//! Acquires, until they are answered.
+//! The unanswered acquires, and their timeouts.
 //!
-//! # Faults answered
+//! Thousands of waiters may disconnect at once, or time out one by one. Each is removed from
+//! ordered sets as soon as it ends, in O(log n). Nothing is marked for later or scanned, so a
+//! waiter that is gone costs neither time nor memory.
 //!
-//! - *Thousands of waiters that vanish at once, or time out one by one.* A waiter is removed the
-//!   moment it is over, from ordered sets, in O(log n) each; nothing is marked for later and
-//!   nothing is scanned, so a waiter that is gone costs neither time nor memory.
-//! - *A stale `T`.* A leader may have been deposed for as long as an election timeout before it
-//!   learns of it: the followers give up its lease for the failover hint and for a transfer, and a
-//!   follower that has just started keeps none. All that time its mirror shows keys as held that
-//!   the new leader has freed, and a client that gives up on such a `T` gives up on a free lock.
+//! # Why a timeout waits for a commit
 //!
-//! So a `T` needs a *confirmation*: an applied batch that was taken after the acquire had arrived.
-//! Only a leader gets a batch applied, so at that moment, which lies between the request and its
-//! answer, the mirror was the truth. One batch confirms all that have arrived before it; when
-//! nothing is to be asked or stamped, an empty one is taken for them. An acquire whose wait is over
-//! before it is confirmed stays in its queue until then.
+//! A leader can be deposed up to an election timeout before it finds out. It cannot count on a
+//! leader lease to prevent that: followers drop the lease for a fast failover and for a transfer,
+//! and one that has just started has none. Meanwhile the old leader's mirror may show a key as held
+//! that the new leader has freed. A timeout would then make the client give up on a free lock.
+//!
+//! So a timeout needs a *confirmation*: the commit of a batch that was taken after the acquire
+//! arrived. Only the leader can commit a batch, so the mirror was correct at some moment between
+//! the request and its reply. One batch confirms all the acquires that arrived before it. If there
+//! is nothing else to propose, an empty batch is used. An acquire whose wait expires before it is
+//! confirmed stays in its queue until then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,25 +28,27 @@ use super::options::Flags;
 use crate::identity::Requester;
 use crate::lock_table::Applicant;
 
-/// One waiter; a later arrival has a greater number, so order of id is order of arrival.
+/// Identifies a waiter. Ids increase in order of arrival.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WaiterId(u64);
 
-/// The position of an acquire in the queue of its key.
+/// The position of an acquire in the queue of its key. The queue is sorted by this value, so the
+/// variants are listed from front to back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Place {
-    /// A batch that was taken asks for it.
+    /// It is in a batch in flight.
     Proposed,
-    /// Its claim holds the key, or an earlier attempt under it is proposed.
+    /// It is a retry whose claim holds the key, or has an earlier attempt in flight.
     Holder,
-    /// It is urgent, or its turn was due when it arrived. Behind all such that arrived before.
+    /// It is urgent, or could be proposed as soon as it arrived. These are in order of arrival.
     Ahead(WaiterId),
-    /// Behind all that arrived before this one, which was the first attempt of its call.
+    /// An ordinary waiter, in order of arrival. A retry keeps the id of the attempt that it
+    /// replaced.
     Arrival(WaiterId),
 }
 
 impl Place {
-    /// Returns the place of the same arrival, either ahead of ordinary waiters or among them.
+    /// Moves the place into or out of the group that goes ahead, and keeps its time of arrival.
     pub(super) fn ranked(self, is_ahead: bool) -> Self {
         match self {
             Self::Arrival(id) if is_ahead => Self::Ahead(id),
@@ -64,21 +67,22 @@ pub(super) struct Waiter {
     pub(super) owner: Owner,
     /// Monotonic time of the request, in nanoseconds.
     pub(super) arrived: u64,
-    /// The same for the first attempt whose place it has inherited. It is only for reports: a
-    /// client adds the wait in a reply to its lease, so that one counts from `arrived`.
+    /// The arrival of the first attempt whose place it has inherited. This is only for reports. The
+    /// wait in a reply must count from `arrived`, because the client adds it to the time at which
+    /// it sent this attempt.
     pub(super) first_arrived: u64,
     pub(super) key: Key,
     pub(super) lease: Lease,
     pub(super) applicant: Arc<Applicant>,
-    /// The name for which its grant is to become sticky. The log does not learn it.
+    /// The name for which its grant is to become sticky. The log does not record it.
     pub(super) holder: Option<HolderName>,
     pub(super) flags: Flags,
-    /// Monotonic time at which its wait ends in `T`.
+    /// The monotonic time at which its wait expires.
     pub(super) deadline: u64,
     pub(super) counted_as: CountedAs,
-    /// Where it stands until it is proposed.
+    /// Its place in the queue until it is proposed.
     pub(super) place: Place,
-    /// It is under way: a batch that was taken asks for its grant. It can't end in `T` any more.
+    /// True once it is in a batch. From then on it cannot time out.
     pub(super) proposed: bool,
 }
 
@@ -87,12 +91,12 @@ impl Waiter {
         self.applicant.limit
     }
 
-    /// Returns its claim, if it is a request of level 2.
+    /// Returns its claim. Acquires of level 1 have none.
     pub(super) fn claim(&self) -> Option<Claim> {
         self.applicant.claim
     }
 
-    /// Returns where it stands now.
+    /// Returns its current place in the queue.
     pub(super) fn position(&self) -> Place {
         if self.proposed {
             Place::Proposed
@@ -111,22 +115,22 @@ impl Waiter {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Waiters {
     records: BTreeMap<WaiterId, Waiter>,
-    /// Those that have a claim.
+    /// An index of the waiters that have a claim.
     claims: BTreeSet<(Claim, Key, WaiterId)>,
-    /// Those that are not proposed and whose wait goes on, by its end.
+    /// The unproposed waiters whose wait has not expired, by deadline.
     deadlines: BTreeSet<(u64, WaiterId)>,
-    /// Those that are not proposed and whose wait is over: each gets its `T` after a batch.
+    /// The unproposed waiters whose wait has expired, and that need a commit before they time out.
     over: BTreeSet<WaiterId>,
-    /// The id of the next one to arrive.
+    /// The id for the next waiter.
     next: WaiterId,
-    /// The next one to arrive when the newest batch was taken.
+    /// The value of `next` when the latest batch was taken.
     next_at_batch: WaiterId,
-    /// All before this one are confirmed.
+    /// Every waiter with a lower id is confirmed.
     confirmed: WaiterId,
 }
 
 impl Waiters {
-    /// Takes in a waiter that has arrived by `now` and is not proposed.
+    /// Adds a waiter that has not been proposed.
     pub(super) fn insert(&mut self, now: u64, waiter: Waiter) -> WaiterId {
         let id = self.next;
         self.next.0 += 1;
@@ -164,12 +168,12 @@ impl Waiters {
         attempts.map(|id| self.get(id)).find(|other| other.proposed)
     }
 
-    /// Returns a waiter that is not answered: an id of an answered one is kept nowhere.
+    /// Returns a waiter. Panics if it was answered: no id may be kept beyond that.
     pub(super) fn get(&self, id: WaiterId) -> &Waiter {
         self.records.get(&id).expect("the waiter is not answered")
     }
 
-    /// Its answer is decided.
+    /// Removes and returns a waiter.
     pub(super) fn remove(&mut self, id: WaiterId) -> Waiter {
         let waiter = self
             .records
@@ -183,7 +187,7 @@ impl Waiters {
         waiter
     }
 
-    /// It is under way now, until it is answered.
+    /// Marks a waiter as proposed, which cancels its timeout.
     pub(super) fn propose(&mut self, id: WaiterId) -> &Waiter {
         let waiter = self
             .records
@@ -195,7 +199,8 @@ impl Waiters {
         waiter
     }
 
-    /// A waiter whose wait is over at `now`, and which is confirmed.
+    /// Returns a confirmed waiter whose wait has expired at `now`. The caller must remove it.
+    /// Expired waiters that are not confirmed yet are moved to `over`.
     pub(super) fn due(&mut self, now: u64) -> Option<WaiterId> {
         while let Some((deadline, id)) = self.deadlines.first().copied()
             && deadline <= now
@@ -209,12 +214,12 @@ impl Waiters {
         None
     }
 
-    /// When the next wait is over.
+    /// Returns when the next wait expires.
     pub(super) fn next_deadline(&self) -> Option<u64> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// True if the wait of one is over that no batch confirms which was taken so far.
+    /// Returns true if a timed-out waiter still needs a batch to confirm its timeout.
     pub(super) fn need_batch(&self) -> bool {
         self.over.last().is_some_and(|id| *id >= self.next_at_batch)
     }
@@ -224,25 +229,27 @@ impl Waiters {
         !self.over.is_empty()
     }
 
-    /// A batch is taken. Once it is applied, [`confirm`](Self::confirm) the returned value.
+    /// Notes that a batch was taken. Once it is applied, pass the returned id to
+    /// [`confirm`](Self::confirm).
     pub(super) fn batch_taken(&mut self) -> WaiterId {
         self.next_at_batch = self.next;
         self.next
     }
 
-    /// Confirms all that arrived before `next`; those of them whose wait is over, in order.
+    /// Confirms all waiters with an id below `next`. Returns those whose wait has expired, in order
+    /// of arrival.
     pub(super) fn confirm(&mut self, next: WaiterId) -> Vec<WaiterId> {
         self.confirmed = next;
         self.over.range(..next).copied().collect()
     }
 
-    /// True if a batch that was taken after it had arrived was applied.
+    /// Returns true if a batch that was taken after the waiter arrived has been applied.
     #[cfg(test)]
     pub(super) fn is_confirmed(&self, id: WaiterId) -> bool {
         id < self.confirmed
     }
 
-    /// How many there are, and how many of them are not proposed.
+    /// Returns the number of waiters, and how many of them are not proposed.
     #[cfg(test)]
     pub(super) fn len(&self) -> (usize, usize) {
         (self.records.len(), self.deadlines.len() + self.over.len())

@@ -1,4 +1,8 @@
-//! The unanswered watches. Each either waits, by key and by deadline, or is due, by session.
+//! Stores the unanswered watches.
+//!
+//! A watch is either *waiting* for a change or its deadline, or *due* to be checked and answered.
+//! Sessions with due watches take *turns*, one watch at a time, so that one session with many
+//! watches cannot starve the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +20,7 @@ pub(super) struct OpenWatch {
     pub(super) charged_to: Option<Arc<str>>,
     pub(super) owner: Owner,
     pub(super) key: Key,
+    /// The version of the holders that the client has already seen.
     pub(super) after: Version,
     /// Monotonic time, in nanoseconds, at which it is answered without a change.
     pub(super) deadline: u64,
@@ -25,15 +30,15 @@ pub(super) struct OpenWatch {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Watches {
     records: BTreeMap<WatchId, OpenWatch>,
-    /// Those that have seen the current state of their key.
+    /// The waiting watches, by key.
     by_key: BTreeSet<(Key, WatchId)>,
-    /// The same, by the end of their wait.
+    /// The waiting watches, by deadline.
     deadlines: BTreeSet<(u64, WatchId)>,
-    /// All others.
+    /// The due watches, by session.
     due: BTreeSet<(SessionId, WatchId)>,
-    /// Sessions that have a due watch, without those that were found busy writing a list.
+    /// The sessions that have a due watch, except those that were found busy writing a long list.
     turns: BTreeSet<SessionId>,
-    /// Turns go round in order of session, and continue here.
+    /// Turns go round-robin by session id, and continue from this one.
     next_session: u64,
     /// The number of watches of each identity that has some.
     counts: BTreeMap<Arc<str>, usize>,
@@ -75,7 +80,7 @@ impl Watches {
         }
     }
 
-    /// Makes the watches due whose wait has expired at `now`.
+    /// Makes every watch due whose wait has expired at `now`.
     pub(super) fn expire(&mut self, now: u64) {
         while let Some(&(deadline, id)) = self.deadlines.first()
             && deadline <= now
@@ -92,7 +97,7 @@ impl Watches {
         self.turns.insert(watch.session);
     }
 
-    /// Lets a watch wait that has seen the current state of its key.
+    /// Puts a watch back to waiting, because its client has seen the current holders.
     pub(super) fn keep_waiting(&mut self, id: WatchId) {
         let watch = &self.records[&id];
         self.due.remove(&(watch.session, id));
@@ -145,7 +150,8 @@ impl Watches {
         id
     }
 
-    /// Removes a watch, and the turn of its session.
+    /// Removes a watch, and also its session's turn. If the session has other due watches, call
+    /// [`give_turn`](Self::give_turn).
     pub(super) fn remove(&mut self, id: WatchId) {
         let watch = self.records.remove(&id).expect("a watch ends only once");
         self.deadlines.remove(&(watch.deadline, id));

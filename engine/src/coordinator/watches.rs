@@ -1,23 +1,24 @@
-//! Watches: requests that are answered when the holders of a key have changed.
+//! Watches: requests that are answered when the holders of a key change.
 //!
-//! A watch is a long poll with exactly one answer. So a client that reads slowly gets fewer
-//! answers, not a growing queue, and the end of an epoch refuses a watch like any other request.
-//! The version that it names is a hash of the state, which every leader computes alike: a change
-//! during a failover is seen by the next leader.
+//! A watch is a long poll with exactly one reply. So a client that reads slowly gets fewer replies
+//! instead of a growing queue, and the end of an epoch refuses a watch like any other request. A
+//! watch names the *version* that its client has seen. That is a hash of the holders, which every
+//! leader computes alike, so the next leader notices a change during a failover.
 //!
-//! Answers come from the mirror without a confirmation, so a deposed leader may give an old one.
-//! That is why a watch is advisory.
+//! Replies come from the mirror without a commit, so a deposed leader may send a stale one. That is
+//! why a watch is only advisory.
 //!
-//! # The holder comes first
+//! # Watches must not delay holders
 //!
-//! One change can make thousands of watches *due*, each for a list of 140 KB. A due watch keeps its
-//! place, and is answered in its session's turn with the state of that moment.
+//! One change can make thousands of watches *due*, each for a list of up to 140 KB. A due watch
+//! still counts against the limits, and is answered in its session's turn, with the holders at that
+//! moment.
 //!
-//! | handles | by |
+//! | risk | limit |
 //! |---|---|
-//! | answers that occupy the serving thread | only [`BURST_BYTES`] between two ticks |
-//! | a renewal's reply behind a thousand lists on its own connection | one long list for each session, until it is written |
-//! | one identity that takes all watches | [`SHARE_OF_FREE`] |
+//! | replies occupy the serving thread | only [`BURST_BYTES`] between two ticks |
+//! | a renewal's reply queues behind a thousand lists on its connection | one long list at a time for each session |
+//! | one identity takes all watches | [`SHARE_OF_FREE`] |
 
 use std::sync::Arc;
 
@@ -36,18 +37,19 @@ pub(super) const WATCHES_PER_SESSION_MAX: usize = 1_024;
 /// The maximum number of unanswered watches of all sessions.
 pub(super) const WATCHES_MAX: usize = 16_384;
 
-/// A named identity may have this many watches for each place that is still free. So the first can
-/// take three quarters of all, and each leaves a quarter of the rest to the next.
+/// An identity with a quota may have this many watches for each one that is still free. So it can
+/// use three quarters of the capacity that the others leave.
 const SHARE_OF_FREE: usize = 3;
 
-/// The bytes of lists that are built or sent between two ticks.
+/// The budget for lists that are built or sent between two ticks.
 pub(super) const BURST_BYTES: usize = 1 << 20;
 
-/// The cost of even the shortest answer against [`BURST_BYTES`]: it may need a system call.
+/// Even the shortest reply counts this much against [`BURST_BYTES`], since it may need a system
+/// call.
 pub(super) const ANSWER_BYTES_MIN: usize = 4_096;
 
 impl Serving {
-    /// Takes in a watch of a session that may ask.
+    /// Handles a watch: answers it at once if the holders have changed, and otherwise stores it.
     pub(super) fn watch(&mut self, id: SessionId, arrived: u64, watch: Watch, step: &mut Step) {
         let Watch {
             wait,
@@ -57,7 +59,8 @@ impl Serving {
         } = watch;
         let session = step.sessions.get(id).expect("the session may ask");
         let identity = Arc::clone(&session.requester.identity);
-        // Not logged as a denial: clients watch on their own, and do without if they may not.
+        // This is not logged as a denial. Libraries send watches on their own, and manage without
+        // them if they are refused.
         if identity.check(Right::Read, key.as_str()).is_err() {
             let cause = Cause::Forbidden;
             return step.reply(id, Reply::Refused { owner, cause, key });
@@ -73,6 +76,8 @@ impl Serving {
         let free = WATCHES_MAX - self.watches.len();
         let has_room = session.watches.len() < WATCHES_PER_SESSION_MAX
             && self.watches.charged_to(watch.charged_to.as_deref()) < free * SHARE_OF_FREE;
+        // Comparing versions may build a list, so it waits for a turn if the session is busy or the
+        // budget is spent. A watch that is answered at once needs no room.
         let is_checked = !session.writes_list && self.watch_bytes < BURST_BYTES;
         if is_checked && let Some(holders) = self.news(&watch, step.now) {
             return self.answer_watch(watch, holders, step);
@@ -102,6 +107,7 @@ impl Serving {
         while self.watch_bytes < BURST_BYTES
             && let Some((session, id)) = self.watches.next_turn()
         {
+            // The session gets its next turn with `Event::ListWritten`.
             if step.sessions.get(session).expect(forgotten).writes_list {
                 continue;
             }
@@ -118,7 +124,7 @@ impl Serving {
         }
     }
 
-    /// Returns the answer to `watch`, unless it has seen the holders and may wait on.
+    /// Returns the holders if `watch` must be answered: they have changed, or its wait has expired.
     fn news(&mut self, watch: &OpenWatch, now: u64) -> Option<Arc<Holders>> {
         let (holders, built) = self.holder_lists.get(&watch.key, &self.keys);
         self.watch_bytes += built;
