@@ -1,63 +1,74 @@
-//! The lock table of one process of a cluster: applies the log to it, and decides what the
-//! coordinator beside it hears. The crate `raft` gives it the entries in the order of the log.
+//! Applies the log to one process's lock table, and decides which outcomes that process's
+//! coordinator receives. The crate `raft` passes in the entries in log order.
 //!
 //! # Why no lease ends early
 //!
-//! Let S be a stamp, and let real(S) be the moment at which the leader of the time read its clock
-//! for it. The claim: for any two stamps S1, S2 of one log, S2 behind S1, real(S2) - real(S1) is
-//! not less than S2 - S1. Cluster time may stand still, but it never runs ahead of real time. As a
-//! grant's deadline is a whole lease after the stamp that it was made under, and the client began
-//! to count before that stamp was read, no lease then ends before the client's own count.
+//! Let real(S) be the real time at which a leader read its clock to make the stamp S. The claim is
+//! that for any stamp S1 and any later stamp S2 of one log, `real(S2) - real(S1) >= S2 - S1`. In
+//! other words, cluster time may stand still, but never runs faster than real time.
 //!
-//! - *Under one leader* stamps are a base plus monotonic time since the base was taken, read after
-//!   the last command is in the batch and handed over in order. The claim is what monotonic means.
-//!   During a run, a leader may leave time out, which only lowers later stamps.
-//! - *Across leaders* the new base is [`Activation::now`], say S1, plus the time since
-//!   [`Activation::moved_at`], when this process applied the last entry with the stamp S1. It
-//!   applied it after it was stamped, so moved_at is not before real(S1), and the base is at most
-//!   S1 plus the real time since real(S1). A replay after a restart and an installed snapshot count
-//!   from when *this process* went through them: later still, so a lease gets longer, never
-//!   shorter. For the same reason the clock is read after the entry came, for each entry with the
-//!   newest stamp anew: two leaders may give the same stamp, one long after the other.
-//! - *Nothing is missing below the base.* It is taken when an `Activate` entry of this very process
-//!   is applied, and every batch of the epoch is proposed after that, in the same term. So what is
-//!   before such a batch in the log is known when its stamp is read, and stamps do not go back in
-//!   the log. (Were the base taken earlier, a later grant could get an older stamp than an entry
-//!   before it, and its lease would end early by the difference. The table keeps the greatest stamp
-//!   all the same.) Taking the furthest clock ever seen instead would be wrong: a timeline that a
-//!   deposed leader went on with alone would end the leases of the newer one early.
+//! That is all a lease needs. A grant's deadline is a whole lease after the stamp of its batch, and
+//! the client began to count before that stamp was read. So the client's count ends first.
 //!
-//! What remains are the rates at which clocks of different hosts tick (see
-//! [`clock`](support::clock)).
+//! - *Under one leader,* a stamp is a base plus the monotonic time since the base was taken. The
+//!   clock is read after the batch is complete, and batches are proposed in order, so the claim
+//!   holds. While a run is in progress the leader may leave time out, which only lowers later
+//!   stamps.
+//! - *Across leaders,* the new leader starts from the last stamp S1 ([`Activation::now`]), and adds
+//!   the time since it applied the last entry with that stamp ([`Activation::moved_at`]). It
+//!   applied the entry after it was stamped, so it adds at most the real time since real(S1). After
+//!   a restart or a snapshot, it counts from when *this process* replayed the entry or installed
+//!   the snapshot. That is later still, so leases only get longer. For the same reason, the clock
+//!   is read after the entry has arrived, and again for each entry that repeats the newest stamp:
+//!   two leaders may use the same stamp, one long after the other.
+//! - *The base includes every earlier entry.* It is taken when this process applies its own
+//!   `Activate` entry, and every batch of the epoch is proposed after that, in the same term. So
+//!   the leader knows all earlier stamps when it makes a new one, and stamps never decrease along
+//!   the log. If the base were taken sooner, a grant could get an older stamp than an entry before
+//!   it, and its lease would end early by the difference. (As a second defence, the table's clock
+//!   never goes back.)
+//!
+//! It would be wrong to continue from the most advanced clock that this process has ever had. A
+//! deposed leader's time may have run on alone while its successor's lagged, and would then end the
+//! successor's leases early.
+//!
+//! The argument assumes that the clocks of different hosts run at the same rate; see
+//! [`clock`](support::clock).
 //!
 //! # Why only the right process acts
 //!
-//! Every node applies every entry, but a coordinator may act only on entries of the leader epoch
-//! that it serves. The log says where that begins: with an `Activate` entry that carries this
-//! process's origin (random, so that the same node does not take it for its own after a restart).
-//! It says also where the epoch ends for certain: with an `Activate` of another process, or an
-//! entry of another term. (A new leader's entries come before its `Activate`, and this process may
-//! yet be the one that is deposed.) An installed snapshot ends the epoch as well: what it contains
-//! was never seen entry by entry. Other ends, such as a quorum that is not heard any more, are not
-//! in the log; the status tells them.
+//! Every node applies every entry, but a coordinator may act only on the entries of its own leader
+//! epoch. That epoch begins at an `Activate` entry with this process's *origin*. The origin is a
+//! random number, so a restarted node does not mistake an older entry for its own.
+//!
+//! The epoch has certainly ended at:
+//!
+//! - an `Activate` of another process;
+//! - an entry of another term, which may come before the new leader's `Activate`, while this
+//!   process still believes that it leads;
+//! - an installed snapshot, because the coordinator has not seen the entries in it.
+//!
+//! An epoch can also end for reasons that are not in the log, such as a lost quorum. The
+//! coordinator learns of those from the [`Status`](crate::Status).
 
 use crate::feed::{Activation, LeaderEpoch};
 use crate::lock_table::{Applied, Batch, LockTable, Stamp, TokenFloor};
 
-/// See the module's documentation. All times are the process's monotonic clock, in nanoseconds.
+/// One process's lock table, and its position in cluster time and in leader epochs. All arguments
+/// named `now` are the process's monotonic clock, in nanoseconds.
 #[derive(Clone, Debug)]
 pub struct Applier {
     table: LockTable,
     /// When this process applied the last entry that has the table's cluster time as its stamp.
     moved_at: u64,
-    /// The random number of this process.
+    /// The random number that identifies this process in the log.
     origin: u64,
-    /// The term and the epoch of the newest activation of all, if it is this process's own.
+    /// The term and epoch of the latest activation in the log, if this process proposed it.
     own: Option<(u64, LeaderEpoch)>,
 }
 
 impl Applier {
-    /// The process with the random number `origin` goes on from `table`, which it has at `now`.
+    /// Starts from `table` at `now`, for the process that `origin` identifies.
     pub fn new(now: u64, origin: u64, table: LockTable) -> Self {
         Self {
             table,
@@ -72,19 +83,21 @@ impl Applier {
         &self.table
     }
 
-    /// See [`LockTable::keep_endings`]. An installed table does not inherit it.
+    /// See [`LockTable::keep_endings`]. Call it again after [`install`](Self::install).
     pub fn keep_endings(&mut self) {
         self.table.keep_endings();
     }
 
-    /// Returns cluster time at `now`, taken to have gone on since this process last saw it move.
+    /// Estimates cluster time at `now`: the last stamp, plus the time since it was applied here.
     pub fn cluster_time(&self, now: u64) -> Stamp {
         let passed = now.saturating_sub(self.moved_at);
         Stamp(self.table.now().0.saturating_add(passed))
     }
 
-    /// Applies a batch that was proposed in `term` and format `version`, and had come by `now`.
-    /// Returns its outcomes, and the epoch that it belongs to if the coordinator is to receive it.
+    /// Applies a batch that was proposed in `term` and written in format `version`. Read `now`
+    /// after the entry has arrived.
+    ///
+    /// Returns the outcomes, and the batch's epoch if this process's coordinator should get them.
     pub fn apply(
         &mut self,
         now: u64,
@@ -93,9 +106,12 @@ impl Applier {
         batch: &Batch,
     ) -> (Applied, Option<LeaderEpoch>) {
         let applied = self.table.apply_in(version, batch);
+        // Also if the stamp only equals the previous one. A later leader may have used it again,
+        // and counting from its first use would run ahead of that leader's grants.
         if batch.stamp == self.table.now() {
             self.moved_at = now;
         }
+        // An entry of another term is another leader's, even before that leader's `Activate`.
         let own = self.own.filter(|(own_term, _)| *own_term == term);
         (applied, own.map(|(_, epoch)| epoch))
     }
@@ -105,7 +121,7 @@ impl Applier {
         self.table.switch_to(version);
     }
 
-    /// Applies a floor that had come by `now`; see [`LockTable::raise`].
+    /// Applies a token floor that has arrived by `now`; see [`LockTable::raise`].
     pub fn raise(&mut self, now: u64, floor: TokenFloor) {
         if self.table.raise(floor) {
             // The time since the last stamp would otherwise count as quarantine.
@@ -113,8 +129,8 @@ impl Applier {
         }
     }
 
-    /// Leaves the time from the last stamp to `now` out of cluster time, which may always stand
-    /// still.
+    /// Leaves the time from the last stamp until `now` out of cluster time. That is always safe,
+    /// because it can only make leases longer.
     pub fn stand_still_until(&mut self, now: u64) {
         self.moved_at = now;
     }
@@ -125,8 +141,8 @@ impl Applier {
         end.0.saturating_sub(self.cluster_time(now).0)
     }
 
-    /// The process with this origin begins to lead in `term`. Returns the message to the
-    /// coordinator if that is this process.
+    /// Applies the `Activate` entry with which the process `origin` begins to lead in `term`. If
+    /// that is this process, returns the state from which its coordinator starts.
     pub fn activate(
         &mut self,
         term: u64,
@@ -142,13 +158,14 @@ impl Applier {
             now: self.table.now(),
             moved_at: self.moved_at,
             quarantine_end: self.table.quarantine_end(),
-            // Set above at the latest.
+            // The cap was set above, so the fallback is never used.
             active_keys_max: self.table.active_keys_max().unwrap_or(active_keys_max),
             held: self.table.held(),
         })
     }
 
-    /// Goes on from the table of a snapshot, which came by `now`.
+    /// Replaces the table with that of a snapshot, which has arrived by `now`. No further outcomes
+    /// go to the coordinator until the next activation.
     pub fn install(&mut self, now: u64, table: LockTable) {
         *self = Self::new(now, self.origin, table);
     }

@@ -1,32 +1,32 @@
-//! The seam between the coordinator and what decides in which order its batches take effect: the
-//! log of a cluster, or the lock table of a [single node](crate::single).
+//! The interface between the coordinator and whatever puts its batches in order: the Raft log of a
+//! cluster, or a [single node](crate::single).
 //!
-//! Nothing above this seam knows which of the two it has.
+//! The code above this interface does not know which of the two it uses.
 
 use crate::feed::{Feed, LeaderEpoch, Status};
 use crate::lock_table::{Batch, Census, JobListing, Listing, Summary};
 
-/// Applies batches in one order, and says what came of them. It has one owner, which sleeps in
-/// [`news`](Self::news). No other function blocks.
+/// Applies batches in one order, and reports their outcomes. One task owns it, and waits in
+/// [`news`](Self::news). No other method blocks.
 ///
-/// Times are the process's monotonic clock, in nanoseconds.
+/// All times are the process's monotonic clock, in nanoseconds.
 pub trait Consensus: Send + 'static {
-    /// Takes `batch` as part of `epoch`. Its outcomes come through the [`feed`](Self::feed). A
-    /// batch may be lost; the [`status`](Self::status) then revokes `epoch`.
+    /// Proposes `batch` as part of `epoch`. The outcomes arrive through the [`feed`](Self::feed).
+    /// If the batch is lost, the [`status`](Self::status) revokes `epoch` instead.
     fn propose(&mut self, epoch: LeaderEpoch, batch: Batch);
 
-    /// Revokes the present epoch if at `now` it can't be shown any more that a quorum is there. The
-    /// status tells of it at once.
+    /// Revokes the current epoch if the last contact with a quorum is too old at `now`, as after a
+    /// pause of this process. The next call of [`status`](Self::status) shows the result.
     fn expire(&mut self, now: u64);
 
-    /// Takes the next message of the apply stream, if it is there.
+    /// Takes the next message of the feed, if there is one.
     fn feed(&mut self) -> Option<Feed>;
 
-    /// Takes the newest status, if it has changed since the last call. The first call has one.
+    /// Returns the status if it has changed since the last call. The first call always returns it.
     fn status(&mut self) -> Option<Status>;
 
-    /// Waits until [`feed`](Self::feed) or [`status`](Self::status) may have something. May be
-    /// dropped at any moment without loss.
+    /// Waits until [`feed`](Self::feed) or [`status`](Self::status) may have something new. It is
+    /// cancel safe: dropping the future loses nothing.
     fn news(&mut self) -> impl Future<Output = ()> + Send;
 
     /// Lists the first `count_max` held locks whose keys begin with `prefix`, in order of key.
@@ -46,9 +46,9 @@ pub trait Consensus: Send + 'static {
         prefix: String,
     ) -> impl Future<Output = Option<JobListing>> + Send + 'static;
 
-    /// Sums up the sticky grants and records. `None` when consensus has stopped.
+    /// Counts the sticky grants and records. `None` when consensus has stopped.
     fn census(&self) -> impl Future<Output = Option<Census>> + Send + 'static;
 
-    /// The lock table at `now`, in numbers.
+    /// Returns the lock table's counters and hash at `now`.
     fn summary(&self, now: u64) -> Summary;
 }

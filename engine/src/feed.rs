@@ -1,9 +1,9 @@
-//! The news from consensus to the coordinator: the apply stream, and the status.
+//! The two channels from consensus to the coordinator: the feed and the status.
 //!
-//! Two ways, because they answer two questions. The *feed* is ordered with the log: an activation
-//! and the outcomes after it come exactly as the state machine went through them. The *status* is
-//! the newest truth about leadership and may skip what is already history; the end of an epoch is
-//! told there because no log entry announces it.
+//! The *feed* follows the log: it delivers an activation and the outcomes after it in the order in
+//! which they were applied. The *status* is only the latest state of leadership, and may skip
+//! intermediate values. The end of an epoch is reported in the status, because a leader that is cut
+//! off gets no log entry that would announce it.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,34 +12,36 @@ use wire::Level;
 
 use crate::lock_table::{Applied, Lock, Stamp};
 
-/// One process leading in one term, from its own first entry on. Each new epoch of a process has a
-/// greater number. Losing the lead, a new term, or a quorum that was not heard from within an
-/// election timeout ends an epoch for good, even when the node goes on (or comes back) in the same
-/// term.
+/// The period in which one process serves as the leader of one term, beginning when it applies its
+/// own first entry. Each epoch of a process has a greater number than the one before.
+///
+/// An epoch ends when leadership is lost, the term changes, or no quorum has responded within an
+/// election timeout. It never resumes, even if the node continues to lead in the same term.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct LeaderEpoch(pub u64);
 
-/// One message of the apply stream, in log order.
+/// One message of the feed. Messages arrive in log order.
 #[derive(Clone, Debug)]
 pub enum Feed {
-    /// This process may serve from here on: an entry that it proposed itself in its term has been
-    /// applied, so every earlier stamp, lock and token is known. No batch is fed before it.
+    /// This process may begin to serve. It has applied an entry that it proposed in its own term,
+    /// so it knows every earlier stamp, grant and token. The epoch's batches all follow this
+    /// message.
     Activated(Activation),
-    /// A batch was applied while `epoch` was the newest one.
+    /// A batch was applied, and `epoch` was the latest to be activated before it.
     Applied {
         /// The epoch that the batch belongs to.
         epoch: LeaderEpoch,
         /// The batch's outcomes.
         applied: Applied,
     },
-    /// The log takes the commands of this format version from here on. Every node is fed this,
-    /// whether it leads or not.
+    /// The log accepts the commands of this format version from here on. Followers get this message
+    /// too.
     FormatVersion(u8),
 }
 
-/// Returns the level of the protocol whose requests a log of this format version takes.
+/// Returns the highest protocol level whose requests a log of this format version can store.
 pub fn level_of(format_version: u8) -> Level {
     match format_version {
         ..CLAIMS => Level::One,
@@ -54,13 +56,13 @@ pub fn level_of(format_version: u8) -> Level {
 pub struct Activation {
     /// The epoch that begins.
     pub epoch: LeaderEpoch,
-    /// The random number of this process: batches that carry it are its own.
+    /// The random number that identifies this process. The coordinator puts it into each batch.
     pub origin: u64,
     /// Cluster time of the table.
     pub now: Stamp,
     /// This process's monotonic clock, in nanoseconds, when it applied the last entry with the
-    /// stamp `now`. Cluster time of the new leader is at most `now` plus what has passed since
-    /// then: never ahead of real time, so no lease ends early.
+    /// stamp `now`. The new leader's stamps are at most `now` plus the time since then, so they
+    /// never run ahead of real time, and no lease ends early.
     pub moved_at: u64,
     /// The stamp before which nothing is granted.
     pub quarantine_end: Stamp,
@@ -70,21 +72,20 @@ pub struct Activation {
     pub held: Vec<Lock>,
 }
 
-/// The newest truth about leadership, as this process sees it.
+/// The latest state of leadership, as this process sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// Where requests belong.
+    /// The node to which clients should send their requests.
     pub leadership: Leadership,
-    /// Every epoch up to and including this one is over. It never goes back, so a reader that
-    /// misses intermediate values still learns of each end.
+    /// Every epoch up to and including this one has ended. The number never decreases, so a reader
+    /// that misses an update still learns of every end.
     pub revoked: LeaderEpoch,
-    /// The disk is full, and most of what the log has set aside for that is used: nothing that
-    /// makes the log grow is to be taken on.
+    /// True if the disk is full and most of the log's reserve is used up. New acquires are then
+    /// refused, which leaves the rest for releases and renewals.
     pub disk_low: bool,
 }
 
-/// The leader, by where its clients find it. Only [`Feed::Activated`] says that this process may
-/// *serve*.
+/// The current leader. Leading is not enough to *serve*: that takes a [`Feed::Activated`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Leadership {
     /// This process follows and knows no leader.
@@ -92,6 +93,6 @@ pub enum Leadership {
     Unknown,
     /// Another node leads: its client address, byte for byte as configured.
     Other(String),
-    /// This process leads, serving or not. Always so in single mode.
+    /// This process leads, though it may not be serving. Single mode always reports this.
     Own,
 }

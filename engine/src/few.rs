@@ -1,16 +1,16 @@
 //! A list that almost always has one element: the grants of a key.
 //!
-//! That element needs no allocation, and the list is no larger than it. A full table has 65,536 of
-//! these on every node, and as many again in the leader's mirror. `smallvec` would add 16 bytes to
-//! each.
+//! A single element needs no allocation, and the list is no larger than that element. Size matters,
+//! because a full table has 65,536 of these lists on every node, and as many again in the leader's
+//! mirror. `smallvec` would add 16 bytes to each.
 
 use std::ops::{Deref, DerefMut};
 
-/// See the module's documentation.
+/// A list that stores a single element inline.
 #[derive(Clone, Debug)]
 pub(crate) enum Few<T> {
     One(T),
-    /// None, or more than one.
+    /// No element, or more than one.
     Other(Vec<T>),
 }
 
@@ -32,7 +32,7 @@ impl<T> Few<T> {
         };
     }
 
-    /// Removes the first element that `is_named` picks, and gives memory back after a crowd.
+    /// Removes the first element that matches `is_named`, and shrinks a list that is mostly empty.
     pub(crate) fn remove(&mut self, is_named: impl Fn(&T) -> bool) -> Option<T> {
         let index = self.iter().position(is_named)?;
         let mut all = match std::mem::take(self) {

@@ -19,7 +19,7 @@ pub struct Waited {
     pub key: Key,
     /// The time from its arrival to its reply, in nanoseconds.
     pub nanos: u64,
-    /// The same with the earlier attempts of its call, which were reported as they ended.
+    /// The same, including the earlier attempts of its call, whose waits were already reported.
     pub call_nanos: u64,
     /// Its grant; `None` if it timed out, or was withdrawn or repeated.
     pub token: Option<Token>,
@@ -43,7 +43,8 @@ pub enum Timing {
 pub struct AppliedBatch<'a> {
     /// When this node applied it.
     pub timing: Timing,
-    /// True if a run was in progress before it, so that its leader may have left time out.
+    /// True if a run was in progress before this batch. The leader may then have left time out of
+    /// the stamp.
     pub had_runner: bool,
     /// The batch.
     pub batch: &'a Batch,
@@ -82,7 +83,7 @@ impl AppliedBatch<'_> {
     }
 }
 
-/// Follows a lock table. It runs between two batches, so it must be quick and must not block.
+/// Observes a lock table. It is called between batches, so it must be quick and must not block.
 ///
 /// `now` is the process's monotonic clock, in nanoseconds.
 pub trait Recorder: Debug + Send + Sync {

@@ -1,7 +1,7 @@
-//! Identities: the name under which a client asks, and what is allowed under that name.
+//! Identities: the names under which clients authenticate, with their rights and quotas.
 //!
-//! Rights belong to prefixes of keys, not to single grants. So a verdict needs only the request and
-//! the identity, and a new leader gives the same one without any replicated state.
+//! Rights apply to key prefixes, not to individual grants. So a check needs only the request and
+//! the identity, and a new leader reaches the same result without any replicated state.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub enum Right {
     Read,
     /// To release locks at the admin endpoint, without their holders.
     ForceRelease,
-    /// To change the membership and to transfer the lead.
+    /// To change the membership and to transfer leadership.
     Members,
     /// To hold sticky locks, and to keep the records of runs, for more than 250 s.
     Sticky,
@@ -38,9 +38,9 @@ pub enum Right {
 /// The limits of one identity, over all its sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quota {
-    /// Most keys that it holds or asks for at a time. Each shared grant counts as one.
+    /// The maximum number of keys that it holds or waits for. Each shared grant counts as one.
     pub keys_max: usize,
-    /// Most acquires that it has queued behind others.
+    /// The maximum number of its acquires that are queued as waiters.
     pub waiters_max: usize,
 }
 
@@ -51,16 +51,16 @@ impl Quota {
     }
 }
 
-/// A name, and what is allowed under it.
+/// A name, with its rights and limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The name in logs, listings and metrics.
     pub name: Arc<str>,
-    /// Its rights hold for keys that begin with one of these; the empty one stands for all keys.
+    /// The rights apply to keys that begin with one of these. The empty prefix matches every key.
     pub prefixes: Vec<String>,
     /// The kinds of request that it may make.
     pub rights: Vec<Right>,
-    /// Its limits. Without them its keys and waiters are not even counted.
+    /// Its limits. Without a quota, its keys and waiters are not counted at all.
     pub quota: Option<Quota>,
     /// The longest time for which it may keep a lock by renewing it.
     pub hold_seconds_max: Option<u32>,
@@ -87,7 +87,7 @@ impl Identity {
         }
     }
 
-    /// Returns the name under which its keys and waiters are counted, if they are.
+    /// Returns the name under which its keys and waiters are counted, or `None` without a quota.
     pub(crate) fn charged_name(&self) -> Option<&str> {
         self.quota.map(|_| &*self.name)
     }
@@ -114,7 +114,8 @@ impl Identity {
         is_allowed.then_some(()).ok_or(Denial::Hold)
     }
 
-    /// Checks the lease of a sticky lock. As in an acquire, it is never shortened.
+    /// Checks the lease of a sticky lock. As in an acquire, one that is too long is refused, not
+    /// shortened.
     pub(crate) fn check_sticky(&self, lease: StickyLease) -> Result<(), Denial> {
         if lease.is_long() {
             self.check_right(Right::Sticky)?;
@@ -132,9 +133,9 @@ pub enum Denial {
     Right,
     /// The key begins with none of its prefixes.
     Prefix,
-    /// It has all the keys that its quota allows.
+    /// It has reached its quota of keys.
     Keys,
-    /// It has all the waiters, or all the acquires without a wait, that its quota allows.
+    /// It has reached its quota of waiters, or its limit on acquires without a wait.
     Waiters,
     /// The lease is longer than its maximum hold.
     Hold,
@@ -165,8 +166,8 @@ impl Denial {
 /// The client of a session. Its waiters and grants share this record, and may outlive the session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requester {
-    /// The identity whose token it has proven.
+    /// The identity as which the client has authenticated.
     pub identity: Arc<Identity>,
-    /// Its end of the connection.
+    /// The client's address.
     pub address: SocketAddr,
 }

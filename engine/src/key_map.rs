@@ -1,9 +1,9 @@
-//! The hash map of the lock table and the coordinator. An operation looks its key up about thirty
-//! times in a cluster, so the hash is a large part of its cost.
+//! The hash map of the lock table and the coordinator. In a cluster, one operation looks up its key
+//! about thirty times, so hashing is a large part of its cost.
 //!
-//! Handles: *keys that are chosen to collide.* This is the standard library's SipHash-1-3 with a
-//! random secret, but in one pass, which takes fewer instructions for a short key. No map is
-//! iterated, so the secret changes no outcome.
+//! Clients choose the keys, and must not be able to make them collide. So this uses SipHash-1-3
+//! with a random secret, as the standard library does, but in one pass, which takes fewer
+//! instructions for a short key. No map is iterated, so the secret affects no outcome.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -33,7 +33,7 @@ impl BuildHasher for Secret {
     }
 }
 
-/// Begins as the secret. Each write replaces the first half with the hash so far.
+/// Starts with the two halves of the secret. Each write replaces the first with the hash so far.
 pub(crate) struct KeyHasher([u64; 2]);
 
 impl Hasher for KeyHasher {
@@ -42,7 +42,8 @@ impl Hasher for KeyHasher {
         self.0[0] = SipHasher13::new_with_keys(self.0[0], self.0[1]).hash(bytes);
     }
 
-    /// Skips the byte that ends a string. It only separates the fields of a larger value.
+    /// Skips the terminator that `str` writes after its bytes. A key is hashed alone, so there is
+    /// no next field to separate it from.
     #[inline]
     fn write_u8(&mut self, _: u8) {}
 

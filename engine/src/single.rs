@@ -1,8 +1,8 @@
-//! A node that stands alone: a lock table without a log.
+//! Single mode: a lock table without a log.
 //!
-//! A batch is applied when it is proposed. There is one epoch, which begins with the process, and
-//! nothing survives it: a restart begins with an empty table and token 1. That is what single mode
-//! promises, and why it is not for work that must not be done twice.
+//! A batch is applied as soon as it is proposed. There is one epoch, which lasts as long as the
+//! process. Nothing is stored, so a restart begins with an empty table and token 1. That is why
+//! single mode is not for work that must never be done twice.
 
 use std::collections::VecDeque;
 use std::future::{pending, ready};
@@ -20,16 +20,17 @@ use crate::lock_table::{
 /// The only epoch.
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
-/// The only process, so that its number needs no randomness.
+/// There is no other process to tell apart, so the origin need not be random.
 const ORIGIN: u64 = 0;
 
-/// See the module's documentation.
+/// A [`Consensus`] that applies each batch at once, to a table in memory.
 #[derive(Debug)]
 pub struct SingleNode {
     table: LockTable,
-    /// Cluster time 0, on the process's monotonic clock in nanoseconds.
+    /// The monotonic time, in nanoseconds, that corresponds to cluster time 0.
     began_at: u64,
-    /// When the owner's current round began. Its batches are stamped after that.
+    /// The monotonic time of the last [`Consensus::expire`]. The driver calls that before it stamps
+    /// a batch.
     round_at: u64,
     feed: VecDeque<Feed>,
     status: Option<Status>,
@@ -37,7 +38,7 @@ pub struct SingleNode {
 }
 
 impl SingleNode {
-    /// An empty table whose time begins at `now`.
+    /// Returns a node with an empty table, whose cluster time begins at `now`.
     pub fn new(now: u64) -> Self {
         let activation = Activation {
             epoch: EPOCH,
@@ -88,7 +89,8 @@ impl SingleNode {
 
 impl Consensus for SingleNode {
     fn propose(&mut self, epoch: LeaderEpoch, batch: Batch) {
-        // The coordinator may have left time out, after this process was paused during a run.
+        // The coordinator leaves time out of its stamps if this process was paused during a run.
+        // Follow it, so that listings and the history use the same time as the table.
         let began_at = self.round_at.saturating_sub(batch.stamp.0);
         self.began_at = self.began_at.max(began_at);
         let had_runner = self.table.has_runner();
@@ -118,7 +120,7 @@ impl Consensus for SingleNode {
         self.status.take()
     }
 
-    /// Only the owner's own proposals bring news, so a wait for them never ends.
+    /// Only the caller's own proposals add to the feed, so an empty feed is awaited for ever.
     async fn news(&mut self) {
         if self.feed.is_empty() && self.status.is_none() {
             pending().await

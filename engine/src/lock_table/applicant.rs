@@ -7,14 +7,15 @@ use wire::{Claim, Label, Limit};
 
 use crate::identity::NAME_BYTES_MAX;
 
-/// The client that asks for a grant, and holds it afterwards. The command, the table and the
-/// leader's mirror share one copy.
+/// The client that requests a grant, and then holds it. The command, the table and the leader's
+/// mirror share one copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Unchecked")]
 pub struct Applicant {
     /// The number of holders that it accepts.
     pub limit: Limit,
-    /// `None` for an acquire of level 1, and for a grant that has lost its claim.
+    /// `None` for an acquire of level 1, and for a grant that has become sticky or was restored
+    /// from a backup.
     pub claim: Option<Claim>,
     /// The attempt under that claim.
     pub attempt: u32,
@@ -24,7 +25,7 @@ pub struct Applicant {
     text: Box<str>,
 }
 
-/// An [`Applicant`] as it was decoded.
+/// An [`Applicant`] that has been decoded, but not validated yet.
 #[derive(Deserialize)]
 struct Unchecked {
     limit: Limit,
@@ -46,8 +47,8 @@ impl Applicant {
         }
     }
 
-    /// Returns the holder of every grant that a command of format version 1 made. Such a command
-    /// names no client, so this is an exclusive one with an empty name, which no identity has.
+    /// Returns the placeholder for the holder of a grant from format version 1, whose commands name
+    /// no client. It is exclusive, and has an empty name, which no identity has.
     pub fn unrecorded() -> Arc<Self> {
         static SHARED: LazyLock<Arc<Applicant>> = LazyLock::new(|| Applicant::exclusive("").into());
         Arc::clone(&SHARED)
@@ -90,7 +91,7 @@ impl Applicant {
         self.claim == Some(claim) && self.identity() == identity
     }
 
-    /// Returns its description of itself, which may be empty.
+    /// Returns the client's description of itself, which may be empty.
     pub fn label(&self) -> &str {
         &self.text[..self.label_bytes.into()]
     }
@@ -105,7 +106,7 @@ impl TryFrom<Unchecked> for Applicant {
     type Error = &'static str;
 
     fn try_from(read: Unchecked) -> Result<Self, Self::Error> {
-        // No identity has an empty name: that stands for a grant without an applicant.
+        // The empty name is reserved for `unrecorded`, which is never encoded.
         let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
         match read.text.split_at_checked(read.label_bytes.into()) {
             Some((label, name)) if Label::check(label).is_ok() && is_name(name) => Ok(Self {
@@ -120,8 +121,8 @@ impl TryFrom<Unchecked> for Applicant {
     }
 }
 
-/// Returns true if an acquire with `limit` may join holders with these limits: the number of
-/// holders afterwards is within all of them.
+/// Returns true if an acquire with `limit` may join holders with the limits `others`. The number of
+/// holders afterwards must be within every one of these limits.
 pub(crate) fn fits(limit: Limit, others: impl IntoIterator<Item = Limit>) -> bool {
     let (mut count, mut smallest) = (1, limit);
     others.into_iter().all(|other| {

@@ -1,4 +1,5 @@
-//! Counts the users of the sticky places and the job table, for notices. No decision depends on it.
+//! Finds out who fills the room for sticky grants and the job table, so that a notice can name
+//! them. No decision depends on it.
 
 use std::collections::BTreeMap;
 
@@ -8,27 +9,28 @@ use super::LockTable;
 use super::job_table::{JOBS_MAX, JobTable};
 use super::tenure::Tenure;
 
-/// The sticky grants, records and reservations of a table, summed up.
+/// A summary of a table's sticky grants, records and reservations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Census {
     /// The number of places that are taken.
     pub places: usize,
-    /// The one that takes the most.
+    /// The identity and key prefix that take the most places.
     pub largest: Option<PlaceUser>,
-    /// By identity: the number of its sticky locks without the records, and the key of one.
+    /// For each identity: the number of its sticky locks, not counting records, and the key of one.
     pub locks: BTreeMap<String, (usize, Key)>,
-    /// The last scheduled or failed job that found no room in the job table, until one is retired.
+    /// The last scheduled or failed job that found no room in the job table. Retiring a job clears
+    /// it.
     pub job_without_room: Option<Key>,
     /// `Some` once 80 % of the job table cannot be evicted.
     pub job_crowd: Option<JobCrowd>,
 }
 
-/// The jobs that are scheduled, running or in need of attention, when they are many.
+/// A summary of the jobs that cannot be evicted: those that are scheduled, running or failing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobCrowd {
     /// Their number.
     pub jobs: usize,
-    /// The beginning that most of their keys share.
+    /// The most common prefix of their keys.
     pub prefix: String,
     /// The number of those with that prefix.
     pub with_prefix: usize,
@@ -56,14 +58,14 @@ impl JobCrowd {
 pub struct PlaceUser {
     /// The identity's name.
     pub identity: String,
-    /// The common beginning of its keys.
+    /// The common prefix of its keys.
     pub prefix: String,
     /// The number of its places.
     pub places: usize,
 }
 
 impl LockTable {
-    /// Sums up the grants that take a place. The ordinary ones cost nothing.
+    /// Summarises the grants that have a tenure. Ordinary grants are not visited.
     pub fn census(&self) -> Census {
         let mut users: BTreeMap<(&str, &str), usize> = BTreeMap::new();
         let mut locks: BTreeMap<&str, (usize, &Key)> = BTreeMap::new();
@@ -96,12 +98,13 @@ impl LockTable {
     }
 }
 
-/// Returns the part of a key that one program's keys are likely to share: up to the id of a run, or
-/// up to the word that has the first digit.
+/// Guesses the prefix that one program's keys share. It ends before the id of a run, or before the
+/// first word that contains a digit.
 fn stem(key: &str) -> &str {
     let job = key.split_inclusive('@').next().unwrap_or(key);
     match job.split_once(|c: char| c.is_ascii_digit()) {
-        // An id such as `ab12` begins with letters. A first word such as `s3` is no id.
+        // Drop the letters that begin an id such as `ab12`. But a first word such as `s3` is not an
+        // id.
         Some((head, _)) => match head.trim_end_matches(char::is_alphabetic) {
             "" => job,
             stem => stem,
@@ -110,7 +113,7 @@ fn stem(key: &str) -> &str {
     }
 }
 
-/// As [`stem`], but a key without an id may end in a name, such as `digest/alice`.
+/// As [`stem`], but if the key has no id, drops its last part: `digest/alice` gives `digest/`.
 fn job_stem(key: &str) -> &str {
     let stem = stem(key);
     let folder = stem.rfind(['/', ':', '-', '_']).filter(|_| stem == key);

@@ -1,4 +1,18 @@
-//! The replicated vocabulary: what the log says, and what the lock table answers.
+//! The lock table's input and output: the commands in the log, and their outcomes.
+//!
+//! A log entry must decode and replay exactly as it was first applied, so a released command never
+//! changes. A new field needs a new variant, in a new format version. That is why there are two
+//! commands for an acquire, and three for a step of a run:
+//!
+//! | format version | adds |
+//! |---|---|
+//! | 1 | `Acquire`, `Release` |
+//! | 2 | `AcquireAs`, which names the client; `Renew`, `Withdraw` |
+//! | 3 | `Stick`, `Unstick`, `Force`, `Run` |
+//! | 4 | `RunWith`, which adds due times, attempts and outcomes; `Retire` |
+//! | 5 | `RunWithExtras`, which adds ticks, peeks and reasons |
+//!
+//! [`Command::step`] converts the three commands for a step into one form.
 
 use std::sync::Arc;
 
@@ -12,7 +26,7 @@ use super::run_extras::RunExtras;
 use super::slots::Slot;
 use super::tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
-/// Cluster time: nanoseconds from 0, carried by log entries. Never a wall clock.
+/// Cluster time, in nanoseconds from 0. Log entries carry it, and it never comes from a wall clock.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -26,14 +40,14 @@ impl Stamp {
 /// The unit of replication: commands that one process hands to the log together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
-    /// A random number of the proposing process, new at every start. Only that very process acts
-    /// on the outcomes.
+    /// A random number that identifies the proposing process, and changes at every start. Only that
+    /// process acts on the outcomes.
     pub origin: u64,
-    /// Counts the batches of one origin, from 1.
+    /// The number of this batch among those of its origin, from 1.
     pub sequence: u64,
-    /// Cluster time when the last command was in the batch.
+    /// Cluster time, read after the batch was complete.
     pub stamp: Stamp,
-    /// Applied in order, after `stamp` has moved the clock and ended what was due.
+    /// Applied in order, after `stamp` has moved the clock and expired the leases that were due.
     pub commands: Vec<Command>,
 }
 
@@ -48,7 +62,7 @@ impl Batch {
     }
 }
 
-/// One request to the lock table. The position of a variant is its number in the log.
+/// One request to the lock table. The log stores a variant by its position, so never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Grant `key` for `lease` if it is free.
@@ -58,15 +72,15 @@ pub enum Command {
         /// How long the grant would last.
         lease: Lease,
     },
-    /// Free `key` if `token` is its current token; then, if the key is free (whether this release
-    /// freed it or not) and `next` is there, grant it at once to the first waiter.
+    /// End the grant of `key` that has `token`. With `next`, then try to grant the key to the next
+    /// waiter, whether or not this release freed it.
     Release {
         /// The lock's name.
         key: Key,
         /// Which grant to end.
         token: Token,
-        /// The first waiter's lease. Only older entries have it: a hand-over is now a release
-        /// and the acquires behind it in one batch.
+        /// The next waiter's lease. Only entries from older releases have it. The coordinator
+        /// proposes a handover as a release followed by separate acquires.
         next: Option<Lease>,
     },
     /// Grant `key` to `applicant` if it fits beside the holders. A grant under the same claim and
@@ -89,7 +103,7 @@ pub enum Command {
         token: Token,
         /// The claim that it must have.
         claim: Claim,
-        /// How long it is to last from now on.
+        /// The new lease, counted from this batch.
         lease: Lease,
         /// The maximum hold of the requester's identity.
         hold_seconds_max: Option<u32>,
@@ -103,7 +117,7 @@ pub enum Command {
         /// The claim.
         claim: Claim,
     },
-    /// Extend a sticky grant, or make one of a short grant.
+    /// Extend a sticky grant, or convert a short grant into one.
     Stick(Box<StickCommand>),
     /// End the sticky grant of a name.
     Unstick {
@@ -111,7 +125,7 @@ pub enum Command {
         key: Key,
         /// The token that it must have, if any.
         token: Option<Token>,
-        /// The holder name, and the identity within which it counts.
+        /// The holder name, and the identity that the name belongs to.
         holder: Box<(HolderName, String)>,
     },
     /// Begin or finish a run, with [`RunDetails::LEVEL_3`].
@@ -147,7 +161,8 @@ impl Command {
         }
     }
 
-    /// Returns its parts if it is a step of a run, in whichever format.
+    /// Returns the parts of a step of a run, with defaults for those that its format lacks. `None`
+    /// for any other command.
     pub fn step(&self) -> Option<(&RunCommand, RunDetails, &RunExtras)> {
         match self {
             Self::Run(run) => Some((run, RunDetails::LEVEL_3, RunExtras::NONE)),
@@ -174,21 +189,21 @@ impl Command {
     }
 }
 
-/// The protection of a cluster against the grants of an earlier one, which it does not know.
+/// Protects a new cluster from the grants of an earlier one, which it does not know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenFloor {
     /// Every new token is greater than this one.
     pub token: u64,
-    /// The time without grants in which the earlier cluster's leases end.
+    /// The time for which nothing is granted, so that the earlier cluster's leases can expire.
     pub quarantine_seconds: u8,
 }
 
-/// A lock given out.
+/// The token and deadline of a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// The grant's fencing token.
     pub token: Token,
-    /// When the grant ends by itself.
+    /// When the lease expires.
     pub deadline: Stamp,
 }
 
@@ -235,7 +250,7 @@ impl Held {
 pub enum Attempt {
     /// The key is now held under this grant.
     Granted(Grant),
-    /// There is no room beside the holders, of which this is the oldest.
+    /// The key has no room. This is the grant of its oldest holder.
     Held(Grant),
     /// The claim holds the key under the same or a higher attempt.
     Repeated,
@@ -243,43 +258,44 @@ pub enum Attempt {
     HeldTooLong,
     /// The cap on grants is reached.
     KeysFull,
-    /// Holders of an earlier cluster may still be at work; see [`TokenFloor`].
+    /// Holders from an earlier cluster may still be working; see [`TokenFloor`].
     Quarantined,
-    /// The token counter has come to its end, or the batch's stamp is beyond
-    /// [`STAMP_MAX`](super::STAMP_MAX): nothing can be granted any more.
+    /// The token counter is exhausted, or the batch's stamp is beyond
+    /// [`STAMP_MAX`](super::STAMP_MAX).
     TokensExhausted,
 }
 
-/// The answer to one command. Expected refusals are data, the same on every node.
+/// The result of one command. An expected refusal is an outcome like any other, and is the same on
+/// every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// To an acquire.
+    /// The result of a [`Command::Acquire`].
     Acquired(Attempt),
-    /// To a release whose token was the key's current one; `next` is there if the command's was.
+    /// A release has ended its grant.
     Released {
-        /// The outcome of the first waiter's attempt.
+        /// The result for the next waiter, if the command had one.
         next: Option<Attempt>,
     },
-    /// To a release with any other token; `next` is there if the command's was.
+    /// A release has named a token that does not hold the key.
     NotCurrent {
-        /// The outcome of the first waiter's attempt.
+        /// The result for the next waiter, if the command had one.
         next: Option<Attempt>,
     },
-    /// To an acquire with an applicant, which comes back so that the leader keeps no second copy.
-    /// A grant has a slot after the switch to format version 4.
+    /// The result of a [`Command::AcquireAs`]. The applicant is returned so that the leader's
+    /// mirror can share the table's copy. A grant has a slot from format version 4.
     AcquiredAs(Attempt, Arc<Applicant>, Option<Slot>),
-    /// To a renewal: the grant's deadline afterwards, if the grant is current.
+    /// The result of a renewal: the grant's deadline afterwards, or `None` if it is not current.
     Renewed(Option<Stamp>),
-    /// To a withdrawal or a release by name: the grant that it ended, if any.
+    /// The result of a withdrawal or a release by name: the grant that it ended, if any.
     Withdrawn(Option<Token>),
-    /// To a [`Command::Stick`] or a step of a run. A refusal changes nothing.
+    /// The result of a [`Command::Stick`] or a step of a run. A refusal changes nothing.
     Changed(Result<Box<Change>, Refusal>),
-    /// To a [`Command::Retire`]: true if the job had an entry.
+    /// The result of a [`Command::Retire`]: true if the job had an entry.
     Retired(bool),
 }
 
 impl Outcome {
-    /// The end of the acquire in the command, if there was one.
+    /// Returns the result of the command's acquire, if it had one.
     pub fn attempt(&self) -> Option<Attempt> {
         match self {
             Self::Acquired(attempt) | Self::AcquiredAs(attempt, ..) => Some(*attempt),
@@ -288,7 +304,7 @@ impl Outcome {
         }
     }
 
-    /// True if the command was a release and freed its key.
+    /// Returns true if the command was a release by token, and ended its grant.
     pub fn is_released(&self) -> bool {
         matches!(self, Self::Released { .. })
     }
@@ -303,9 +319,10 @@ pub struct Change {
     pub reserving: Option<Lock>,
     /// The short grant or the job's grant, if it was released.
     pub released: Option<Token>,
-    /// For a step of a run, except a repeated finish and a peek that finds no record.
+    /// The result of a step of a run. `None` for a repeated finish, and for a peek that finds no
+    /// record.
     pub verdict: Option<Verdict>,
-    /// For a begin: the id of the job's newest run, if the caller's schedule cannot have made it.
+    /// For a begin: the id of the job's newest run, if it does not fit the caller's schedule.
     pub misfit: Option<String>,
     /// For a peek with a tick: a caller whose clock precedes this time may be repeating the run.
     pub slow_before: Option<WallTime>,
@@ -316,7 +333,7 @@ pub struct Change {
 pub struct Lock {
     /// The lock's name.
     pub key: Key,
-    /// The grant that it is (was) held under.
+    /// Its token and deadline.
     pub grant: Grant,
     /// When the holder got the key.
     pub since: Stamp,
@@ -340,7 +357,8 @@ impl Lock {
         self.recorded().map(|recorded| recorded.outcome)
     }
 
-    /// Returns the fields of a record. One from before format version 4 has only its label.
+    /// Returns the outcome and attempts, if it is a record. For a record from before format version
+    /// 4, they are derived from its label.
     pub(super) fn recorded(&self) -> Option<Recorded> {
         let record = self.sticky().filter(|sticky| sticky.is_record())?;
         Some(record.recorded.unwrap_or_else(|| Recorded {
@@ -351,7 +369,7 @@ impl Lock {
     }
 }
 
-/// A held lock as people look at it.
+/// A grant in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     /// Key, token and deadline.
@@ -368,11 +386,11 @@ pub struct Listing {
     pub now: Stamp,
     /// The locks.
     pub locks: Vec<Listed>,
-    /// True if there are more that were asked for.
+    /// True if more locks match than were listed.
     pub more: bool,
 }
 
-/// A lock table at one moment, in numbers.
+/// The counters and the hash of a lock table at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     /// Cluster time.
@@ -383,7 +401,7 @@ pub struct Summary {
     pub sticky_grants: usize,
     /// The number of records.
     pub records: usize,
-    /// How many grants were ever made, which is also the newest token.
+    /// The token counter, which is the highest token so far, or the token floor.
     pub tokens_granted: u64,
     /// Equal for equal tables.
     pub state_hash: u64,
@@ -398,7 +416,7 @@ pub struct Applied {
     pub sequence: u64,
     /// Cluster time after the batch: the greatest stamp so far.
     pub now: Stamp,
-    /// Locks that ended by their lease, before the first command, in order of (deadline, token).
+    /// The grants that expired before the first command, in order of deadline and token.
     pub ended: Vec<Lock>,
     /// One per command, in order.
     pub outcomes: Vec<Outcome>,

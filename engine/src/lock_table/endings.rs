@@ -1,5 +1,5 @@
-//! The grants that the commands of the latest batch ended, for the history. They
-//! are not state: nothing in the table reads them.
+//! Collects the grants that the commands of the latest batch ended, for the history. They are not
+//! part of the replicated state, and nothing in the table reads them.
 
 use wire::Key;
 
@@ -27,13 +27,14 @@ pub enum End {
 /// A grant that a command has ended.
 #[derive(Clone, Debug)]
 pub struct Ending {
-    /// The grant as it was last.
+    /// The grant just before it ended.
     pub lock: Lock,
     /// The cause.
     pub end: End,
 }
 
-/// `None` unless someone has asked for them. Bounded by the commands of a batch.
+/// The endings of the latest batch, or `None` if they are not collected. The size of a batch bounds
+/// the list.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Endings(Option<Vec<Ending>>);
 

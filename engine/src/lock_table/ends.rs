@@ -1,11 +1,12 @@
-//! The keys of grants, in the order in which the grants end.
+//! An index of grants by deadline.
 //!
-//! A min-heap would be slower: each new short lease would rise past the deadlines of all idle
-//! locks. It would also keep stale entries after a release or a renewal, while an ordered map can
-//! remove any entry. So the first deadline is always a real one, and no mode needs a sweep.
+//! It uses ordered maps. A min-heap would be slower, because each new short lease would have to
+//! rise past the deadlines of all idle locks. A heap would also keep stale entries after a release
+//! or a renewal, while a map can remove any entry. So the first deadline is always a real one, and
+//! nothing needs a periodic sweep.
 //!
-//! Sticky grants are many and stay for days, while ordinary ones come and go. They have a tree
-//! each, so the former do not lengthen the search for the latter.
+//! Sticky grants are numerous and stay for days, while ordinary ones come and go. Each kind has its
+//! own tree, so that sticky grants do not slow down ordinary ones.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,10 +15,10 @@ use wire::{Key, Token};
 
 use super::command::{Grant, Stamp};
 
-/// See the module's documentation.
+/// The key of each grant, by deadline and token.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ends {
-    /// The ordinary grants, and those with a tenure.
+    /// The ordinary grants at index 0, and those with a tenure at index 1.
     trees: [BTreeMap<(Stamp, Token), Key>; 2],
 }
 

@@ -1,10 +1,11 @@
-//! A running hash of the held locks that costs a constant per change.
+//! A running hash of all grants, which nodes compare to detect a replica that has diverged.
 //!
-//! The locks' hashes are summed up, so adding and removing one is an addition and a subtraction,
-//! and the order in which locks came does not matter: a table restored from a snapshot has the
-//! sum of one that went through every entry. The functions are fixed here (FNV-1a and the
-//! finalizer of SplitMix64) because those of the standard library may change with its version, and
-//! nodes of two versions compare their hashes.
+//! It is the sum of the grants' hashes. So each change takes constant time, and the order of
+//! changes does not matter: a table from a snapshot has the same sum as one that applied every
+//! entry.
+//!
+//! Nodes of different releases compare their hashes, and the standard library's hash may change
+//! with its version. So the functions are defined here: FNV-1a, and the finalizer of SplitMix64.
 
 use wire::Key;
 
@@ -16,17 +17,17 @@ use super::tenure::Tenure;
 pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
-    /// Notes that `key` is held.
+    /// Adds a grant of `key`.
     pub(super) fn add(&mut self, key: &Key, held: &Held) {
         self.0 = self.0.wrapping_add(lock_hash(key, held));
     }
 
-    /// Takes back what [`add`](Self::add) did.
+    /// Reverses [`add`](Self::add).
     pub(super) fn remove(&mut self, key: &Key, held: &Held) {
         self.0 = self.0.wrapping_sub(lock_hash(key, held));
     }
 
-    /// The hash of a whole table.
+    /// Combines the sum with the table's other fields.
     pub(super) fn of_state(
         self,
         now: Stamp,
@@ -34,7 +35,7 @@ impl Fingerprint {
         quarantine_end: Stamp,
         active_keys_max: Option<u32>,
     ) -> u64 {
-        // No cap and a cap of any size are told apart by the bit above the cap's own.
+        // `1 << 32` is no `u32`, so "no cap" hashes differently from every cap.
         let cap = active_keys_max.map_or(1 << 32, u64::from);
         [now.0, tokens_granted, quarantine_end.0, cap]
             .into_iter()
@@ -60,16 +61,17 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
             hash = fields.into_iter().map(u64::from).fold(hash, chain);
         }
     }
-    // Slot 0 is left out, so an exclusive lock costs and hashes the same after the switch.
+    // Slot 0 is left out, so the switch to format version 4 changes neither the hash of an
+    // exclusive lock nor its cost.
     if let Some(slot @ 1..) = held.slot {
         hash = chain(hash, slot.into());
     }
-    // A grant of format version 1 hashes as it does in the released builds.
+    // A grant from format version 1 must hash as it does in the builds that know only that format.
     let applicant = &held.applicant;
     if !applicant.is_recorded() {
         return hash;
     }
-    // Not the claim itself: it is a secret, and the hash is on the admin pages.
+    // Hash only whether there is a claim. The claim is a secret, and the admin pages show the hash.
     let rest = [
         held.since.0,
         u64::from(applicant.limit.get()),

@@ -1,5 +1,5 @@
-//! The grants of a lock table by key and by deadline, with their number and their hash. All changes
-//! go through here, so these always agree.
+//! Stores the grants of a lock table, indexed by key and by deadline, with their counts and their
+//! hash. All changes go through this module, so these always agree.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::ends::Ends;
 use super::fingerprint::Fingerprint;
 use super::key_table::KeyTable;
 
-/// See the module's documentation.
+/// All current grants.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Grants {
     keys: KeyTable,
@@ -81,7 +81,7 @@ impl Grants {
         self.keys.push(key, held);
     }
 
-    /// Removes the grant of `key` that `is_named` picks, if there is one.
+    /// Removes the grant of `key` that matches `is_named`, if there is one.
     pub(super) fn remove(&mut self, key: &Key, is_named: impl Fn(&Held) -> bool) -> Option<Held> {
         let held = self.keys.remove(key, is_named)?;
         self.tenures -= usize::from(held.tenure.is_some());
@@ -92,7 +92,7 @@ impl Grants {
         Some(held)
     }
 
-    /// Changes the grant of `key` that `is_named` picks, if there is one.
+    /// Changes the grant of `key` that matches `is_named`, if there is one.
     pub(super) fn change<T>(
         &mut self,
         key: &Key,
@@ -107,7 +107,8 @@ impl Grants {
         self.runners -= usize::from(held.is_runner());
         let noted = self.ends.remove(held.grant);
         let result = change(held);
-        // The key of the command would be one more allocation for each renewed grant.
+        // Reuse the index's own key. Keeping the command's copy would hold one more allocation for
+        // each renewed grant.
         let noted = noted.expect("every grant has an end");
         self.ends.insert(held.grant, noted, held.tenure.is_some());
         self.tenures += usize::from(held.tenure.is_some());

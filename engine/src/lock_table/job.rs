@@ -1,4 +1,4 @@
-//! The entry of one job, and the state that a reader derives from it.
+//! The stored entry of one job, and the state that a listing derives from it.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ pub struct Job {
     /// True if the run that ended before the latest one failed or was interrupted. It counts only
     /// while there is no `order`.
     pub(super) failed_before: bool,
-    /// `None` before the switch to format version 5. Snapshots store it apart.
+    /// `None` before the switch to format version 5. Snapshots store it separately, so that the
+    /// encoding of version 4 stays the same.
     #[serde(skip)]
     pub(super) order: Option<Order>,
 }
@@ -63,10 +64,10 @@ pub struct Success {
     pub at: Option<WallTime>,
 }
 
-/// The state of a job as people see it.
+/// The state of a job, as shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobState {
-    /// No failure is waiting for a success.
+    /// The job has no failure, or a success has cleared it.
     Ok,
     /// A run failed, and neither it nor a newer one has succeeded since.
     Failed,
@@ -96,7 +97,7 @@ impl JobState {
     }
 }
 
-/// A job at one moment.
+/// A job's entry, with what the table's grants add to it at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedJob {
     /// Its entry.
@@ -105,12 +106,12 @@ pub struct ListedJob {
     pub running_nanos: Option<u64>,
     /// The name that holds the job's key as a sticky lock, so that no run can begin.
     pub held_by: Option<HolderName>,
-    /// Why the latest run has failed, if it has and its record tells.
+    /// The reason for the latest run's failure, from the label of its record.
     pub recorded_reason: Option<String>,
 }
 
 impl ListedJob {
-    /// Returns its state when the reader's clock shows `now`.
+    /// Returns the job's state at the wall time `now`.
     pub fn state(&self, now: WallTime) -> JobState {
         let has_passed = |due: Due| now.0.saturating_sub(due.at.0) > due.grace_seconds.into();
         match self.failure_at(now) {
@@ -132,7 +133,8 @@ impl ListedJob {
         }
     }
 
-    /// Returns its order for the step of another attempt, which replaces its latest run.
+    /// Returns the job's order as a new attempt should inherit it. That attempt replaces the latest
+    /// run, so an interruption of that run must be noted now, or it would be lost.
     pub(super) fn order_for(&self, step: &OrderedStep) -> Option<Order> {
         let mut order = self.job.order.clone()?;
         if self.run_state() == JobState::Interrupted {
@@ -154,14 +156,15 @@ impl ListedJob {
         }
     }
 
-    /// Returns the failure to show when the reader's clock shows `now`. Replicas do not apply it,
-    /// so it can say more than [`failure`](Self::failure) in any format version.
+    /// Returns the failure to show at the wall time `now`. Unlike [`failure`](Self::failure), this
+    /// never feeds into the replicated state, so it can change without a new format version.
     pub fn failure_at(&self, now: WallTime) -> Option<Failure> {
         let (latest, order) = (&self.job.latest, self.job.order.as_ref());
         let Some(mut failure) = self.failure() else {
             return order?.tick_far_ahead(now);
         };
-        // The entry keeps one failure, and prefers a tick in the future.
+        // The entry keeps only one failure, and a tick in the future takes priority. Show the
+        // latest run's own failure as well.
         if failure.is_tick_ahead() && self.run_state() == JobState::Failed {
             let own = self.recorded_reason.as_deref();
             let own = own.unwrap_or(RunOutcome::Failed.as_str());
@@ -181,7 +184,8 @@ impl ListedJob {
 }
 
 impl Job {
-    /// Returns it as it is after the switch to format version 5.
+    /// Returns the entry converted to format version 5. A scheduled job's ticks are parsed from the
+    /// ids of its runs.
     pub(super) fn ordered(&self) -> Self {
         let tick = |id: &str| tick_in_id(id).filter(|_| self.due.is_some());
         let success_tick = self.success.as_ref().and_then(|success| tick(&success.id));
@@ -203,8 +207,9 @@ impl Job {
         self.order.as_ref().is_some_and(|it| it.failure.is_some())
     }
 
-    /// Returns true if a new job may take its place. A run that has not finished may have been
-    /// interrupted, which the entry alone does not tell.
+    /// Returns true if a new job may take its place. From format version 5, a job whose latest run
+    /// has not finished is kept: that run may have been interrupted, which the entry alone does not
+    /// show.
     pub(super) fn is_evictable(&self) -> bool {
         let is_fine = self.latest.outcome == RunOutcome::Ok && !self.has_failed();
         self.due.is_none() && (is_fine || self.order.is_none())
@@ -218,6 +223,7 @@ pub struct JobListing {
     pub is_kept: bool,
     /// In order of key.
     pub jobs: Vec<ListedJob>,
-    /// The last scheduled or failed job that found no room, under any prefix, until one is retired.
+    /// The last scheduled or failed job that found no room, under any prefix. Retiring a job clears
+    /// it.
     pub without_room: Option<Key>,
 }

@@ -1,13 +1,15 @@
-//! The entries of jobs by key and by age, with their hash. All changes go through here, so these
-//! always agree, and each costs a few lookups in a tree.
+//! Stores the entries of jobs, indexed by key and by age, with their hash. All changes go through
+//! this module, so these always agree. Each change takes a few lookups in a tree.
 //!
-//! Handles: a program that makes a job of each order, and so fills the table. A new job then
-//! replaces the oldest that is unscheduled and `ok`. No other is evicted, not even by its own
-//! identity, which many clusters have only one of: its alert would end silently. If there is none,
-//! the new job runs without an entry. If it is scheduled or fails, the table keeps its key for a
-//! notice, until an operator retires a job.
+//! A program that makes a new job for each order can fill the table. A new job then replaces the
+//! oldest one that is unscheduled and `ok`. No other job is evicted, because its alert would end
+//! silently. That holds even within one identity, since many clusters have only one.
 //!
-//! Before format version 5 every unscheduled job is evictable, and room alone ends the notice.
+//! If nothing can be evicted, the new job runs without an entry. If it is scheduled or fails, the
+//! table keeps its key for a notice, until an operator retires a job.
+//!
+//! Before format version 5, every unscheduled job can be evicted, and the notice also ends as soon
+//! as one can.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -22,10 +24,10 @@ use super::job::Job;
 /// The maximum number of jobs. Replicas apply it, so another value needs a new format version.
 pub const JOBS_MAX: usize = 4_096;
 
-/// See the module's documentation.
+/// The entries of all jobs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct JobTable {
-    /// Listings and images share the entries.
+    /// Listings and snapshots share the entries instead of copying them.
     jobs: BTreeMap<Key, Arc<Job>>,
     /// The evictable jobs, by the start of their latest run.
     evictable: BTreeSet<(Stamp, Key)>,
@@ -100,6 +102,7 @@ impl JobTable {
         }
         if job.is_evictable() {
             self.evictable.insert((job.latest.since, job.key.clone()));
+            // Only before format version 5, where an evictable job is enough to end the notice.
             self.without_room.take_if(|_| !self.is_ordered);
         }
         self.hash = self.hash.wrapping_add(job_hash(&job));
@@ -126,7 +129,7 @@ impl JobTable {
     }
 }
 
-/// Hashes a job as a snapshot has it. It contains no claim.
+/// Hashes a job's encoding in a snapshot. That contains no claim, so the hash reveals no secret.
 fn job_hash(job: &Job) -> u64 {
     let mut bytes = support::codec::encode(job).expect("a job is plain data");
     if let Some(order) = &job.order {

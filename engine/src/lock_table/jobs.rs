@@ -1,18 +1,30 @@
-//! How the steps of runs update the entries of their jobs.
+//! Updates a job's entry when one of its runs begins, finishes or is skipped.
+//!
+//! The entry is what `ticketing jobs` and the alerts show: the latest run, the last success, the
+//! due time and any failure. Two words are easy to confuse here. The *latest* run is the one that
+//! began last, and the *newest* is the one with the highest tick. They differ when an old run is
+//! retried or backfilled.
+//!
+//! # Format versions
+//!
+//! A log entry must replay exactly as it was first applied, so the rules of older formats remain:
+//!
+//! - Before version 4 the table keeps no jobs. Its field `jobs` is `None`, and nothing is stored.
+//! - In version 4 a job's `order` is `None`, and the latest run counts as the newest.
+//! - From version 5 every job has an `order`, and the rules of `ordering` apply.
 //!
 //! # Why the state is right
 //!
-//! - **A runner that dies is never shown as `ok`.** Its begin replaces the latest run, in the
+//! - **A runner that dies is never shown as `ok`.** Its begin replaces the latest run, in the same
 //!   commit that lets it work. Only a finish gives that run an outcome.
-//! - **No way of ending a grant is missed.** A reader checks whether the runner's token is still
-//!   current. So releases and expiry do not touch the entries, and pay nothing for them.
-//! - **A skip hides nothing.** It never changes the latest run, and moves the due time only if it
-//!   skips the newest run.
-//! - **The state only moves forward,** by the rules of `ordering`. Before format version 5 a job
-//!   has no order, and the run that arrives last counts as the newest.
-//! - **An entry decides nothing.** Only the record skips a run or limits its attempts, so a job
-//!   that was evicted or retired, or that found no room, runs as before. Only the leader's check
-//!   for a slow clock reads it.
+//! - **No way of ending a grant is missed.** A listing checks whether the runner's token is still
+//!   current. So releases and expiries need not update the entries, and cost nothing extra.
+//! - **A skip hides nothing.** It never changes the latest run, and moves the due time only if the
+//!   skipped run is the newest.
+//! - **The state only moves forward,** by the rules of `ordering`.
+//! - **An entry does not decide whether a job runs.** Only the record skips a run or limits its
+//!   attempts, so a job that was evicted or retired, or found no room, runs as before. The one
+//!   exception is the leader's check for a slow clock.
 
 use std::sync::Arc;
 
@@ -26,7 +38,7 @@ use super::run_details::{DueChange, Recorded, RunDetails, WallTime};
 use super::run_extras::RunExtras;
 use super::tenure::RunCommand;
 
-/// The facts about an attempt that a step has established.
+/// The state of an attempt after one of its steps.
 pub(super) struct Progress<'a> {
     /// The runner's grant.
     pub(super) runner: Lock,
@@ -34,7 +46,8 @@ pub(super) struct Progress<'a> {
     pub(super) outcome: RunOutcome,
     /// Why the attempt has failed, if it has.
     pub(super) reason: Option<&'a str>,
-    /// The number of the attempt, if the record counts it.
+    /// The number of the attempt according to the record. Only runs that write their record at the
+    /// begin (at most once) have it.
     pub(super) counted: Option<u16>,
     /// True if the run has a record now.
     pub(super) is_recorded: bool,
@@ -63,11 +76,13 @@ impl LockTable {
         }
     }
 
-    /// Adds what only readers need, and the entry does not have.
+    /// Adds the details that only listings need, and that the entry does not store.
     fn explained(&self, mut listed: ListedJob) -> ListedJob {
         let (key, latest) = (&listed.job.key, &listed.job.latest);
         let sticky = self.grants.of(key).iter().find_map(Held::sticky);
         listed.held_by = sticky.map(|sticky| sticky.holder.clone());
+        // The entry keeps only one failure, which may be about a tick in the future. The record's
+        // label can still show why the latest run failed.
         if latest.outcome == RunOutcome::Failed
             && latest.is_recorded
             && let Ok(run) = RunKey::new(key.clone(), &latest.id)
@@ -88,23 +103,30 @@ impl LockTable {
         Some(self.job(key)?.success.as_ref()?.id.clone())
     }
 
-    /// Returns the id of the job's newest run, if the step's schedule cannot have made it.
+    /// Returns the id of the job's newest run, if that run and the step's cannot belong to the same
+    /// schedule.
     pub(super) fn misfit(&self, key: &Key, step: &OrderedStep) -> Option<String> {
         Some(self.job(key)?.order.as_ref()?.misfit(step)?.to_owned())
     }
 
-    /// Returns the time before which a clock is too slow for a run that the job has reached.
+    /// Returns a time such that a caller whose clock is before it may be repeating a run whose
+    /// record has expired. `None` if there is no such risk. The coordinator's `slow_clock` has the
+    /// rules.
     pub(super) fn slow_before(&self, run: &RunCommand, step: &OrderedStep) -> Option<WallTime> {
         let job = self.job(&run.job)?;
         let (own, newest) = (step.tick?, job.order.as_ref()?.newest_tick(step)?);
+        // The job has moved past this run. A deliberate backfill has a clock after the newest tick.
         if own.at < newest {
             return Some(newest);
         }
+        // This run is the newest, or newer. It is suspect only if it had a record that is old
+        // enough to have expired. A record that is missing sooner was removed on purpose.
         let age = self.record_age_seconds(job, step)?;
         (age >= run.remember.seconds()?.into()).then_some(own.next)
     }
 
-    /// Returns the time since the step's run was recorded, if the job's entry tells.
+    /// Returns the time since the step's run was recorded. The entry knows that only for the latest
+    /// run and for the last success.
     fn record_age_seconds(&self, job: &Job, step: &OrderedStep) -> Option<u64> {
         let latest = &job.latest;
         if latest.id == step.id {
@@ -116,12 +138,13 @@ impl LockTable {
         step.details.at?.0.checked_sub(success.at?.0)
     }
 
-    /// Returns the order of a job that gets its first entry.
+    /// Returns the `order` for a new entry: empty, or `None` before format version 5.
     fn first_order(&self) -> Option<Order> {
         self.jobs.as_ref()?.is_ordered().then_some(Order::EMPTY)
     }
 
-    /// Notes the begin or the finish of an attempt, and returns its number.
+    /// Updates the job's entry for the begin or the finish of an attempt. Returns the attempt's
+    /// number.
     pub(super) fn note_run(
         &mut self,
         run: &RunCommand,
@@ -130,6 +153,8 @@ impl LockTable {
     ) -> u32 {
         let old = self.job(&run.job).map(|job| self.listed(job, self.now));
         let old = old.as_ref();
+        // A finish, or a begin that was sent twice, continues the attempt that the entry already
+        // has. Any other step starts a new one.
         let is_own = |job: &&Job| job.latest.token == Some(run.token) && job.latest.id == run.id();
         let mut job = match old.map(|old| &*old.job).filter(is_own) {
             Some(job) => job.clone(),
@@ -145,7 +170,8 @@ impl LockTable {
             job.begin(position, step);
         } else {
             latest.duration_nanos = Some(self.now.0 - latest.since.0);
-            // The key has permits, and another runner is at work. It must stay in view.
+            // The job's key is shared, and the entry's latest run belongs to another runner that is
+            // still working. Keep that run as the latest, and take only the result from this one.
             if let Some(old) = old.filter(|old| old.running_nanos.is_some()) {
                 job = Job::clone(&old.job);
                 job.failed_before = progress.outcome != RunOutcome::Ok;
@@ -157,7 +183,7 @@ impl LockTable {
         attempt
     }
 
-    /// Returns the job's entry with this attempt as its latest run.
+    /// Returns a new entry for the job, with this attempt as its latest run.
     fn with_new_run(
         &self,
         old: Option<&ListedJob>,
@@ -165,10 +191,14 @@ impl LockTable {
         step: &OrderedStep,
         progress: &Progress,
     ) -> Job {
-        // After an attempt with a record, the run begins again only if that record is gone.
+        // Continue the count only after an attempt at the same run that left no record. If it left
+        // one, the record has expired or was removed since, and the count starts over. (A record
+        // that counts attempts overrides this number in `note_run`.)
         let previous = old.map(|old| &old.job.latest);
         let previous = previous.filter(|latest| latest.id == run.id() && !latest.is_recorded);
-        // A finish has no known begin if that came before the switch, or the entry is gone.
+        // A finish gets here if the entry does not have its begin: that came before format version
+        // 4, or the entry was removed or taken over by another runner. The start of the grant is
+        // then the best estimate of the run's start.
         let is_begin = progress.outcome == RunOutcome::Started;
         let latest = JobRun {
             id: run.id().to_owned(),
@@ -200,25 +230,31 @@ impl LockTable {
             identity: run.identity.clone(),
             latest,
             success: old.and_then(|old| old.job.success.clone()),
+            // A caller that cannot send due times would leave the job overdue for ever, so its run
+            // removes the due time. An older run must not unschedule the job.
             due: due.filter(|_| !(is_newest && step.details.due == DueChange::Remove)),
             failed_before: old.is_some_and(ListedJob::is_failing),
             order,
         }
     }
 
-    /// Notes that a caller skips the run of `record`. A job without an entry gets one from it.
+    /// Updates the job's entry for a caller that skips its run because of `record`.
     pub(super) fn note_skip(&mut self, run: &RunCommand, step: &OrderedStep, record: &Lock) {
+        // The record is older than format version 4, or the entry was removed or found no room.
         let Some(old) = self.job(&run.job) else {
             return self.store(self.job_of_record(run, step, record));
         };
         let mut job = Job::clone(old);
         let sets_due = match &mut job.order {
             None => job.latest.id == run.id(),
+            // A wrong clock is reported even if its run is skipped, and must not move the due time.
             Some(order) if order.position(step, job.due.is_some()) == Position::Ahead => {
                 order.note_tick_ahead(step);
                 false
             }
             Some(order) => {
+                // A caller that sends no tick computes the due time from its own clock. So a late
+                // duplicate could postpone it, and hide that the job is overdue.
                 order.is_newest(run.id()) && (step.has_due_of_its_tick() || job.due.is_none())
             }
         };
@@ -230,6 +266,7 @@ impl LockTable {
         }
     }
 
+    /// Builds an entry from a record, as if the recorded run had begun and ended here.
     fn job_of_record(&self, run: &RunCommand, step: &OrderedStep, record: &Lock) -> Job {
         let Recorded {
             outcome, attempts, ..
@@ -261,6 +298,8 @@ impl LockTable {
             order.latest = position;
         }
         job.begin(position, step);
+        // A record that only shows a begin is no success and no reported failure. It is listed as
+        // interrupted, since the entry has no runner's token.
         if outcome != RunOutcome::Started {
             let reason = (outcome != RunOutcome::Ok).then(|| RunExtras::NONE.reason(label));
             job.end(
@@ -287,6 +326,7 @@ impl LockTable {
 }
 
 impl Job {
+    /// Sets the due time from a begin, unless the job has a newer run.
     fn begin(&mut self, position: Position, step: &OrderedStep) {
         let order = self.order.as_mut();
         if order.is_none_or(|order| order.note_begin(position, step)) {
@@ -294,7 +334,8 @@ impl Job {
         }
     }
 
-    /// Notes that the step's run has ended `at` this time. It has failed if there is a `reason`.
+    /// Notes that the step's run ended at the time `at`. With a `reason` it has failed. Otherwise
+    /// it becomes the last success, unless its position rules that out.
     fn end(
         &mut self,
         position: Position,
@@ -309,6 +350,7 @@ impl Job {
         }
     }
 
+    /// Applies `DueChange::Set`. Only `with_new_run` removes a due time.
     fn set_due(&mut self, change: DueChange) {
         if let DueChange::Set(due) = change {
             self.due = Some(due);
@@ -316,7 +358,7 @@ impl Job {
     }
 }
 
-/// Returns a record's label without the outcome at its end.
+/// Returns the runner's part of a record's label: `web:1` for `web:1 ok` or `web:1 exit 3`.
 fn runner_of(label: &str) -> &str {
     let (head, _) = label.rsplit_once(' ').unwrap_or_default();
     let before = |word| head.strip_suffix(word);

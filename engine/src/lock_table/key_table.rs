@@ -1,8 +1,8 @@
-//! The grants of each key, found by hash and listed in order of key.
+//! The grants of each key, in a hash map for lookups and a tree for listings.
 //!
-//! A command looks its key up several times, and in a tree of many held keys each lookup costs as
-//! much as the rest of the command. So only listing uses the tree. A key that became free stays in
-//! both for a while, because the same keys are usually taken again and again.
+//! A command looks up its key several times, and in a tree of many keys each lookup would cost as
+//! much as the rest of the command. So only listings use the tree. A key that becomes free stays in
+//! both for a while, because the same keys are usually acquired again and again.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -13,18 +13,18 @@ use super::command::Held;
 use crate::few::Few;
 use crate::key_map::KeyMap;
 
-/// The number of times that keys become free before the free ones are removed.
+/// Free keys are removed in one sweep, after keys have become free this many times.
 const FREED_MAX: usize = 256;
 
-/// See the module's documentation.
+/// The grants, by key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyTable {
-    /// The grants of a key in order of token. Looked up, never walked. The largest limit bounds
-    /// each list, and so each search in it.
+    /// The grants of each key, in order of token. Never iterate this map: its order is random. The
+    /// largest limit on holders bounds each list, and so each search in it.
     grants: KeyMap<Few<Held>>,
     /// The same keys, in an order that is equal on every node.
     order: BTreeSet<Key>,
-    /// Includes every key without grants.
+    /// The keys that have become free since the last sweep. Some may be held again.
     freed: Vec<Key>,
 }
 
@@ -65,7 +65,7 @@ impl KeyTable {
         self.order.insert(key.clone());
     }
 
-    /// Removes the grant of `key` that `is_named` picks, if there is one.
+    /// Removes the grant of `key` that matches `is_named`, if there is one.
     pub(super) fn remove(&mut self, key: &Key, is_named: impl Fn(&Held) -> bool) -> Option<Held> {
         let grants = self.grants.get_mut(key)?;
         let held = grants.remove(is_named)?;
@@ -85,7 +85,7 @@ impl KeyTable {
                 self.order.remove(&key);
             }
         }
-        // Gives memory back after a crowd.
+        // Return memory once the map is mostly empty.
         let needed = self.grants.len() + FREED_MAX;
         if needed < self.grants.capacity() / 8 {
             self.grants.shrink_to(2 * needed);

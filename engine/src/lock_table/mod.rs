@@ -1,5 +1,6 @@
-//! The lock table: pure and deterministic. No I/O, no clock, no randomness, no iteration over
-//! hash maps: the same entries in give the same state and the same outcomes on every node.
+//! The lock table: the replicated state machine. It does no I/O, reads no clock, uses no randomness
+//! and iterates no hash map. So the same log gives the same state and the same outcomes on every
+//! node.
 //!
 //! # Why the answers are safe
 //!
@@ -13,33 +14,33 @@
 //! - **A renewal revives nothing and shortens nothing.** Expiry comes before the commands of a
 //!   batch, and a deadline only moves forward. It needs the claim, because tokens can be guessed
 //!   and single mode reuses them.
-//! - **Tokens only grow.** There is one counter for all keys; it is part of the state, goes into
-//!   snapshots, and is raised before a grant is handed out. At its end the table grants nothing
-//!   any more instead of starting over.
-//! - **No lease ends early.** A deadline is `now` plus the lease, `now` is not before the stamp of
-//!   the batch that made the grant, and `now` moves only to stamps (never back). So a lease ends
-//!   only by a batch that was stamped at least a whole lease later. That stamps never run ahead of
-//!   real time is argued in [`applier`](crate::applier).
-//! - **No arithmetic wraps.** `now` never passes [`STAMP_MAX`], from which every lease can still
-//!   be added. A batch with a greater stamp does not move the clock and gets no grants (its
-//!   releases still count), so one mad stamp can neither end all leases nor make one that has no
-//!   end in time.
+//! - **Tokens only grow.** There is one counter for all keys. It is part of the state, goes into
+//!   snapshots, and is raised before each grant. When it is exhausted, the table stops granting
+//!   instead of starting over.
+//! - **No lease ends early.** A deadline is `now` plus the lease. `now` is at least the stamp of
+//!   the batch that made the grant, and only stamps move it, always forward. So a lease expires
+//!   only in a batch that was stamped at least a whole lease later. [`applier`](crate::applier)
+//!   shows that stamps never run ahead of real time.
+//! - **No arithmetic wraps.** `now` never passes [`STAMP_MAX`], to which every lease can still be
+//!   added. A batch with a greater stamp does not move the clock and gets no grants, though its
+//!   releases still count. So one such stamp can neither expire all leases nor create one that
+//!   never expires.
 //! - **A cluster that follows a lost one repeats none of its grants,** if it is given a
 //!   [`TokenFloor`]: the counter jumps to the floor, and nothing is granted until cluster time has
 //!   passed the quarantine. Both are state, so no restart or change of leader shortens it. The
 //!   grants that it inherits lose their claims: the lost cluster may have granted their keys again,
 //!   so they must not outlast the quarantine by a renewal.
-//! - **The cap on active keys is state,** set once by the log, never a constant that two versions
-//!   could disagree about.
+//! - **The cap on active keys is part of the state.** The log sets it once. If it were a constant,
+//!   two releases could disagree about it.
 //! - **Slots and jobs begin at one entry of the log,** the switch to format version 4. Before it,
-//!   the state and its hash are those of the builds that know neither. After it, every entry
+//!   the state and its hash are the same as in builds that know neither. After it, every entry
 //!   maintains both, even one that a new leader still wrote in an older version. The order of a
 //!   job's runs begins in the same way, at the switch to version 5.
 //!
 //! Further rules are in `slots`, `sticky`, `runs`, `jobs` and `ordering`.
 //!
-//! What is deliberately missing: waiters, sessions and wall clocks. They belong to the leader
-//! alone.
+//! The table knows no waiters or sessions, which exist only on the leader. It sees wall times only
+//! as data in the steps of runs.
 
 mod applicant;
 mod census;
@@ -95,14 +96,14 @@ pub(crate) use ends::Ends;
 use grants::Grants;
 use job_table::JobTable;
 
-/// The last stamp to which cluster time moves: the longest lease still fits behind it.
+/// The maximum of cluster time. The longest lease can still be added to it without overflow.
 pub const STAMP_MAX: Stamp = Stamp(u64::MAX - LEASE_SECONDS_MAX as u64 * 1_000_000_000);
 
 /// The cap on active keys of a new cluster, and of single mode.
 pub const ACTIVE_KEYS_MAX: u32 = 65_536;
 
-/// The greatest [`TokenFloor`] that operators may ask for. It leaves as many tokens again below the
-/// end of a signed 64-bit column.
+/// The greatest [`TokenFloor`] that operators may ask for. It is half the range of a signed 64-bit
+/// column, which leaves the other half for new tokens.
 pub const TOKEN_FLOOR_MAX: u64 = 1 << 62;
 
 /// The replicated state: every grant, the token counter and the clock.
@@ -110,7 +111,7 @@ pub const TOKEN_FLOOR_MAX: u64 = 1 << 62;
 pub struct LockTable {
     /// Cluster time: the greatest stamp so far.
     now: Stamp,
-    /// The token counter: how many grants were ever made, and so the newest token.
+    /// The token counter: the highest token so far, or the token floor.
     tokens_granted: u64,
     /// Nothing is granted before this stamp.
     quarantine_end: Stamp,
@@ -123,8 +124,8 @@ pub struct LockTable {
 }
 
 impl LockTable {
-    /// An empty table for at most `active_keys_max` held keys. The default table has no cap yet
-    /// and grants nothing until [`fix_active_keys_max`](Self::fix_active_keys_max).
+    /// Returns an empty table for at most `active_keys_max` grants. In contrast, the default table
+    /// has no cap, and grants nothing until [`fix_active_keys_max`](Self::fix_active_keys_max).
     pub fn new(active_keys_max: u32) -> Self {
         Self {
             active_keys_max: Some(active_keys_max),
@@ -132,7 +133,7 @@ impl LockTable {
         }
     }
 
-    /// Sets the cap on active keys, once: a table that has one keeps it.
+    /// Sets the cap on active keys, unless the table already has one.
     pub fn fix_active_keys_max(&mut self, active_keys_max: u32) {
         self.active_keys_max.get_or_insert(active_keys_max);
     }
@@ -153,8 +154,8 @@ impl LockTable {
         self.jobs.is_some()
     }
 
-    /// Moves the token counter up to the floor and begins the quarantine. Returns false, and
-    /// changes nothing, if the counter is there already: a floor takes effect once.
+    /// Raises the token counter to the floor, and begins the quarantine. Returns false and changes
+    /// nothing if the counter has already reached the floor, so a floor takes effect only once.
     pub fn raise(&mut self, floor: TokenFloor) -> bool {
         if floor.token <= self.tokens_granted {
             return false;
@@ -163,6 +164,7 @@ impl LockTable {
         let nanos = u64::from(floor.quarantine_seconds) * 1_000_000_000;
         let end = Stamp(self.now.0.saturating_add(nanos));
         self.quarantine_end = self.quarantine_end.max(end);
+        // The lost cluster may have granted these keys again, so their grants must not be renewed.
         self.forget_claims();
         true
     }
@@ -177,20 +179,21 @@ impl LockTable {
         self.quarantine_end
     }
 
-    /// Moves the clock to the batch's stamp, ends every lock that is due, then carries out the
+    /// Moves the clock to the batch's stamp, expires the leases that are due, and then runs the
     /// commands in order, by the rules of the newest format version.
     pub fn apply(&mut self, batch: &Batch) -> Applied {
         self.apply_in(VERSION_MAX, batch)
     }
 
-    /// Applies a batch by the rules of the format version of its log entry, as every build does.
-    /// The entry implies the switch to that version.
+    /// As [`apply`](Self::apply), but by the rules of the log entry's format `version`, so that
+    /// every build gets the same result. The entry implies the switch to that version.
     pub fn apply_in(&mut self, version: u8, batch: &Batch) -> Applied {
         self.switch_to(version);
         let dated = batch.stamp <= STAMP_MAX;
         if dated {
             self.now = self.now.max(batch.stamp);
         }
+        // Before the commands, so that a late renewal cannot revive an expired grant.
         let ended = self.end_due();
         self.endings.clear();
         let outcomes = batch
@@ -212,7 +215,7 @@ impl LockTable {
         self.now
     }
 
-    /// How many grants were ever made, which is also the newest token.
+    /// Returns the token counter: the highest token so far, or the token floor.
     pub fn tokens_granted(&self) -> u64 {
         self.tokens_granted
     }
@@ -232,7 +235,8 @@ impl LockTable {
         self.active_keys_max
     }
 
-    /// When the next lock ends by itself, if any is held; [`Stamp::NEVER`] if none has an end.
+    /// Returns the earliest deadline, if there is any grant. It is [`Stamp::NEVER`] if no grant has
+    /// an end.
     pub fn next_deadline(&self) -> Option<Stamp> {
         self.grants.first_to_end().map(|(grant, _)| grant.deadline)
     }
@@ -245,13 +249,14 @@ impl LockTable {
         locks
     }
 
-    /// The first `count_max` held locks whose keys begin with `prefix`, in order of key. Costs what
-    /// it gives, however many locks there are. `now` is what to say for cluster time.
+    /// Lists the first `count_max` grants whose keys begin with `prefix`, in order of key. The cost
+    /// depends on the size of the result, not of the table. `now` is only copied into the listing.
     pub fn list(&self, prefix: &str, count_max: usize, now: Stamp) -> Listing {
         self.list_with(prefix, count_max, now, true)
     }
 
-    /// As [`list`](Self::list), with or without the records. Passing over one costs a lookup.
+    /// As [`list`](Self::list), but optionally without the records. Each skipped record still costs
+    /// a lookup.
     pub fn list_with(
         &self,
         prefix: &str,
@@ -270,9 +275,9 @@ impl LockTable {
         Listing { now, locks, more }
     }
 
-    /// A number that is the same on two nodes that applied the same, and almost surely another
-    /// when their states differ. It finds a replica that went astray by a defect; it is no
-    /// protection against a client that chooses keys. Costs the same however many locks there are.
+    /// Returns a hash of the whole state, in constant time. It is equal on nodes that have applied
+    /// the same entries, and almost certainly differs if their states do. It detects a replica that
+    /// has diverged through a bug, but is no defence against a client that crafts its keys.
     pub fn state_hash(&self) -> u64 {
         let hash = self.grants.fingerprint().of_state(
             self.now,
@@ -283,7 +288,7 @@ impl LockTable {
         self.jobs.iter().map(JobTable::hash).fold(hash, chain)
     }
 
-    /// The table in numbers.
+    /// Returns the table's counters and hash.
     pub fn summary(&self) -> Summary {
         Summary {
             now: self.now,
@@ -305,7 +310,7 @@ impl LockTable {
         self.endings.all()
     }
 
-    /// Ends the grant of `key` that `is_named` picks, if there is one, and returns its token.
+    /// Ends the grant of `key` that matches `is_named`, if there is one, and returns its token.
     fn end(&mut self, key: &Key, end: End, is_named: impl Fn(&Held) -> bool) -> Option<Token> {
         let held = self.grants.remove(key, is_named);
         let token = held.as_ref().map(|held| held.grant.token);
@@ -326,7 +331,8 @@ impl LockTable {
         ended
     }
 
-    /// One command. `dated`: the batch's stamp is one that leases can be counted from.
+    /// Runs one command. `dated` is false if the batch's stamp is beyond [`STAMP_MAX`]. No lease
+    /// can be counted from such a batch, so it may end grants, but not make or extend any.
     fn carry_out(&mut self, command: &Command, version: u8, dated: bool) -> Outcome {
         match command {
             Command::Acquire { key, lease } => {
@@ -349,7 +355,7 @@ impl LockTable {
             } => {
                 let attempt = self.attempt(key, *lease, applicant, *hold_seconds_max, dated);
                 let slot = match attempt {
-                    // This saves an ordinary lock the lookup.
+                    // An exclusive grant always has slot 0, which saves the lookup.
                     Attempt::Granted(_) if applicant.limit == Limit::EXCLUSIVE => {
                         self.has_switched().then_some(0)
                     }
@@ -404,8 +410,8 @@ impl LockTable {
         }
     }
 
-    /// Grants `key` if it fits beside the holders, there is room for it, and there is a token and a
-    /// time to give. A refusal changes nothing, so a grant that was to be replaced stays.
+    /// Grants `key` to `applicant` if it fits beside the holders, the table has room, and a token
+    /// is left. A refusal changes nothing, so a grant that was to be replaced stays.
     fn attempt(
         &mut self,
         key: &Key,
@@ -418,6 +424,8 @@ impl LockTable {
         let is_own = |held: &Held| claim.is_some() && held.claim() == claim;
         let holders = self.grants.of(key);
         let replaced = holders.iter().find(|held| is_own(held));
+        // A delayed request must not replace the grant of a later attempt, and retries must not
+        // keep a key beyond the maximum hold.
         if let Some(replaced) = replaced {
             if applicant.attempt <= replaced.applicant.attempt {
                 return Attempt::Repeated;
@@ -433,6 +441,7 @@ impl LockTable {
         if self.now < self.quarantine_end {
             return Attempt::Quarantined;
         }
+        // A replacement adds no grant, so it succeeds even in a full table.
         let kept = self.grants.len() - usize::from(replaced.is_some());
         if self.active_keys_max.is_none_or(|max| kept >= max as usize) {
             return Attempt::KeysFull;
@@ -441,6 +450,7 @@ impl LockTable {
             return Attempt::TokensExhausted;
         };
         self.tokens_granted = token;
+        // A replacement keeps the start of the hold, from which the maximum hold counts.
         let since = replaced.map_or(self.now, |held| held.since);
         let slot = self.has_switched().then(|| {
             let taken = others.filter_map(|held| held.slot);
@@ -479,6 +489,7 @@ impl LockTable {
         let is_named = |held: &Held| held.grant.token == token && held.claim() == Some(claim);
         self.grants.change(key, is_named, |held| {
             let deadline = wanted.min(hold_end(held.since, hold_seconds_max));
+            // Never shorten a lease: the holder may still count on the earlier reply.
             if deadline > held.grant.deadline {
                 (held.grant.deadline, held.lease) = (deadline, lease);
             }

@@ -1,22 +1,24 @@
-//! Orders the runs of a job by their ticks, from format version 5.
+//! Orders the runs of a job by their ticks, from format version 5. A run's *tick* is the time for
+//! which it was scheduled.
 //!
-//! Handles: *callers that come late, twice, out of order, or with a wrong clock.* If the last one
-//! to arrive were believed, a job that has failed or stopped could be shown as `ok`.
+//! Callers may come late, twice, out of order, or with a wrong clock. If the last one to arrive
+//! always set the job's state, a job that has failed or stopped could be shown as `ok`. These rules
+//! prevent that:
 //!
 //! | rule | so that |
 //! |---|---|
-//! | A skip sets the due time only if that follows from the run's tick | a duplicate of an old task does not clear `overdue` |
-//! | A run never moves the due time or the last success to an earlier tick | an incremental job is not sent back |
-//! | Any failure shows, until a success of that run or a newer one | a late retry does not hide tonight's failure |
-//! | On a scheduled job, a run with an id of the caller's is older than all others, unless it names the newest | a backfill changes nothing |
-//! | A tick far ahead of the leader's clock moves nothing, and counts as a failure | a wrong clock cannot silence a job for a year |
+//! | A skip sets the due time only if it was computed from the run's tick | a duplicate of an old task does not clear `overdue` |
+//! | A run never moves the due time or the last success to an earlier tick | an incremental job does not repeat old work |
+//! | A failure shows until that run or a newer one succeeds | a late retry does not hide tonight's failure |
+//! | On a scheduled job, a run with an id that the caller chose counts as the oldest, unless it is the newest run's id | a backfill does not move the job's state |
+//! | A tick far ahead of the leader's clock leaves the due time and the last success unchanged, and counts as a failure | a wrong clock cannot silence a job for a year |
 //!
-//! If the leader shared the caller's wrong clock, such a tick was stored. It stops counting once a
-//! leader sees it in the future, so the next run repairs the job. If no run comes, readers
-//! report it as a failure.
+//! If the leader's clock was as wrong as the caller's, such a tick has been stored. It is ignored
+//! once a leader sees that it is in the future, so the next run repairs the job. Until then,
+//! listings report it as a failure if it is over a day ahead.
 //!
-//! None of this refuses or skips a run. A leader whose clock is wrong raises alerts, and stops no
-//! run that is newer than the job's newest.
+//! None of these rules refuses or skips a run. A leader with a wrong clock raises alerts, but stops
+//! no run that is newer than the job's newest.
 
 use serde::{Deserialize, Serialize};
 use wire::RunOutcome;
@@ -28,8 +30,8 @@ use super::run_extras::{Tick, tick_in_id};
 /// new format version.
 pub const AHEAD_SECONDS_MAX: u64 = 120;
 
-/// How far a stored tick may be ahead of a reader's clock. Any node may be the reader, so this
-/// allows for one whose clock is off by hours.
+/// How far a stored tick may be ahead of the clock of the node that lists it. Any node may do that,
+/// so this allows for a clock that is off by hours.
 const SHOWN_AHEAD_SECONDS_MAX: u64 = 86_400;
 
 const INTERRUPTED: &str = "interrupted";
@@ -42,12 +44,13 @@ pub(super) struct Order {
     newest: Option<Newest>,
     /// The position of the job's latest run.
     pub(super) latest: Position,
-    /// The tick of its last success.
+    /// The tick of the job's last success.
     success_tick: Option<WallTime>,
     /// The newest failure that no success has cleared. An interruption is noted at the next begin.
     pub(super) failure: Option<Failure>,
 }
 
+/// The run with the highest tick, or the last to arrive if ticks are unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Newest {
     id: String,
@@ -56,14 +59,15 @@ struct Newest {
     next: Option<WallTime>,
 }
 
-/// The place of a run among those of its job. The position of a variant is its number in snapshots.
+/// The place of a run among those of its job. Snapshots store a variant by its position, so never
+/// reorder them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Position {
     /// Its tick is not known, so it is newer than the runs that arrived before it.
     Arrival,
     /// It has this tick.
     At(WallTime),
-    /// It has an id of the caller's, on a scheduled job.
+    /// The job is scheduled, and the caller chose the run's id. It counts as older than all others.
     Backfill,
     /// Its tick was in the future.
     Ahead,
@@ -79,7 +83,8 @@ pub struct Failure {
     /// True if its runner's grant ended without an outcome.
     pub is_interrupted: bool,
     position: Position,
-    /// True if it also stands for another run, so that repeating this one does not clear it.
+    /// True if only a newer run can clear it, not a success of the same run. It then also stands
+    /// for another run's failure, or for a tick in the future.
     needs_newer_run: bool,
 }
 
@@ -117,7 +122,7 @@ impl Failure {
     }
 }
 
-/// One step of a run, as far as it matters to the order.
+/// The parts of a run's step that affect the order.
 pub(super) struct OrderedStep<'a> {
     pub(super) id: &'a str,
     pub(super) details: RunDetails,
@@ -125,8 +130,8 @@ pub(super) struct OrderedStep<'a> {
 }
 
 impl OrderedStep<'_> {
-    /// Returns true if the step's due time follows from its tick. A caller of a schedule that
-    /// sends no tick counts it from its own clock.
+    /// Returns true if the step's due time was computed from its run's tick. A caller that has a
+    /// schedule but sends no tick computes it from its own clock instead.
     pub(super) fn has_due_of_its_tick(&self) -> bool {
         self.tick.is_some() || tick_in_id(self.id).is_none()
     }
@@ -136,7 +141,8 @@ impl OrderedStep<'_> {
         now.is_some_and(|now| tick.0.saturating_sub(now.0) > AHEAD_SECONDS_MAX)
     }
 
-    /// Returns true if a run at `position` is the one with the tick `other`, or newer.
+    /// Returns true if a run at `position` is at least as new as the tick `other`. A stored tick
+    /// that is in the future holds back no run, which is how a job recovers from a wrong clock.
     fn reaches(&self, position: Position, other: Option<WallTime>) -> bool {
         match position {
             Position::Arrival => true,
@@ -164,8 +170,8 @@ impl Order {
         failure: None,
     };
 
-    /// Returns the order of a job at the switch, from the id of its latest run, which counts as the
-    /// newest, and the ticks of that run and of its last success.
+    /// Returns the order of a job at the switch to format version 5. Its latest run, `id`, counts
+    /// as the newest. The ticks are those of that run and of the last success.
     pub(super) fn at_switch(
         id: &str,
         [tick, success_tick]: [Option<WallTime>; 2],
@@ -186,7 +192,8 @@ impl Order {
 
     /// Notes that the latest run, `id`, was interrupted. The step is about to replace it.
     pub(super) fn note_interruption(&mut self, id: &str, step: &OrderedStep) {
-        // A tick in the future was noted when it came. Noted again now, it would outlast this run.
+        // A tick in the future was noted when it arrived. Noting it again would date the failure
+        // from now, and the new run could not clear it.
         if self.latest != Position::Ahead {
             self.note_failure(Failure::interruption(id).at(self.latest), step);
         }
@@ -194,7 +201,8 @@ impl Order {
 
     /// Returns the position of a run that begins, or that a caller skips.
     pub(super) fn position(&self, step: &OrderedStep, is_scheduled: bool) -> Position {
-        // Only a caller that has chosen the id leaves the due time as it is.
+        // A caller with a schedule or period sends a due time, and one of level 3 removes it. So
+        // `Keep` means that the caller chose the id.
         let has_own_id = step.tick.is_none() && step.details.due == DueChange::Keep;
         if has_own_id && is_scheduled && !self.is_newest(step.id) {
             return Position::Backfill;
@@ -272,7 +280,8 @@ impl Order {
         is_last
     }
 
-    /// Keeps the newer of two failures: whatever clears it also clears the other.
+    /// Keeps the newer of the stored failure and `new`. Any success that clears the newer one would
+    /// also clear the older.
     fn note_failure(&mut self, mut new: Failure, step: &OrderedStep) {
         if new.position == Position::Ahead {
             return self.note_tick_ahead(step);
@@ -281,6 +290,8 @@ impl Order {
             Some(old)
                 if (old.position, new.position) == (Position::Backfill, Position::Backfill) =>
             {
+                // Backfills have no order. If two different ones have failed, repeating only one
+                // must not clear the alert.
                 new.needs_newer_run = old.needs_newer_run || old.id != new.id;
             }
             Some(old) if !step.reaches(new.position, old.position.tick()) => return,
@@ -289,8 +300,8 @@ impl Order {
         self.failure = Some(new);
     }
 
-    /// Returns the id of the newest run if it overlaps the step's run without being the same. No
-    /// single schedule has both.
+    /// Returns the id of the newest run if its interval overlaps that of the step's run, but is not
+    /// the same. The two runs then come from different schedules.
     pub(super) fn misfit(&self, step: &OrderedStep) -> Option<&str> {
         let (own, newest) = (step.tick?, self.newest.as_ref()?);
         let (at, next) = newest.tick.zip(newest.next)?;
@@ -298,20 +309,20 @@ impl Order {
         (overlaps && own != Tick { at, next }).then_some(&newest.id)
     }
 
-    /// Returns the tick of the newest run, unless the step's leader sees it in the future.
+    /// Returns the tick of the newest run, unless it is in the future by the step's wall time.
     pub(super) fn newest_tick(&self, step: &OrderedStep) -> Option<WallTime> {
         let tick = self.newest.as_ref()?.tick;
         tick.filter(|tick| !step.is_ahead(*tick))
     }
 
-    /// Returns a failure if the run that has set the due time is far ahead of a reader's `now`.
+    /// Returns a failure if the run that set the due time is more than a day ahead of `now`.
     pub(super) fn tick_far_ahead(&self, now: WallTime) -> Option<Failure> {
         let newest = self.newest.as_ref()?;
         let is_far_ahead = newest.tick?.0.saturating_sub(now.0) > SHOWN_AHEAD_SECONDS_MAX;
         is_far_ahead.then(|| Failure::new(&newest.id, Position::Ahead, AHEAD))
     }
 
-    /// Returns the ids that it keeps.
+    /// Returns the ids of runs that are stored here, so that a snapshot can be validated.
     pub(super) fn ids(&self) -> impl Iterator<Item = &String> {
         let newest = self.newest.iter().map(|newest| &newest.id);
         newest.chain(self.failure.iter().map(|failure| &failure.id))

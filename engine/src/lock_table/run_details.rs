@@ -1,10 +1,11 @@
-//! The vocabulary that format version 4 adds to the steps of a run. Its rules are in `runs` and
+//! The fields that format version 4 adds to the steps of a run. Their rules are in `runs` and
 //! `jobs`.
 
 use serde::{Deserialize, Serialize};
 use wire::RunOutcome;
 
-/// Seconds from 1970 on a caller's or a leader's clock. The table never decides by it.
+/// Seconds since 1970, on a caller's or a leader's wall clock. It dates and orders runs, but never
+/// affects a lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WallTime(pub u64);
 
@@ -17,12 +18,14 @@ pub struct Due {
     pub grace_seconds: u32,
 }
 
-/// The effect of a step on its job's due time. The position of a variant is its number in the log.
+/// The effect of a step on its job's due time. The log stores a variant by its position, so never
+/// reorder them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DueChange {
     /// The step has attributes but no due time, such as that of a run started by hand.
     Keep,
-    /// The caller cannot send due times. If it runs the job, a stale one would raise a false alert.
+    /// The caller cannot send due times. If it runs the job, the old due time is removed, because
+    /// it would raise a false alert.
     Remove,
     /// The step has a due time.
     Set(Due),
@@ -39,7 +42,7 @@ pub struct RunDetails {
     pub max_attempts: u16,
     /// For a finish: the outcome, or `None` if only the label has it.
     pub outcome: Option<RunOutcome>,
-    /// For a finish: the run is left to the next caller.
+    /// For a finish: true if the next caller should try the failed run again.
     pub retry: bool,
 }
 
@@ -60,7 +63,8 @@ pub(super) struct Recorded {
     pub(super) outcome: RunOutcome,
     /// The number of attempts that have begun under this record.
     pub(super) attempts: u16,
-    /// The limit of the first runner. A finish without `retry` lowers it to `attempts`.
+    /// The maximum number of attempts, as the first runner set it. A finish without `retry` lowers
+    /// it to `attempts`.
     pub(super) attempts_max: u16,
 }
 

@@ -1,4 +1,4 @@
-//! The vocabulary that format version 5 adds to the steps of a run. Its rules are in `ordering`.
+//! The fields that format version 5 adds to the steps of a run. Their rules are in `ordering`.
 
 use serde::{Deserialize, Serialize};
 use wire::RunOutcome;
@@ -10,7 +10,7 @@ use super::run_details::WallTime;
 pub struct Tick {
     /// The tick of its schedule, or the start of its period.
     pub at: WallTime,
-    /// The same of the following run.
+    /// The tick of the following run.
     pub next: WallTime,
 }
 
@@ -21,7 +21,7 @@ pub struct RunExtras {
     pub tick: Option<Tick>,
     /// For a begin: the caller will not work, and only asks whether the run has a record.
     pub is_peek: bool,
-    /// For a finish: why the run has failed, if the label does not tell.
+    /// For a finish: why the run has failed, if the label does not show it.
     pub reason: Option<String>,
 }
 
@@ -33,8 +33,8 @@ impl RunExtras {
         reason: None,
     };
 
-    /// Returns why a run has failed whose finish has this label: the reason that its runner has
-    /// sent, the exit code or signal that ends the label, or else `failed`.
+    /// Returns the reason for a failed run whose finish has this label. That is the reason that the
+    /// runner sent, or else the exit code or signal at the end of the label, or else `failed`.
     pub fn reason<'a>(&'a self, label: &'a str) -> &'a str {
         let reason = self.reason.as_deref().or_else(|| exit_status(label));
         reason.unwrap_or(RunOutcome::Failed.as_str())
@@ -48,8 +48,8 @@ fn exit_status(label: &str) -> Option<&str> {
     (is_status && number.parse::<u8>().is_ok()).then(|| &label[head.len() - word.len()..])
 }
 
-/// Returns the tick in the id of a schedule's run, such as `2027-03-28T23:30Z`, for callers that
-/// send no other.
+/// Parses the tick from the id of a scheduled run, such as `2027-03-28T23:30Z`. This serves callers
+/// that send no tick.
 pub(super) fn tick_in_id(id: &str) -> Option<WallTime> {
     const SHAPE: &[u8] = b"0000-00-00T00:00Z";
     let fits = |(byte, shape): (u8, &u8)| byte == *shape || *shape == b'0' && byte.is_ascii_digit();

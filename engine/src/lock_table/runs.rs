@@ -1,4 +1,12 @@
-//! The steps of a run, and its record, which is a sticky grant.
+//! Begins and finishes runs.
+//!
+//! A caller acquires the job's key, and sends a begin. If the run has a *record*, the caller skips
+//! it. Otherwise the table marks the caller's grant with a *reservation*, which keeps room for the
+//! record. The finish writes the record, a sticky grant on the key `JOB@ID`, and releases the job's
+//! key.
+//!
+//! With `BeginAtMostOnce`, the begin already writes the record, so that a run whose host dies is
+//! not repeated beyond its limit of attempts.
 //!
 //! # Why the answers are safe
 //!
@@ -7,7 +15,7 @@
 //! - **Only the holder of the job's key writes a record.** Every step is fenced by token and claim.
 //!   The record and the release are one step, so the next runner cannot come between them.
 //! - **A run that has begun has room for its record.** The finish replaces the job's grant with the
-//!   record: one grant for one, and one of the [`places`] for one.
+//!   record, so it needs neither another grant nor another of the [`places`].
 //! - **A run has no more attempts than its limit.** The record counts an attempt before the work
 //!   begins, so one that takes its host down counts too. A repeated step has the claim that wrote
 //!   the record, and counts nothing. No later caller can raise the limit.
@@ -26,6 +34,7 @@ use super::tenure::{Refusal, RunCommand, Sticky, Tenure};
 use super::{Applicant, LockTable, places};
 
 impl LockTable {
+    /// Applies one step of a run.
     pub(super) fn run(
         &mut self,
         run: &RunCommand,
@@ -53,7 +62,8 @@ impl LockTable {
             ..Change::default()
         };
         let Some(runner) = runner else {
-            // A finish has released the grant itself.
+            // The caller does not hold the job's key. That is fine only for a retried finish, whose
+            // first copy released the key and wrote the record.
             return (is_finish && is_repeat)
                 .then_some(change)
                 .ok_or(Refusal::Ended);
@@ -70,6 +80,7 @@ impl LockTable {
             change.slow_before = self.slow_before(run, step);
             return Ok(change);
         }
+        // A finish with `retry` creates no record, so it needs no room.
         if !(is_finish && details.retry) {
             self.check_room(run, runner, change.sticky.is_some(), version)?;
         }
@@ -89,7 +100,7 @@ impl LockTable {
     fn may_take_over(&self, run: &RunCommand, details: RunDetails, record: &Lock) -> bool {
         let has_attempts =
             |before: Recorded| before.attempts < before.attempts_max.min(details.max_attempts);
-        // If the job's key has permits, the previous runner may still be at work.
+        // If the job's key is shared, the previous runner may still be working.
         let is_at_work = |held: &Held| match held.tenure.as_deref() {
             Some(Tenure::Reserving(key)) => *key == run.record && held.grant.token != run.token,
             _ => false,
@@ -106,7 +117,8 @@ impl LockTable {
         runner: Lock,
         mut record: Option<Lock>,
     ) -> Change {
-        // Also at most once: the record may expire, or be released, before the finish.
+        // Reserve even if this begin writes the record, because the record may expire or be
+        // released before the finish.
         let is_runner = |held: &Held| held.grant.token == run.token;
         let reserving = self.grants.change(&run.job, is_runner, |held| {
             held.tenure = Some(Arc::new(Tenure::Reserving(run.record.clone())));
@@ -120,6 +132,8 @@ impl LockTable {
             let before = record.as_ref().and_then(Lock::recorded);
             let recorded = Recorded {
                 outcome,
+                // A retried begin is the same attempt, and no later caller can change the stored
+                // limit.
                 attempts: before.map_or(1, |before| before.attempts + u16::from(!is_repeat)),
                 attempts_max: before
                     .map_or(step.details.max_attempts, |before| before.attempts_max),
@@ -168,9 +182,11 @@ impl LockTable {
         let own = own.and_then(Lock::recorded);
         let counted = own.map(|own| own.attempts);
         let recorded = if details.retry {
-            // The record of this attempt keeps its count and its limit. No other is touched.
+            // Leave the run to the next caller. If this attempt wrote the record at its begin, keep
+            // the count and the limit. Never touch another attempt's record.
             own.map(|own| Recorded { outcome, ..own })
         } else {
+            // Lower the limit to the attempts made, so that no caller takes the run over.
             let attempts = counted.unwrap_or(1);
             Some(Recorded {
                 outcome,
@@ -210,8 +226,11 @@ impl LockTable {
             RunStep::BeginAtMostOnce => 1 + usize::from(!has_record),
             RunStep::Finish => usize::from(!has_record),
         };
+        // The runner's reservation already holds one place.
         let more = needed.saturating_sub(usize::from(runner.tenure.is_some()));
         self.check_places(more, places::for_run(version, &run.job, &self.grants))?;
+        // Only `BeginAtMostOnce` adds a grant. A finish frees the job's grant before it writes the
+        // record.
         let is_full = run.step == RunStep::BeginAtMostOnce
             && self
                 .active_keys_max
@@ -223,8 +242,9 @@ impl LockTable {
             .ok_or(Refusal::Blocked)
     }
 
-    /// Updates the record of a run, or makes it. There must be room.
+    /// Updates or creates the record of a run. The caller must have checked that there is room.
     fn write_record(&mut self, run: &RunCommand, recorded: Recorded) -> Lock {
+        // Before format version 4 a record has only its label, and must hash as it did then.
         let recorded = self.has_switched().then_some(recorded);
         let (key, now) = (&run.record, self.now);
         let write = |held: &mut Held| {
@@ -241,7 +261,7 @@ impl LockTable {
             return record;
         }
         self.tokens_granted += 1;
-        // Like every sticky grant, it begins as a short one.
+        // `Held::stick` converts a short grant, so begin with the shortest one.
         let lease = Lease::from_seconds(1).expect("it is a valid lease");
         let mut held = Held {
             grant: Grant {

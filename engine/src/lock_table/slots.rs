@@ -1,8 +1,8 @@
-//! Numbers the grants of a key, so that each holder of a permit knows which one it has.
+//! Numbers the holders of a shared key, so that each knows which of the permits it has.
 //!
-//! A grant gets the lowest number that the others do not have. That is at most the number of the
-//! others, and the grant fits only if they are fewer than its limit. So a slot is below its
-//! holder's limit, whatever limits the others have.
+//! A grant gets the lowest number that no other holder has. With n other holders, that number is at
+//! most n, and the grant fits only if n is below its limit. So a slot is always below its holder's
+//! limit, whatever limits the others have.
 
 use wire::{HOLDERS_MAX, Limit};
 

@@ -1,17 +1,21 @@
-//! The bytes of a lock table: versioned, checksummed, and the same for equal tables.
+//! Encodes and decodes snapshots of a lock table. Equal tables give equal bytes.
 //!
-//! Layout: format version (1 byte), the body, CRC-32 of both (4 bytes, little-endian). The
-//! checksum finds bytes that changed on their way from another node or on the disk, which keep
-//! checksums of their own as well; what it lets through by chance or by malice is caught by
-//! checking everything that is true of each table (`check`), so that a decoded table is one that
-//! `apply` could have made. The order of deadlines and the state hash are not written: they follow
-//! from the locks. Version 2 may list a key several times, and adds each grant's holder.
-//! Version 3 appends the tenures, so an ordinary grant takes no more room than before. Version 4
-//! may have more of them, and appends the slots, the fields of records, and the jobs. Version 5
-//! appends the order of each job.
+//! A snapshot is the format version (1 byte), the body, and a CRC-32 of both (4 bytes,
+//! little-endian). The checksum detects corruption on the disk or on the way from another node, in
+//! addition to the checksums there. Bytes can pass it by chance or by malice, so decoding also
+//! checks the table's invariants (`check`). The index by deadline and the state hash are not
+//! stored, since they follow from the grants.
 //!
-//! Taking an [`Image`] costs one reference count per lock and is done between two entries; encoding
-//! it takes longer and needs the table no more.
+//! | version | adds to the body |
+//! |---|---|
+//! | 2 | each grant's holder; a key may be listed several times |
+//! | 3 | the tenures, in a list of their own, so that an ordinary grant takes no more room |
+//! | 4 | the slots, the fields of records, and the jobs; there may be more tenures |
+//! | 5 | the order of each job |
+//!
+//! A snapshot is made in two steps. Taking an [`Image`] is quick, because it shares the table's
+//! data by reference counts, and happens between two entries. Encoding the image takes longer, but
+//! does not need the table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,8 +52,8 @@ pub struct Image {
     locks: Vec<(HeldKey, Option<Holder>)>,
     /// By the token of their grant.
     tenures: Vec<(Token, Arc<Tenure>)>,
-    /// `None` before the switch to format version 4. The version of a snapshot does not show that:
-    /// a node that replays its log after a restart already writes the new one.
+    /// `None` before the switch to format version 4. The snapshot's own version does not show that:
+    /// a restarted node already writes the new version while it replays older entries.
     switched: Option<Switched>,
 }
 
@@ -104,12 +108,12 @@ impl Image {
         }
     }
 
-    /// The bytes in this format version: equal for equal tables.
+    /// Encodes the image in this format version. Equal tables give equal bytes.
     ///
     /// # Panics
     ///
-    /// If the table has what that version cannot express. Only entries of a newer version put that
-    /// into it, and they follow the switch.
+    /// If the table has state that `version` cannot express. Only entries of a newer version create
+    /// such state, and they follow the switch to it.
     pub fn encode(&self, version: u8) -> Vec<u8> {
         assert!(
             version >= STICKY || self.tenures.is_empty(),
@@ -163,7 +167,7 @@ impl Image {
 }
 
 impl LockTable {
-    /// The table as it is now, to be encoded while the table goes on.
+    /// Returns a copy of the state, which can be encoded while the table continues to change.
     pub fn image(&self) -> Image {
         let mut locks = support::large_buffer::with_capacity(self.grants.len());
         let mut tenures = Vec::with_capacity(self.grants.tenures());
@@ -206,10 +210,11 @@ impl LockTable {
         }
     }
 
-    /// Reads what [`Image::encode`] wrote. Other bytes are an error, never a panic, and memory is
-    /// taken only in proportion to them.
+    /// Decodes the output of [`Image::encode`]. Any other input gives an error, never a panic, and
+    /// memory use is proportional to the input's size.
     pub fn decode(bytes: &[u8]) -> Result<Self, codec::Error> {
-        // An unknown version may well have another checksum, so it is told first.
+        // Check the version first. An unknown one may use another checksum, and should not be
+        // reported as corruption.
         let version = format_version(bytes)?;
         let (sealed, checksum) = bytes
             .split_last_chunk::<CHECKSUM_BYTES>()
@@ -253,7 +258,7 @@ pub fn format_version(snapshot: &[u8]) -> Result<u8, codec::Error> {
     FORMAT.split(snapshot).map(|(version, _)| version)
 }
 
-/// Checks what is true of every table that `apply` made.
+/// Checks the invariants that hold for every table that `apply` can produce.
 fn check(
     Image {
         state,
@@ -422,7 +427,8 @@ impl From<Image> for LockTable {
                 token: lock.token,
                 deadline: lock.deadline,
             };
-            // A grant without a holder was never renewed.
+            // Format version 1 stores no start. Its grants cannot be renewed, so the start is one
+            // lease before the deadline.
             let granted = Stamp(lock.deadline.0.saturating_sub(lock.lease.nanos()));
             let held = Held {
                 grant,

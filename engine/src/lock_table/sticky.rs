@@ -2,12 +2,12 @@
 //!
 //! # Why the answers are safe
 //!
-//! - **The token can stay the same.** A sticky grant is made of a short one, and loses its claim in
-//!   that step. Withdrawals and compensating releases name the claim, so those that are still in
-//!   flight end nothing.
+//! - **The token can stay the same.** A sticky grant is converted from a short one, and loses its
+//!   claim in that step. Withdrawals and the coordinator's own releases name the claim, so any that
+//!   are still in flight end nothing.
 //! - **A name has at most one grant of a key.** Only a conversion gives a name a grant. If the name
 //!   has one by then, the short grant is released instead.
-//! - **A dead caller holds nothing for long.** The queue hands out short grants only, and a
+//! - **A dead waiter holds nothing for long.** The queue hands out only short grants, and a
 //!   conversion needs the token that the caller has received.
 
 use std::sync::Arc;
@@ -41,8 +41,9 @@ impl Held {
         self.grant.token == token && self.applicant.is_claimed_by(claim, identity)
     }
 
-    /// Gives the grant these terms and no claim, and moves its deadline forward if they allow it. A
-    /// sticky grant keeps its lease if they do not.
+    /// Makes the grant sticky with these terms, and removes its claim. The deadline only moves
+    /// forward, and at most to the end of the maximum hold. If it does not move, a grant that was
+    /// already sticky keeps its stored lease.
     pub(super) fn stick(
         &mut self,
         mut terms: Sticky,
@@ -68,6 +69,7 @@ pub(super) fn end_of(lease: StickyLease, now: Stamp) -> Stamp {
 }
 
 impl LockTable {
+    /// Extends the name's grant if it has one, and otherwise converts the command's short grant.
     pub(super) fn stick(&mut self, command: &StickCommand, version: u8) -> Result<Change, Refusal> {
         let StickCommand {
             key,
@@ -106,7 +108,8 @@ impl LockTable {
                 held.lock(key)
             },
         );
-        // A grant that was just converted has no claim, so this finds only a second one.
+        // If the name already had a grant, release the short one. A short grant that was just
+        // converted has lost its claim, so it does not match.
         let released = self.end(key, End::Withdrawn, is_short);
         Ok(Change {
             sticky,
@@ -128,7 +131,8 @@ impl LockTable {
     }
 
     pub(super) fn check_places(&self, more: usize, places_max: usize) -> Result<(), Refusal> {
-        // Others may have filled the reserve beyond this command's limit since it took its place.
+        // A command that needs no new place always passes. Others may have filled the reserve
+        // beyond its limit since it took its place.
         let has_room = more == 0 || self.grants.tenures() + more <= places_max;
         has_room.then_some(()).ok_or(Refusal::StickyLimit)
     }

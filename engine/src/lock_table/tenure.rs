@@ -1,12 +1,13 @@
-//! The replicated vocabulary of sticky grants and runs. Their rules are in `sticky` and `runs`.
+//! The stored types and commands for sticky grants and runs. Their rules are in `sticky` and
+//! `runs`.
 
 use serde::{Deserialize, Serialize};
 use wire::{Claim, HolderName, Key, Label, RECORD_HOLDER, RunStep, StickyLease, Token};
 
 use super::run_details::Recorded;
 
-/// The part of a grant that takes one of the sticky places. The position of a
-/// variant is its number in a snapshot.
+/// The part of a grant that makes it sticky, or that reserves room for a run's record. Each takes
+/// one of the limited places. Snapshots store a variant by its position, so never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Tenure {
     /// The grant belongs to a name.
@@ -22,7 +23,7 @@ pub struct Sticky {
     pub holder: HolderName,
     /// The lease that last set its deadline.
     pub lease: StickyLease,
-    /// For a record: the claim and the step that wrote it last, by which a repeat is recognized.
+    /// For a record: the claim and the step that wrote it last. They identify a retry of that step.
     pub(super) writer: Option<(Claim, RunStep)>,
     /// For a record written after the switch to format version 4. A snapshot stores it separately.
     #[serde(skip)]
@@ -52,7 +53,7 @@ impl Tenure {
     }
 }
 
-/// Extends the grant of a name, or makes one of a short grant.
+/// Extends the grant of a name, or converts a short grant into one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StickCommand {
     /// The lock's name.
@@ -61,7 +62,7 @@ pub struct StickCommand {
     pub holder: HolderName,
     /// The requester's identity.
     pub identity: String,
-    /// How long the grant is to last from now on; `None` for its own lease.
+    /// The new lease, counted from this batch. `None` reuses the grant's stored lease.
     pub lease: Option<StickyLease>,
     /// The short grant to convert, or to release if the name holds the key.
     pub short: Option<(Token, Claim)>,
@@ -78,7 +79,7 @@ pub struct RunCommand {
     pub step: RunStep,
     /// The job's key.
     pub job: Key,
-    /// The runner's grant of it.
+    /// The token of the runner's grant of that key.
     pub token: Token,
     /// The claim that the grant must have.
     pub claim: Claim,
