@@ -5,9 +5,9 @@
 //! # Why the answers are safe
 //!
 //! - **A key never has more holders than any of them accepts.** A grant is only made when it fits
-//!   beside the others, and a grant ends only by a command that names its token or its claim, or
-//!   when cluster time reaches its deadline. An old holder's late release names an old token and
-//!   changes nothing.
+//!   beside the others. It ends only by a command that names its token, its claim or its holder
+//!   name, or when cluster time reaches its deadline. An old holder's late release names an old
+//!   token and changes nothing.
 //! - **A repeated acquire gets a new token.** A release of the old one may still be in flight; it
 //!   then frees nothing. Only a higher attempt replaces a grant, so a delayed request cannot end
 //!   the grant that its successor got.
