@@ -1,48 +1,47 @@
-//! Consensus: how several nodes behave like one lock table that does not forget.
+//! Consensus: makes several nodes behave like one lock table that survives failures.
 //!
-//! A lock service on one machine is simple: a table in memory says which client holds which key.
-//! It is also gone with the machine, and a lock service that forgets a lock has lost the one thing
-//! that it was for. So this service runs on three, five or seven machines, and each of them has the
-//! whole table. As long as a majority of them is up, locks are granted; and a lock that was granted
-//! once is known to every majority there will ever be.
+//! A lock service on one machine is simple: a table in memory records which client holds which key.
+//! But if that machine fails, the table is lost, and a key that is still in use can be granted
+//! again. So this service runs on several machines, usually three or five, and each has a full copy
+//! of the table. The cluster grants locks while a majority of them is up, and every future majority
+//! knows of every lock that was granted.
 //!
-//! The trick is older than this crate. If all nodes begin with an empty table and apply the same
-//! commands in the same order, all have the same table. What is left is to agree on the order, and
-//! that is what the Raft protocol does. It is described in [a paper][raft] that is a pleasure to
-//! read, and at length in [Diego Ongaro's thesis][thesis]. This page assumes neither. It tells what
-//! happens to a command on its way through the cluster, what can go wrong, and why that does no
-//! harm. Section numbers are for readers who want to know more.
+//! The technique is state machine replication. If all nodes start with an empty table and apply the
+//! same commands in the same order, they end up with the same table. The hard part is to agree on
+//! the order, which is the job of the Raft protocol. Raft is described in [a very readable
+//! paper][raft], and in more detail in [Diego Ongaro's thesis][thesis]. You need neither to read
+//! this page, which follows a command through the cluster and then explains what can go wrong. The
+//! section numbers are for further reading.
 //!
 //! [raft]: https://raft.github.io/raft.pdf
 //! [thesis]: https://web.stanford.edu/~ouster/cgi-bin/papers/OngaroPhD.pdf
 //!
 //! # Raft in a minute
 //!
-//! Time is divided into numbered *terms*. In each term at most one node leads, because a leader
-//! needs the votes of a majority and a node has one vote a term (paper, 5.2). Only the leader
-//! appends to the *log*; the followers copy it. An entry that a majority has on disk is
-//! *committed*: it stays where it is for ever, because a node with an older log does not get the
-//! votes of a majority (5.4). What is committed is *applied*, in order, to the table of each node.
+//! Time is divided into numbered *terms*. Each term has at most one leader, because a leader needs
+//! the votes of a majority and each node votes only once per term (paper, 5.2). Only the leader
+//! appends to the *log*, and the followers copy it. An entry of the leader's term is *committed*
+//! once a majority has it on disk, and so are all entries before it. A committed entry is never
+//! lost or replaced, because a node that lacks it cannot win an election (5.4). Each node *applies*
+//! the committed entries to its table, in order.
 //!
-//! # What is ours and what is not
+//! # What openraft provides
 //!
-//! The protocol itself comes from the [openraft] crate: elections, replication, changes of the
-//! membership, and the decision when to send a snapshot. openraft asks for four things, and gets
-//! them here:
+//! The [openraft] crate implements the protocol itself: elections, replication, membership changes,
+//! and the decision when to send a snapshot. It needs four things from us:
 //!
-//! | openraft asks for | it gets |
+//! | openraft needs | we provide |
 //! |---|---|
-//! | a place for the log and the vote | [`storage::LogStore`], a write-ahead log |
-//! | a state machine | [`StateMachine`](state_machine::StateMachine), a thin cover around the [`LockTable`](engine::lock_table::LockTable) |
+//! | storage for the log and the vote | [`storage::LogStore`], a write-ahead log |
+//! | a state machine | [`StateMachine`](state_machine::StateMachine), a thin wrapper around the [`LockTable`](engine::lock_table::LockTable) |
 //! | a network | [`transport`], authenticated TCP connections between the peers |
 //! | types and a runtime | [`type_config`], and tokio |
 //!
-//! A protocol is not a service yet. [`node`] has the rest, the questions that the paper leaves to
-//! those who implement it: how does a cluster begin? When may a leader *answer* a client? How does
-//! a machine with a new disk get back in? How long may the log grow? Its folders are named after
-//! them.
+//! The paper leaves many practical questions to the implementer. How does a cluster start? When may
+//! a leader reply to a client? How does a machine with a new disk rejoin? How long may the log
+//! grow? [`node`] answers them, with one folder for each subject.
 //!
-//! # The way of a batch
+//! # The path of a batch
 //!
 //! ```text
 //!           leader                                      followers
@@ -50,139 +49,178 @@
 //!       ▲                     │ sync                     │ sync
 //!       │                     ▼                          ▼
 //!       │                 committed ◄──── majority ──────┘
-//!       │                     │                          (the next message says so)
+//!       │                     │                          (learn of it with the next message)
 //!       └──── feed ◄─────── apply                      apply
 //! ```
 //!
-//! 1. Requests gather in the leader's [coordinator](engine::coordinator) while earlier ones are
-//!    under way. Then all of them become one *batch*, and one log entry: Raft and the disks are
-//!    paid for once per batch and not once per lock (thesis, 10.2.2). Under load the batches grow
-//!    by themselves. The driver stamps the batch with cluster time and calls [`Node::propose`].
-//! 2. `node/leadership/proposals` hands it to openraft, for exactly the term that it was made in.
-//! 3. The log writes it and makes it durable with one sync. Meanwhile it is on its way to the
-//!    followers, whose disks do the same (10.2.1). An acknowledgement never comes before the sync.
-//! 4. When a majority has it, it is committed. The leader applies it, and every follower will.
-//! 5. The table answers: granted, held, released. All nodes compute the same answers, but only the
-//!    leader has clients that wait for them. Its [`Feed`](engine::Feed) tells the coordinator, in
-//!    the order of the log.
+//! 1. Requests collect in the leader's [coordinator](engine::coordinator) while earlier ones are in
+//!    flight. Together they become one *batch*, which is one log entry. So replication and disk
+//!    syncs are paid for once per batch, not once per lock (thesis, 10.2.2), and batches grow by
+//!    themselves under load. The server's driver task stamps the batch with cluster time and passes
+//!    it to [`Replica`], which calls [`Node::propose`].
+//! 2. `node/leadership/proposals` hands the batch to openraft, which accepts it only in the term in
+//!    which it was made.
+//! 3. The leader writes the entry to its log and syncs it. In parallel it sends the entry to the
+//!    followers, which do the same (10.2.1). No node acknowledges an entry before its sync.
+//! 4. Once a majority has the entry, it is committed. The leader applies it, and the followers do
+//!    so shortly afterwards.
+//! 5. The lock table returns an outcome for each command, such as granted, held or released. All
+//!    nodes compute the same outcomes, but only the leader has clients that wait for them. Its
+//!    [`Feed`](engine::Feed) delivers them to the coordinator, in log order.
 //!
-//! Time travels in the log, too. A lease ends when the *stamp* of an entry has passed its end,
-//! never because a node looked at its own clock; [`state_machine`] shows why no lease ends early.
+//! # Why no lease ends early in a failover
 //!
-//! # Why a deposed leader does no harm
+//! Time is replicated through the log too. A lease expires when the table applies an entry whose
+//! *stamp* has reached the lease's deadline. The table never reads a clock.
 //!
-//! A leader whose network cable was pulled does not know that it was replaced. For a while two
-//! nodes believe that they lead. Raft makes sure that only one of them can *commit*, so the old one
-//! grants nothing. But it could still *say* something from a table that is out of date.
+//! Suppose that a lease of 30 s is granted at stamp 100 s, and the leader dies 10 s later without
+//! another entry. The new leader continues from the last stamp in the log, and adds the time that
+//! has passed on its own monotonic clock since it applied that entry. It can only have applied the
+//! entry after the old leader stamped it. So its next stamp is at most 110 s plus the duration of
+//! the election. Cluster time can fall behind real time, which lengthens leases, but it never runs
+//! ahead. The client started counting before stamp 100 s was read, so the client's deadline comes
+//! first. This assumes only that clocks run at about the same rate. [`engine::applier`] has the
+//! full argument.
 //!
-//! So this crate does not ask "do I lead?" but "do I serve, and since when?" A process serves in a
-//! *leader epoch* ([`LeaderEpoch`](engine::LeaderEpoch)). It begins when the process has applied an
-//! entry that it proposed itself in its term: from then on it has seen all that was committed
-//! before (paper, section 8). It ends, and never comes back, when
+//! # Why a deposed leader grants nothing
 //!
-//! - no majority has acknowledged anything that was sent within an election timeout (thesis, 6.2);
-//! - the term is over, the lead is being transferred, or a proposal has failed;
-//! - the process has slept, and can't show that it still leads. This is looked up before each
-//!   answer.
+//! A leader that is cut off from the network does not know that it has been replaced, so for a
+//! while two nodes believe that they lead. But a client gets a grant or a renewal only after its
+//! entry is committed, and the old leader can commit no new entry: a majority has moved on to a
+//! later term, and rejects its appends.
 //!
-//! Batches carry the epoch that they were made in, and a batch whose epoch has ended is not
-//! proposed any more. What was under way is *indeterminate*: the client hears that the outcome is
-//! not known, because that is the truth.
+//! That leaves replies which change nothing, such as "another client holds the lock". The old
+//! leader's table may be stale, so these need care too. Raft has two ways to serve a read without
+//! writing to the log: checking with a majority that the node still leads (*ReadIndex*, thesis,
+//! 6.4), and relying on a leader *lease* that follows from the followers' election timers (6.4.1).
+//! This crate uses neither. An acquire times out only after the commit of a batch that was made
+//! after the request arrived. That commit proves that the node was still the leader, without
+//! relying on any clock. Under load it costs nothing, because batches are always in flight.
 //!
-//! Raft has two ways to answer a question without writing to the log: asking a majority whether one
-//! still leads (*ReadIndex*, thesis, 6.4), and trusting a *lease* that the followers' election
-//! timers give to the leader (6.4.1). This crate uses neither. "Others hold the lock" is only said
-//! after the commit of a batch that was made after the question came. Under load that costs
-//! nothing, because batches are always under way, and it does not depend on any clock.
+//! The old leader must also let its clients go, so that they can find the new one. So a process
+//! serves only during a *leader epoch* ([`LeaderEpoch`](engine::LeaderEpoch)). An epoch starts when
+//! the process applies an entry that it proposed itself in its current term, because by then it has
+//! applied everything that was committed earlier (paper, section 8). The epoch ends permanently
+//! when:
 //!
-//! # How a cluster begins
+//! - no majority has acknowledged any message that was sent within the last election timeout
+//!   (thesis, 6.2);
+//! - the term ends, a leadership transfer starts, or a proposal fails;
+//! - the process was paused for so long that it cannot show that it still leads. The driver checks
+//!   this each time it wakes, before it handles any request.
 //!
-//! Raft starts with a membership that all nodes know. One node has to write it down first, and if
-//! two do, there are two clusters, each of which grants the same key under token 1. So the nodes
-//! that are named in `CLUSTER_PEERS` *agree* on their cluster: all of them must be there, all must
-//! promise, all must confirm. It is Paxos with all members as the quorum; `node/bootstrap` has the
-//! rules and the proof.
+//! Each batch belongs to the epoch in which it was made, and is not proposed once that epoch has
+//! ended. A batch that was already in flight may still be committed by the next leader. Its outcome
+//! is *indeterminate*, so the server does not report its acquires as either granted or refused: it
+//! closes their sessions.
 //!
-//! # How nodes come and go
+//! # How a cluster starts
 //!
-//! A node is its data, not its address. One that lost its disk has forgotten its votes, so it comes
-//! back as a *new* node with a new id. It receives the log without a vote (a *learner*; thesis,
-//! 4.2.1), and when it has caught up it takes the place of the voter that had its address, in one
-//! change that needs a majority of the old members and of the new ones (paper, section 6). The old
-//! id is never admitted again. Nodes at other addresses stay learners until an operator promotes
-//! them. `node/membership` decides all that.
+//! Raft assumes an initial membership that all nodes agree on. Some node has to write it first, and
+//! if two nodes do so independently, there are two clusters that can both grant the same key with
+//! token 1. So the nodes in `CLUSTER_PEERS` first agree on one cluster: all of them must be
+//! reachable, all must promise, and all must confirm. This is Paxos with the full membership as the
+//! quorum. By default it starts only on an operator's `ticketing bootstrap`, because nodes cannot
+//! tell a first start from volumes that failed to mount. `node/bootstrap` has the rules and the
+//! proof.
 //!
-//! The dangerous node is the one that has forgotten without knowing it: a virtual machine that was
-//! reset to a snapshot, a volume from a backup. It has the right id and votes as if nothing had
-//! happened. Raft can't see that, for it assumes that disks do not go back in time. So each data
-//! directory has an *incarnation* that grows while the node lives, and the others remember it. A
-//! node takes part only when a majority has confirmed that its data is the newest; the module
-//! `incarnation` has the argument and says what remains.
+//! # How nodes join and leave
 //!
-//! # How a dead leader is replaced
+//! A node is identified by its data, not by its address. A node that has lost its disk has
+//! forgotten its votes, so it returns as a *new* node with a new id. At first it is a *learner*,
+//! which receives the log but does not vote (thesis, 4.2.1). After it has caught up, it replaces
+//! the voter that had its address, in one change that needs a majority of both the old and the new
+//! members (paper, section 6). The old id is never admitted again. A node at a new address remains
+//! a learner until an operator promotes it. `node/membership` makes these decisions.
 //!
-//! Normally by patience: followers that have heard nothing for about a second hold an election.
-//! Before a node asks for votes it asks whether it would get them (*pre-vote*; thesis, 9.6), so
-//! that a node that was cut off does not depose a healthy leader when it comes back.
+//! The dangerous case is a node that has lost data without knowing it, such as a virtual machine
+//! that was reset to a snapshot, or a volume that was restored from a backup. It has the right id,
+//! and would vote as if nothing had happened. Raft cannot detect that, because it assumes that
+//! disks never go back in time. So each data directory has an *incarnation*, a counter that grows
+//! as the node runs and that its peers remember. A node takes part in Raft only after a majority
+//! has confirmed that its data is current. The module `incarnation` has the argument, and lists the
+//! cases that it cannot detect.
 //!
-//! But most leaders do not fall silent, they crash or are restarted, and then the operating system
-//! closes their sockets and refuses new connections at once. Followers notice, ask each other, and
-//! if a majority has seen the same they do not wait for the timers: `node/leadership/failover`
-//! turns the second into milliseconds. It is only a hint. If it is wrong, there is one needless
-//! election.
+//! # How a failed leader is replaced
 //!
-//! # Snapshots, and the length of the log
+//! openraft starts an election when a follower has received nothing from its leader for one and a
+//! half to two election timeouts, which is 1.5 to 2 s by default. Before a node requests votes, it
+//! checks that it would get them (*pre-vote*; thesis, 9.6). So a node that was cut off does not
+//! depose a healthy leader when it returns.
 //!
-//! A log that only grows fills every disk, and a restart would apply all of it. So now and then a
-//! node writes its table down, and forgets the entries before it (paper, section 7). The table has
-//! at most 65,536 keys, which is less than 31 MB, so a snapshot is quickly taken and quickly sent.
-//! A few entries are kept for followers that lag a little; those that lag more get the snapshot.
-//! `node/disk/log_size` counts bytes, because entries differ in size by a factor of a thousand, and
-//! keeps a data directory below [`DATA_BYTES_MAX`](node::DATA_BYTES_MAX).
+//! Holders cannot renew while there is no leader, so a voter starts the election sooner when it has
+//! better evidence than the timer. These cases are all in `node/leadership`:
+//!
+//! - **The leader's process crashed or was restarted** (`failover`). Its operating system closes
+//!   its sockets and refuses new connections at once. The followers check with each other, and if a
+//!   majority has seen the same, they elect a new leader within milliseconds.
+//! - **The leader is silent** (`silence`), because its host lost power, froze or was cut off. When
+//!   a heartbeat is overdue, each voter probes the leader. If a majority gets neither a heartbeat
+//!   nor a reply, the election starts, after about 450 ms on a fast network.
+//! - **There is no leader**, because all nodes have restarted (`first_election`), or an outage has
+//!   just ended (`leaderless`).
+//!
+//! Each of these only requests an ordinary election with pre-vote, which Raft allows at any time.
+//! So safety depends on none of them, and a false alarm costs one needless election.
+//!
+//! # Snapshots and the size of the log
+//!
+//! A log that only grows would fill the disk, and a restart would have to replay all of it. So from
+//! time to time a node saves its table as a snapshot, and purges the entries that the snapshot
+//! covers (paper, section 7). The table is bounded and encodes to less than 31 MB, so a snapshot is
+//! quick to take and to send. A few entries are kept for followers that lag slightly, and those
+//! that lag further get the snapshot. `node/disk/log_size` measures the log in bytes, because
+//! entries vary in size by a factor of a thousand. It keeps a data directory below
+//! [`DATA_BYTES_MAX`](node::DATA_BYTES_MAX).
 //!
 //! # How formats change
 //!
-//! Machines are updated one after the other, so for a while two builds share a log. A new build
-//! writes what the old one reads, until all members have said that they read more, and none has
-//! gone back for an hour. Then one entry of the log, which the old build could read, has every node
-//! go on to the new formats. [`format_version`] has the argument, and says how to change a format.
+//! Nodes are upgraded one at a time, so for a while two builds share one log. The new build keeps
+//! writing the old formats until every member has reported, for an hour by default, that it can
+//! read the new ones. Until then you can roll back. The leader then commits one entry, itself in
+//! the old format, that switches every node to the new formats. [`format_version`] has the argument
+//! and the cases that skip the wait, and explains how to change a format.
 //!
 //! # When something breaks
 //!
 //! | fault | what happens |
 //! |---|---|
-//! | a follower crashes | nothing, as long as a majority is left; it comes back from its snapshot and log |
-//! | the leader crashes | another node leads within milliseconds; clients hear of batches under way that their outcome is unknown |
-//! | power cut, of one node or all | what was acknowledged was synced; a torn end of the log was not, and is removed at the start |
-//! | partition | the side with a majority goes on; a leader on the other side stops serving within an election timeout |
-//! | a process is paused | another node leads; when the paused one wakes, its epoch ends before its first answer |
-//! | a clock is set | nothing: only monotonic clocks are read, and none is compared with another host's |
-//! | slow disk | answers take longer and batches grow; heartbeats go on beside the writes; a leader gives way to a voter with a faster disk |
-//! | hung disk, blocked thread | after three election timeouts without progress the node is not ready, and a leader steps down |
-//! | full disk | the log lives on a reserve: releases go on, acquires are turned away, and the log is purged at once |
-//! | a write or a sync fails | the node stops: a disk that failed once is not believed again |
-//! | lost disk | the node joins as a new one, and replaces its former self after a delay, at most one in an hour |
-//! | damaged files | a running node finds them and writes its state anew; a node that starts rebuilds itself from a leader of its cluster |
-//! | a majority is lost for good | an operator begins a new cluster above the old tokens: [`recovery`], [`backup`] |
-//! | a restore on several nodes | a new cluster grants nothing while another one has a leader at its addresses |
-//! | old copy of a data directory | the other nodes refuse it, and it stops with a line that says so |
-//! | a build that is too old | its data directory and the other nodes refuse it, and it stops with a line that says so |
-//! | a defect: a task panics, an entry can't be read | the node stops; a replica that skips an entry would differ from the others |
+//! | a follower crashes | the cluster continues while it has a majority; the follower restarts from its snapshot and log |
+//! | the leader crashes | another node leads within milliseconds; the outcome of requests in flight is unknown |
+//! | the leader's host goes silent | another node leads after about half an election timeout |
+//! | a power cut, on one node or all | everything that was acknowledged had been synced; the last write to the log may be torn, and is removed at startup (see [`storage`]) |
+//! | a network partition | the side with a majority continues; a leader on the other side stops serving within an election timeout |
+//! | the leader's process is paused | another node leads; when the paused one wakes, its epoch ends before it handles a request |
+//! | a wall clock is changed | leases and elections are unaffected, because they use only monotonic clocks |
+//! | a slow disk | replies take longer and batches grow; heartbeats do not wait for writes; a leader hands over to a voter with a faster disk |
+//! | a hung disk or a blocked thread | after three election timeouts without progress the node reports that it is not ready, and a leader steps down |
+//! | a full disk | the log uses its reserve of spare files and is purged early; acquires are refused, but releases continue |
+//! | a write or a sync fails | the node stops, because it can no longer tell what is on its disk |
+//! | a lost disk | the node joins under a new id and replaces its old one after a delay, at most one node per hour by default |
+//! | corrupt files | a running node rewrites them from its state in memory; a starting node rebuilds itself from a leader of its cluster |
+//! | a majority is lost permanently | an operator starts a new cluster whose tokens are above the old ones: [`recovery`], [`backup`] |
+//! | a backup is restored on several nodes | a new cluster grants nothing while another one has a leader at its addresses |
+//! | an old copy of a data directory | the other nodes refuse the node, and it stops with a message that explains why |
+//! | a build that is too old | it refuses the data directory, or its peers refuse it; it stops with a message that explains why |
+//! | a bug: a task panics, or an entry cannot be decoded | the node stops, because a replica that skipped an entry would diverge from the others |
 //!
-//! # What is deliberately missing
+//! # What is deliberately left out
 //!
-//! - *Reads from followers.* There is no question about a lock that may be answered from the past.
-//! - *Sessions in the log* (thesis, 6.3), which would let a request be proposed twice. Each is
-//!   proposed once; if its fate is not known, the client is told so.
-//! - *More than one log.* All keys share one leader and one token counter, so that tokens grow over
-//!   all of them.
-//! - *Protection from liars.* Nodes that share the secret trust each other, also one that was taken
-//!   over.
+//! - *Reads from followers.* A follower's table may be stale, so it never decides whether a client
+//!   gets or keeps a lock. It serves only for information, such as an operator's list of locks.
+//! - *Client sessions in the log* (thesis, 6.3), which would make it safe to propose a request
+//!   twice. Each request is proposed once. If its outcome is unknown, the client has to handle
+//!   that.
+//! - *Sharding.* All keys share one log, one leader and one token counter, so tokens increase
+//!   across all keys.
+//! - *Byzantine fault tolerance.* Nodes that share the cluster secret trust each other, even if one
+//!   has been compromised.
 //!
-//! # Where to go on
+//! # Where to read next
 //!
-//! [`node`] for the map of its folders, [`state_machine`] for time and leases, [`transport`] for
-//! the connections, and the [`engine`] crate for the locks themselves.
+//! [`node`] has a map of its folders, [`state_machine`] connects the lock table to openraft, and
+//! [`transport`] follows an append to a follower and back. The locks themselves are in the
+//! [`engine`] crate.
 
 pub mod backup;
 mod entry;

@@ -1,75 +1,107 @@
-//! Durable storage of one node: Raft's log and vote, the node's identity, the newest snapshot.
+//! The durable storage of one node: Raft's log and vote, the node's identity, and its latest
+//! snapshot.
 //!
-//! The cluster's safety rests on the memory of its nodes. A node that forgets a vote may vote twice
-//! in a term. If nodes forget entries that they acknowledged, a leader can be elected that never
-//! had them. So the promises here are few and plain:
+//! Raft is safe only if nodes remember what they promised. A node that forgets its vote may vote
+//! twice in one term. If nodes forget entries that they acknowledged, a leader can be elected that
+//! lacks them, and it may grant a lock that is already held. So this crate makes three guarantees:
 //!
-//! 1. **Durable before acknowledged.** The term and the candidate of a vote are durable before
-//!    [`save_vote`] returns, entries before the append's callback, everything else before the call
-//!    returns. They become durable in order, and none overtakes another.
-//! 2. **Whole or refused.** An opened store has at least everything that was acknowledged.
-//!    Otherwise it refuses to open, in one line that names the file, the place in it, and the way
-//!    to go on.
-//! 3. **One failure ends it.** After a failed write or sync nothing is acknowledged:
-//!    [`Storage::failed`].
+//! 1. **Nothing is acknowledged before it is durable.** A vote's term and candidate are on disk
+//!    before [`save_vote`] returns, entries before the append's callback runs, and metadata and
+//!    snapshots before the call that saves them returns. Writes to the log become durable in the
+//!    order in which they were submitted. Truncations, purges and the committed log id promise
+//!    nothing to a peer, so their calls do not wait for a sync.
+//! 2. **A store opens complete or not at all.** An opened store contains at least everything that
+//!    was acknowledged. If something is missing, opening fails with a one-line error that names the
+//!    file, the position and the remedy.
+//! 3. **The first failure is final.** After a failed write or sync, nothing more is acknowledged.
+//!    See [`Storage::failed`].
 //!
-//! The log is a write-ahead log of our own in preallocated segments. It is on the path of every
-//! operation, and no library was found that tells a torn tail from damage. Small and rare values
-//! are in the metadata beside it, and snapshots in files of their own. The two halves watch each
-//! other: the log's watermark knows how new the metadata must be, and the metadata has a copy of
-//! the vote and the id of its log. Outside the log, nothing current is overwritten: a write goes to
-//! the file whose content is out of date.
+//! # The parts of a store
+//!
+//! The log is our own write-ahead log (WAL): checksummed records in preallocated files, called
+//! segments. Every lock operation waits for it, so it has to be fast, and we found no library that
+//! can also distinguish a torn write from corruption. One thread takes everything that is queued,
+//! and makes it durable with one write and one fdatasync. After each sync it records how far the
+//! log is durable in a small file, the *watermark*.
+//!
+//! Small values that rarely change, such as the ids of the node and its cluster, are in the
+//! *metadata*. Snapshots have files of their own. The log and the metadata check each other, so
+//! that a loss in either is noticed at startup: the watermark records how new the metadata must be,
+//! and the metadata has a copy of the vote and the id of its log.
+//!
+//! # What a power cut can tear
+//!
+//! A write that has not been synced may reach the disk in part, in any order, and may leave garbage
+//! in every block that it touches. So writes stay out of the blocks that hold the only copy of
+//! acknowledged data:
+//!
+//! - **The log** can lose all or part of its last write, which was not acknowledged yet. Each write
+//!   is padded to a block boundary, so a torn write cannot harm an earlier one. At startup,
+//!   recovery cuts the torn part off.
+//! - **The metadata and the snapshot** each have two files, which are written alternately. A power
+//!   cut can tear only the file that is being replaced, and the other one still has the current
+//!   version.
+//! - **The watermark** has two slots in separate blocks, of which at most one can be torn. It is
+//!   not synced with every append, so after a power cut it may be out of date. It is never ahead of
+//!   the log.
+//!
+//! A torn tail is safe to drop, but corrupt records that were acknowledged are not, and the two
+//! look alike. So recovery cuts the log only if nothing proves that it was durable beyond that
+//! point. The proof can be the watermark, a later record or a later segment. If there is one, the
+//! store refuses to open. One case cannot be detected: the disk corrupts the last synced write, and
+//! a power cut also loses the watermark that covered it. `wal/recovery.rs` has the details.
 //!
 //! # Modules
 //!
-//! In the order of their dependencies; none uses one below it.
+//! Each module uses only those above it in this table.
 //!
-//! | module | |
+//! | module | purpose |
 //! |---|---|
-//! | `error`, `failure` | errors, and the first failure, which ends the store |
+//! | `error`, `failure` | errors, and the first failure, after which the store accepts no writes |
 //! | `disk` | file operations, real or simulated |
 //! | `directories` | creates, locks and removes real directories |
-//! | `disk_blocks` | takes back the blocks that a copy shares |
+//! | `disk_blocks` | unshares the disk blocks that a file shares with a copy |
 //! | `set_aside` | keeps corrupt data for diagnosis, while there is room |
-//! | `format` | the version of a data directory |
-//! | `wal` | the write-ahead log; knows bytes, not Raft |
-//! | `metadata`, `vote_copy` | ids, small values, the copy of the vote |
-//! | `snapshots` | the newest snapshot |
-//! | `data_directory` | all of these together, checked against each other |
-//! | `scrub` | finds and repairs damage while the store is open |
-//! | [`raft_formats`] | the bytes of Raft's votes, log ids and entries |
-//! | `log` | Raft's log and vote on the WAL |
+//! | `format` | the layout version of a data directory |
+//! | `wal` | the write-ahead log, which handles bytes and knows nothing of Raft |
+//! | `metadata`, `vote_copy` | ids, small values, and the copy of the vote |
+//! | `snapshots` | the latest snapshot |
+//! | `data_directory` | opens all of these, and checks them against each other |
+//! | `scrub` | finds and repairs corruption while the store is open |
+//! | [`raft_formats`] | the encoding of Raft's votes, log ids and entries |
+//! | `log` | openraft's log storage, on top of the WAL |
 //! | `store` | [`Storage`], the interface for the other crates |
-//! | `migration` | converts a directory of the first release |
-//! | [`memory`] | log and snapshots in memory, for tests |
+//! | `migration` | converts a data directory of the first release |
+//! | [`memory`] | a log and snapshots in memory, for tests |
 //!
 //! # Formats on disk
 //!
-//! | file | format | place of the version |
+//! | file | content | where its version is |
 //! |---|---|---|
 //! | `meta/record.*` | the metadata | byte 7 of the file |
-//! | `wal/*.log` | the head of a segment, in a record | byte 29 of the record |
-//! | `wal/*.log` | the operation in a record | byte 29 of the record |
-//! | `meta/snapshot.*` | the bytes of the state machine, as they are | the first of these bytes |
-//! | `format` | the layout: all the rest, as names of files, headers, hashes, the watermark | the number in its text |
+//! | `wal/*.log` | the head of a segment, which is its first record | byte 29 of the record |
+//! | `wal/*.log` | an operation, in each later record | byte 29 of the record |
+//! | `meta/snapshot.*` | the state machine's bytes, unchanged | the first of those bytes |
+//! | `format` | the layout, which covers the rest: file names, headers, hashes, the watermark | the number in its text |
 //!
-//! All but the layout share one number with everything else that builds read from each other: the
-//! [format version](support::format_version). A node writes in the version that its metadata has,
-//! and goes on to the next one when the whole cluster does
-//! ([`SnapshotStore::raise_written_version`]). A build refuses a version that it does not know, in
-//! one line that names the file and says which build to start. It leaves the file as it is.
+//! Except for the layout, these all use the [format version](support::format_version), a single
+//! number for everything that one build may read from another. A node writes the version that its
+//! metadata records, and moves to the next when the whole cluster does
+//! ([`SnapshotStore::raise_written_version`]). A build that finds an unknown version leaves the
+//! file untouched, and fails with a one-line error that names the file and the build to start.
 //!
-//! Each decoder has one `match` on the version that it finds. To change a format, add an arm for
-//! the new version, and write what the version asked for has. Files of both versions may stand side
-//! by side: old segments go with the next purges. A change of the layout can't be taken back, so
-//! there should be no further one; [`migrate`] converts layout 1.
+//! Each decoder has one `match` on the version. To change a format, add an arm for the new version,
+//! and have the encoder write whichever version it is asked for. Files of both versions can
+//! coexist, and old segments disappear as the log is purged. A change of the layout cannot be
+//! rolled back, so avoid another one. [`migrate`] converts layout 1.
 //!
-//! # Left out
+//! # What is left out
 //!
-//! Encryption and compression, which are up to the disk and the state machine; more than one log
-//! per directory; repair of damage that a start finds. The peers have the data, and a node that
-//! guesses does harm.
+//! Encryption is left to the disk, and compression to the state machine. A directory holds only one
+//! log. Corruption that is found at startup is not repaired, because a wrong guess could break
+//! Raft's guarantees, and the peers have the data anyway.
 //!
+//! [`save_vote`]: openraft::storage::RaftLogStorage::save_vote
 //! [`save_vote`]: openraft::storage::RaftLogStorage::save_vote
 
 mod data_directory;
