@@ -1,4 +1,4 @@
-//! A node of a cluster as the coordinator beside it uses it.
+//! Implements the engine's [`Consensus`] trait on a cluster [`Node`], for the server's driver.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -10,24 +10,26 @@ use tokio::sync::{mpsc, watch};
 use crate::node::Node;
 use crate::status::Status;
 
-/// The side of a running [`Node`] on which batches go in and outcomes come out. It has one owner;
-/// the node itself is shared.
+/// The driver's connection to a running [`Node`]: batches go in, and outcomes come out. The driver
+/// is its only owner, whereas the node itself is shared.
 pub struct Replica {
     node: Arc<Node>,
     /// This node's client address, as configured.
     own: String,
     feed: mpsc::Receiver<Feed>,
-    /// A message that was taken out of `feed` to see that it is there.
+    /// A message that `news` received from `feed` while waiting, and that the driver has yet to
+    /// take.
     next: Option<Feed>,
     status: watch::Receiver<Status>,
-    /// The node has ended, and the owner has been told so.
+    /// True once the node has stopped and `status` has reported that.
     ended: bool,
 }
 
 impl Replica {
-    /// The owner's side of `node`, whose apply stream is `feed` and whose client address is `own`.
+    /// Connects to `node`. `own` is its client address, and `feed` delivers its applied entries.
     pub fn new(node: Arc<Node>, own: String, feed: mpsc::Receiver<Feed>) -> Self {
         let mut status = node.status();
+        // The first call of `status` must return a value.
         status.mark_changed();
         node.pulse().attach();
         Self {
@@ -47,7 +49,8 @@ impl Consensus for Replica {
     }
 
     fn expire(&mut self, now: u64) {
-        // The owner calls this in each of its rounds.
+        // The driver calls this in every round, so it also shows the node that the driver is not
+        // stuck.
         self.node.pulse().beat();
         self.node.expire(now);
     }
@@ -61,6 +64,8 @@ impl Consensus for Replica {
         if self.ended {
             return None;
         }
+        // The node has stopped, and the driver has taken all its outcomes. Revoke every epoch, so
+        // that no request keeps waiting for a commit.
         if self.feed.is_closed() && self.feed.is_empty() && self.next.is_none() {
             self.ended = true;
             return Some(engine::Status {
@@ -78,8 +83,9 @@ impl Consensus for Replica {
         }
         tokio::select! {
             next = self.feed.recv(), if !self.ended => self.next = next,
-            // The wait marks the value as seen, but the owner has not seen it yet.
+            // Waiting marks the status as seen, but the driver has not read it yet.
             Ok(()) = self.status.changed(), if !self.ended => self.status.mark_changed(),
+            // Wake an idle driver when the node wants a sign of life.
             () = self.node.pulse().wanted(), if !self.ended => {}
             else => pending().await,
         }
@@ -115,11 +121,12 @@ impl Consensus for Replica {
     }
 }
 
-/// The status as it concerns clients of the node whose client address is `own`.
+/// Converts the node's status to the coordinator's. `own` is this node's client address.
 fn translate(status: &Status, own: &str) -> engine::Status {
     let leadership = match &status.leader {
         _ if status.leading => Leadership::Own,
-        // An address that this node is about to lose, or has just lost, leads no client anywhere.
+        // The leader has this node's address, but this node does not lead. A redirect would only
+        // send clients back here.
         Some(leader) if leader.client == own => Leadership::Unknown,
         Some(leader) => Leadership::Other(leader.client.clone()),
         None => Leadership::Unknown,

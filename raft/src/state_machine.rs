@@ -1,28 +1,36 @@
-//! The lock table as a replicated state machine: openraft's trait on one side, [`LockTable`],
-//! [`SnapshotStore`] and the [`Feed`] on the other. No rule about locks is made here.
+//! Connects the [`LockTable`] to openraft, as its replicated state machine. It applies committed
+//! entries, sends their outcomes to the coordinator through the [`Feed`], and keeps snapshots in
+//! the [`SnapshotStore`]. It contains no rules about locks.
 //!
-//! Which entries move cluster time, and which of them the coordinator hears of, is decided in
-//! [`applier`](engine::applier), which also argues why no lease ends early.
+//! [`applier`](engine::applier) decides which entries advance cluster time, and which of them the
+//! coordinator is told about. It also explains why no lease ends early.
 //!
-//! # Why replicas stay equal
+//! # Why replicas stay identical
 //!
-//! An entry that can't be read, or whose version is unknown, is an error of `apply`, which stops
-//! the node: a replica that skips an entry has diverged. The table lives in memory; after a restart
-//! it is the last snapshot plus the entries behind it. A snapshot is replaced only by a newer one
-//! (`CurrentSnapshot`) that was checked before, and it is on the disk before the log behind it is
-//! purged, because openraft purges only what a finished snapshot holds.
+//! If an entry cannot be decoded, or has an unknown version, `apply` fails and the node stops. A
+//! replica that skipped the entry would diverge.
 //!
-//! # What may take long
+//! The table lives in memory. After a restart it is rebuilt from the last snapshot and the entries
+//! that follow it. A snapshot is replaced only by a newer one (`CurrentSnapshot`), and a received
+//! one is decoded before it is stored. openraft purges only the entries that a finished snapshot
+//! covers, so the snapshot is always on disk first.
 //!
-//! Taking the image of a full table (65,536 keys) happens between two entries and takes about 10 ms
-//! of CPU; encoding (20 to 40 ms, 3 to 31 MB) and writing it do not hold up applying: they run on
-//! the blocking pool, and so does decoding a received one. The list of what is held, once for each
-//! activation, takes about 15 ms, and 65,536 leases that end at once take 40 ms: less than a
-//! heartbeat's interval each.
+//! # Slow operations
 //!
-//! The feed is bounded. When the coordinator does not keep up, applying waits for it: it is the
-//! coordinator of this very process, and nothing else would slow down its proposals. So the driver
-//! must go on reading from the receiver or drop it, also while the node is stopping.
+//! These times are for a full table of 65,536 keys:
+//!
+//! | operation | time | runs on |
+//! |---|---|---|
+//! | taking an image of the table for a snapshot | about 10 ms | Raft's thread, between two entries |
+//! | listing the held keys, once for each leader epoch | about 15 ms | Raft's thread |
+//! | expiring all leases at once | 40 ms | Raft's thread |
+//! | encoding a snapshot of 3 to 31 MB | 20 to 40 ms | the blocking pool, as do writing and decoding |
+//!
+//! So each operation on Raft's thread is shorter than a heartbeat interval.
+//!
+//! The feed is bounded. If the coordinator falls behind, applying waits for it. That is deliberate:
+//! the coordinator is in this process, and nothing else would slow down its proposals. So the
+//! driver must keep reading from the feed, or drop it, even while the node is stopping.
 
 mod current_snapshot;
 mod hashes;
@@ -60,8 +68,8 @@ use support::clock::Clock;
 use support::codec::Advice;
 use support::format_version::{VERSION_MAX, VERSION_MIN};
 
-/// Most messages that wait for the coordinator. Batches in flight are few, so only a coordinator
-/// that does not run at all fills this.
+/// The capacity of the feed. Only a few batches are in flight at a time, so the feed fills up only
+/// if the coordinator is not running at all.
 pub const FEED_MESSAGES_MAX: usize = 256;
 
 /// openraft with this state machine.
@@ -77,31 +85,33 @@ pub struct StateMachine {
     current_snapshot: CurrentSnapshot,
     progress: watch::Sender<Progress>,
     hashes: Arc<StateHashes>,
-    /// The format version that the coordinator was told of.
+    /// The latest format version that was sent to the coordinator.
     version_fed: u8,
     recording: Option<Recording>,
 }
 
-/// How far this node has applied the log, and to what effect.
+/// How far this node has applied the log, and the resulting state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The last entry that was applied; `None` on an empty disk.
     pub last_applied: Option<LogId>,
-    /// The lock table then. Equal on two nodes with the same `last_applied`, or one of them has
-    /// diverged.
+    /// A summary of the lock table at that entry. If it differs between two nodes with the same
+    /// `last_applied`, one of them has diverged.
     pub table: Summary,
-    /// True once an activation was applied: some leader has served this cluster.
+    /// True once an `Activate` entry has been applied, which means that this cluster has had a
+    /// serving leader.
     pub was_activated: bool,
-    /// The reason why this replica cannot go on: an entry that it could not apply. The error that
-    /// openraft reports may be only a consequence of it.
+    /// The error of an entry that could not be applied, which stops this replica. It is kept here
+    /// because openraft may report only a consequence of it.
     pub fault: Option<String>,
 }
 
 impl StateMachine {
-    /// An empty state machine, which openraft then brings up to date from `snapshots` and the log.
+    /// Creates an empty state machine, which openraft then brings up to date from `snapshots` and
+    /// the log. Also returns the feed for the coordinator, and a receiver for the progress.
     ///
-    /// `origin` is the process's random number: batches and activations that carry it are its own.
-    /// Returns with it the feed for the coordinator, and how far applying has come.
+    /// `origin` is a random number that identifies this process. An `Activate` entry that carries
+    /// it was proposed by this process.
     pub fn new(
         origin: u64,
         clock: Arc<dyn Clock>,
@@ -121,29 +131,31 @@ impl StateMachine {
             version_fed: VERSION_MIN,
             recording: None,
         };
+        // The switch to this version may be in the snapshot, and so never be applied again.
         if let Some(level) = machine.new_level() {
             machine.feed.try_send(level).expect("the feed is empty");
         }
         (machine, feed_receiver, progress_receiver)
     }
 
-    /// Passes every batch to a history.
+    /// Records every applied batch in a history from now on.
     pub(crate) fn record_to(&mut self, recording: Recording) {
         self.applier.keep_endings();
         self.recording = Some(recording);
     }
 
-    /// The metrics of snapshots, as they are counted.
+    /// Returns the snapshot metrics.
     pub fn snapshot_metrics(&self) -> Arc<SnapshotMetrics> {
         self.current_snapshot.metrics()
     }
 
-    /// Returns the hashes of the table after the newest entries, as they are recorded.
+    /// Returns the table's hashes after the latest entries, for comparing replicas.
     pub(crate) fn hashes(&self) -> Arc<StateHashes> {
         Arc::clone(&self.hashes)
     }
 
-    /// See [`LockTable::list`]. Cluster time is taken to have gone on since it last moved here.
+    /// See [`LockTable::list`]. The current cluster time is estimated as the last stamp plus the
+    /// time since this node applied it.
     pub fn list(&self, prefix: &str, count_max: usize, with_records: bool) -> Listing {
         let now = self.applier.cluster_time(self.clock.now());
         self.applier
@@ -167,7 +179,8 @@ impl StateMachine {
         Duration::from_nanos(self.applier.quarantine_left(self.clock.now()))
     }
 
-    /// Counts what is left of the quarantine at the last stamp from now on.
+    /// Restarts the quarantine's countdown from what was left at the last stamp. The time since
+    /// that stamp does not count.
     pub(crate) fn resume_quarantine(&mut self) {
         self.applier.stand_still_until(self.clock.now());
     }
@@ -177,7 +190,7 @@ impl StateMachine {
         (self.last_applied, self.applier.table().image())
     }
 
-    /// Applies one entry. Returns the message to the coordinator, if there is one.
+    /// Applies one entry. Returns the message for the coordinator, if there is one.
     async fn apply_entry(&mut self, entry: EntryOf<TypeConfig>) -> io::Result<Option<Feed>> {
         let log_id = entry.log_id;
         let message = match entry.payload {
@@ -203,6 +216,8 @@ impl StateMachine {
         let entry = EntryContent::decode(payload).map_err(|error| failed(&error))?;
         match entry {
             EntryContent::Batch(batch) => {
+                // An entry must have the same effect in every build, so it is applied by the rules
+                // of its own format version.
                 let version = EntryContent::version(payload).map_err(|error| failed(&error))?;
                 let now = self.clock.now();
                 let had_runner = self.applier.table().has_runner();
@@ -217,6 +232,7 @@ impl StateMachine {
                     };
                     recording.history.applied(now, recorded);
                 }
+                // Only the process that proposed a batch, in its current epoch, acts on it.
                 Ok(epoch.map(|epoch| Feed::Applied { epoch, applied }))
             }
             EntryContent::Activate {
@@ -236,6 +252,8 @@ impl StateMachine {
                 )))
             }
             EntryContent::FormatVersion(version) => {
+                // Store the version first, so that an older build refuses this data directory
+                // before anything in it uses the new format.
                 self.current_snapshot.raise_version(version).await?;
                 self.applier.switch_to(version);
                 Ok(self.new_level())
@@ -243,7 +261,8 @@ impl StateMachine {
         }
     }
 
-    /// Returns the message that the node writes a newer format version, once for each version.
+    /// Returns a message for the coordinator if the node has started to write a newer format
+    /// version. Each version is reported once.
     fn new_level(&mut self) -> Option<Feed> {
         let version = self.current_snapshot.written_version();
         let is_new = std::mem::replace(&mut self.version_fed, version) < version;
@@ -257,7 +276,7 @@ impl StateMachine {
         }
     }
 
-    /// Publishes how far applying has come. Once for each run of entries is enough.
+    /// Publishes the progress. Once after each group of entries is enough.
     fn publish(&self) {
         self.progress.send_replace(Progress {
             last_applied: self.last_applied,
@@ -276,7 +295,8 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    /// All of a snapshot: at most 65,536 grants and 4,096 jobs, so less than 31 MB.
+    /// A whole snapshot, in memory. It has at most 65,536 grants and 4,096 jobs, so it is smaller
+    /// than 31 MB.
     type SnapshotData = Bytes;
     type SnapshotBuilder = SnapshotBuilder;
 
@@ -298,7 +318,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     .send_modify(|progress| progress.fault = Some(error.to_string()));
             }
             if let Some(message) = message? {
-                // The receiver is gone when the process is about to stop; the replica goes on.
+                // The receiver is dropped when the process is about to stop. Keep applying anyway.
                 let _ = self.feed.send(message).await;
             }
             if let Some(responder) = responder {
@@ -326,11 +346,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let table = received.await?;
         self.applier.install(self.clock.now(), table);
         if let Some(Recording { history, .. }) = &self.recording {
+            // The table has been replaced, and the history has missed the entries in between.
             self.applier.keep_endings();
             history.skipped_to(self.clock.now(), self.applier.table().now());
         }
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
+        // The snapshot may include a format switch that this node never saw as an entry.
         if let Some(level) = self.new_level() {
             let _ = self.feed.send(level).await;
         }
@@ -341,8 +363,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<TypeConfig, Bytes>>> {
         match self.current_snapshot.load().await {
-            // A follower needs it, and the file is corrupt. The table in memory is at least as new,
-            // so it serves as well; the scrub repairs the file. At a start there is no table yet.
+            // A follower needs the snapshot, but its file is unreadable. Send the table in memory
+            // instead, which is at least as new, and leave the file to the scrub. At startup there
+            // is no table yet, so the error stands.
             Err(_) if self.last_applied.is_some() => {
                 let image = self.applier.table().image();
                 Ok(Some(SnapshotOf::<TypeConfig, Bytes> {
@@ -355,7 +378,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// The state at one log id, to be written while applying goes on.
+/// An image of the state at one log id, which can be written while later entries are applied.
 pub struct SnapshotBuilder {
     meta: SnapshotMetaOf<TypeConfig>,
     image: Arc<Image>,

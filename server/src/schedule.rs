@@ -1,18 +1,22 @@
-//! Names a run by the tick of its cron schedule, by its period or by an id, for the command line,
-//! HTTP and sessions alike. It reads no clock, and only [`zone`] reads files.
+//! Works out which run of a job a call belongs to, from a cron schedule, a period or an explicit
+//! id. The command line, the HTTP API and the driver all use this code. It reads no clock, and only
+//! [`zone`] reads files.
 //!
-//! Handles: hosts that call a little early, hours late, or on a day when the clocks change, and
-//! would take one run for two, or two for one. Every moment belongs to exactly one tick: the latest
-//! one, or the next if that is about to come.
+//! A *tick* is a time at which the schedule fires, and it identifies the run. Hosts may call a
+//! little early, hours late, or on a day when the clocks change, and must still agree on the run.
+//! So every moment belongs to exactly one tick: the latest one, or the next if that is imminent.
+//! With `0 3 * * *`, calls at 02:59:45 and at 09:00 both belong to the run of 03:00.
 //!
-//! Handles: a job that would begin before its tick or period, and so read yesterday's date. An
-//! early call sleeps for [`NamedRun::early`], and continues as if it had been made on time.
+//! A job must not start before its tick or period, because it might then read yesterday's date. So
+//! an early caller sleeps for [`NamedRun::early`], and continues as if it had called on time.
 //!
-//! The ticks are those of Debian's cron, which has two rules about fields that begin with `*`:
+//! The ticks are those of Debian's cron, which has two rules about fields that start with `*`:
 //!
-//! - If the minute or the hour does, the job follows the clock through a skipped or repeated hour.
-//!   Any other job runs once: right after the skipped hour, or in the first of the repeated ones.
-//! - If the day of the month or of the week does, both must match. Otherwise one is enough.
+//! - If the minute or the hour starts with `*`, the job follows the clock through a skipped or
+//!   repeated hour. Any other job runs once: right after the skipped hour, or in the first of the
+//!   repeated hours.
+//! - If the day of the month or the day of the week starts with `*`, a date must match both fields.
+//!   Otherwise it is enough to match one.
 
 use std::str::FromStr;
 use std::sync::LazyLock;
@@ -32,13 +36,16 @@ pub const REMEMBER_MIN: Duration = Duration::from_secs(5 * 60);
 /// The longest lifetime of a record.
 pub const REMEMBER_MAX: Duration = Duration::from_secs(STICKY_SECONDS_MAX as u64);
 
-/// How early a call may come for its tick, if that is at most a quarter of the gap before it.
+/// A call this far ahead of a tick belongs to that tick. The allowance is limited to a quarter of
+/// the time since the previous tick.
 const EARLY_MAX: SignedDuration = SignedDuration::from_secs(30);
 
-/// How early a call may come for its period, if that is at most a tenth of the period.
+/// A call this far ahead of a period belongs to that period. The allowance is limited to a tenth of
+/// the period.
 const PERIOD_EARLY_MAX: Duration = Duration::from_secs(5);
 
-/// The zones that are named like a winter time and stay in it all year, and why each is refused.
+/// Zones that have the name of a standard time but never switch to summer time, each with the
+/// message that refuses it.
 const AMBIGUOUS_ZONES: [(&str, &str); 2] = [
     (
         "EST",
@@ -66,31 +73,31 @@ const MACROS: [&str; 7] = [
 #[derive(Clone, Debug)]
 pub struct Schedule(Box<Cron>);
 
-/// The reason why a schedule names no run.
+/// The reason why a schedule is invalid, or yields no run.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
-    /// It is neither five fields nor a known macro.
+    /// The text is neither five fields nor a known macro.
     #[error(
         "expected five fields in quotes (minute, hour, day, month, weekday), such as '30 1 * * *', \
          or one of {}", MACROS.join(", ")
     )]
     Shape,
-    /// It is written for another scheduler.
+    /// The text uses another scheduler's syntax.
     #[error("{0}")]
     OtherSyntax(String),
     /// A field is invalid.
     #[error("{0}")]
     Field(String),
-    /// It has no ticks, like one for 30 February.
+    /// The schedule has no ticks, like one for 30 February.
     #[error("the schedule never fires: no date and time matches all of its fields")]
     NeverFires,
-    /// Its ticks are years apart, as for 29 February, and the call is not near one.
+    /// The ticks are years apart, as for 29 February, and the latest one is too long ago.
     #[error(
         "the schedule's latest tick, {0}, was over 366 days ago. No record lasts that long, so \
          that run may have been done and forgotten: call when the schedule fires"
     )]
     Forgotten(String),
-    /// The time of the call is beyond the calendar.
+    /// The time of the call is outside the supported range.
     #[error("the time is too far in the future")]
     Time,
 }
@@ -149,8 +156,8 @@ fn parse(text: &str) -> Result<Schedule, ScheduleError> {
 }
 
 impl Schedule {
-    /// Returns the run of a call at `now`. To find that a schedule never fires, it searches
-    /// thousands of years, so a server must not call it on a thread that serves clients.
+    /// Returns the run that a call at `now` belongs to. For a schedule that never fires, this
+    /// searches thousands of years, so a server must not call it on a thread that serves clients.
     pub fn run_at(&self, now: Timestamp, zone: &TimeZone) -> Result<ScheduledRun, ScheduleError> {
         let after = |time: &ZonedDateTime| {
             let tick = self.0.find_next_occurrence(time, false);
@@ -160,10 +167,12 @@ impl Schedule {
         let latest = self.0.find_previous_occurrence(&now, true);
         let mut tick = latest.map_err(|_| ScheduleError::NeverFires)?;
         let mut next = after(&tick)?;
+        // A host whose clock is slightly behind calls just before the tick that it means.
         if next.duration_since(&now) <= EARLY_MAX.min(next.duration_since(&tick) / 4) {
             tick = next;
             next = after(&tick)?;
         }
+        // Keep the record for two intervals, so that it outlasts every call for this tick.
         let two_ticks = after(&next)?.duration_since(&tick).unsigned_abs();
         Ok(ScheduledRun {
             tick: tick.timestamp(),
@@ -194,7 +203,7 @@ pub fn zone(name: &str) -> Result<TimeZone, &'static str> {
     zone.ok().filter(|zone| !zone.is_unknown()).ok_or(unknown)
 }
 
-/// One run of a job, with the defaults that follow from how it was named.
+/// One run of a job, with the defaults that follow from its schedule, period or id.
 #[derive(Debug)]
 pub struct NamedRun {
     /// The id of its record.
@@ -203,20 +212,20 @@ pub struct NamedRun {
     pub remember: Duration,
     /// How long before its tick or period the call came. The caller sleeps for that time.
     pub early: Duration,
-    /// The default wait for the job's key, which follows that sleep; `None` has no end.
+    /// The default time to wait for the job's key, after that sleep. `None` means no limit.
     pub wait: Option<Duration>,
-    /// When the next run is due, in seconds from 1970. With `at` it still follows the caller's
+    /// When the next run is due, in Unix seconds. Even with `at`, this is based on the caller's
     /// clock, because libraries wait until then.
     pub due: Option<u64>,
-    /// The run's tick and the following one, in seconds from 1970.
+    /// The run's tick and the following one, in Unix seconds.
     pub ticks: Option<(u64, u64)>,
-    /// The seconds by which the call came after the tick of its schedule. It is 0 with `at`.
+    /// How many seconds after its schedule's tick the call came. It is 0 with `at`.
     pub late: u64,
 }
 
 impl NamedRun {
-    /// Returns the run of a call at `now`, or of a task that was scheduled for `at`. Like
-    /// [`Schedule::run_at`], it may take long.
+    /// Returns the run that a call at `now` belongs to, or that of a task that was scheduled for
+    /// `at`. Like [`Schedule::run_at`], this can be slow.
     pub fn of_schedule(
         schedule: &Schedule,
         zone: &TimeZone,
@@ -263,7 +272,7 @@ impl NamedRun {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let number = (now + tolerance).as_secs() / period.as_secs();
         let tick = number * period.as_secs();
-        // The next run may begin at any time within its period.
+        // The next run may start at any time in its period, so it is due by the end of that period.
         let due = (number + 2).saturating_mul(period.as_secs());
         Self {
             id: number.to_string(),
@@ -276,7 +285,8 @@ impl NamedRun {
         }
     }
 
-    /// Returns the run with an id that the caller has chosen. No lifetime suits every such record.
+    /// Returns the run with an id that the caller chose. The caller must also choose `remember`,
+    /// because no default suits every id.
     pub fn of_id(id: String, remember: Duration) -> Self {
         Self {
             id,

@@ -1,40 +1,41 @@
-//! Raft's log and vote on the WAL.
+//! Implements openraft's log storage, which holds the entries and the vote, on top of the WAL.
 //!
-//! **Readable at once.** `append` puts the entries into the WAL's queue and into a cache, and calls
-//! back after the sync. Replication and apply read the newest entries from the cache, and older
-//! ones from their segments. An entry leaves the cache only when it is durable: submitted
-//! operations are numbered, and the WAL tells how many of them are durable.
+//! **Entries are readable at once.** `append` adds the entries to the WAL's queue and to a cache,
+//! and runs its callback after the sync. Replication and the state machine read recent entries from
+//! the cache, and older ones from their segments. An entry leaves the cache only once it is
+//! durable. To track that, submitted operations are numbered, and the WAL reports how many of them
+//! are durable.
 //!
-//! **Order.** Each change is submitted to the queue under the lock that guards [`SubmittedLog`], so
-//! the WAL's order is the order in which readers saw the changes. Positions are looked up under the
-//! same lock. An entry that is live and has left the cache has been written, and it is still there:
-//! an operation that drops or replaces it is submitted, and changes the state, without releasing
-//! the lock in between.
+//! **Readers and the WAL see the same order.** Every change is submitted to the queue under the
+//! lock that guards [`SubmittedLog`], and readers look up positions under the same lock. So a live
+//! entry that has left the cache is on disk, and has not been replaced: an operation that drops or
+//! replaces it updates the state without releasing the lock after its submission.
 //!
-//! **Which calls wait for a sync.** `save_vote` does, and the callback of an append. Truncation and
-//! purge do not: they acknowledge nothing, the next append's sync covers them (they come before it
-//! in the same file), and a crash before it leaves the state in which Raft asked for them.
+//! **Only votes and appends wait for a sync.** Truncations and purges do not, because they
+//! acknowledge nothing. They precede the next append in the log, so its sync covers them. If the
+//! node crashes before that, it restarts in the state in which Raft asked for them.
 //!
-//! **The end of an election** is saved without waiting. openraft saves a vote twice: when it is
+//! **The result of an election is saved without waiting.** openraft saves a vote twice: when it is
 //! cast, and again, marked as committed, when its candidate has won. Raft's safety needs only the
-//! term and the candidate (figure 2 of <https://raft.github.io/raft.pdf>), and those are durable by
-//! then. A second wait would block the winner and its voters for another sync, and on slow disks
-//! their election timers would expire before the first heartbeat.
+//! term and the candidate (figure 2 of <https://raft.github.io/raft.pdf>), and those are already
+//! durable. A second wait would block the winner and its voters for another sync. On slow disks,
+//! their election timers would then expire before the first heartbeat.
 //!
-//! **The committed log id** is written with the next write and causes none of its own. After a
-//! crash an older one makes the node wait until its leader says again what is committed. It is
-//! written after all entries that were submitted before it, so a log that ends before it has lost
-//! some, and is refused. A clean stop writes it.
+//! **The committed log id never causes a write of its own,** except at a clean stop. It is added to
+//! the next write. If a crash leaves an older id, the node only has to wait until its leader tells
+//! it what is committed. The id is written after all entries that were submitted before it. So a
+//! log that ends before that id has lost entries, and is refused.
 //!
-//! **Fault: an entry that a follower needs is corrupt.** Raft stops at any error of a read, and a
-//! leader that stops beside a follower without data leaves no quorum. If the entry is committed,
-//! the state machine has its effect in memory, or reads it next and stops the node. So replication
-//! gets no entries instead of an error, which openraft sends as a heartbeat, and the
-//! [scrub](crate::scrub) is notified. It purges the entry, and the follower gets a snapshot. Any
-//! other failed read fails the store: nothing on this node can replace the entry.
+//! **A corrupt entry that a follower needs does not stop the node.** openraft stops at any read
+//! error, and if a leader stopped while a follower had no data, no quorum would be left. If the
+//! entry is committed, the state machine has either applied it already, or will read it next and
+//! stop the node then. So replication gets an empty result instead of an error, which openraft
+//! sends as a heartbeat. The [scrub](crate::scrub) is notified and purges the entry, and the
+//! follower gets a snapshot. Any other failed read fails the store, because nothing on this node
+//! can replace the entry.
 //!
-//! **Votes do not go back**, whichever component asks: a vote that is less than the current one, or
-//! that is for another candidate of the same term, is refused.
+//! **A vote never goes back,** whichever component saves it. The store refuses a vote that is less
+//! than the current one, or that is for another candidate in the same term.
 
 mod submitted;
 
@@ -62,13 +63,13 @@ use submitted::{encode, read_entry};
 
 pub(crate) use submitted::SubmittedLog;
 
-/// Bytes of entries, encoded, that are read for one step of a stream or one limited read.
+/// The maximum encoded size of the entries in one step of a stream, or in one limited read.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Pause after replication could not read an entry. It retries until the entry is purged.
 const FAILED_READ_PAUSE: Duration = Duration::from_millis(100);
 
-/// Raft's log and vote on disk. Handles share one log.
+/// Raft's log and vote on disk. Clones share the same log.
 pub struct LogStore<C: LogTypes> {
     directory: Arc<DataDirectory>,
     submitted: Arc<Mutex<SubmittedLog<C>>>,
@@ -112,17 +113,17 @@ impl<C: LogTypes> LogStore<C> {
         }
     }
 
-    /// Returns a handle that reads the vote as if its election were still undecided.
+    /// Returns a handle that reports the vote as if its election were still undecided. That is a
+    /// valid state: a crash just before the election's result became durable would leave the same.
     ///
-    /// openraft starts with this one. From a committed vote it would conclude that the leader may
-    /// still hold a lease, and neither vote nor campaign for an election timeout. That protects
-    /// reads from a lease, which are never made, and would lengthen every restart of a majority.
+    /// openraft is started with this handle, for two reasons. First, it would conclude from a
+    /// committed vote that the leader may still hold a lease, and would neither vote nor campaign
+    /// for an election timeout. That protects lease-based reads, which this service never makes,
+    /// and would delay every restart of a majority.
     ///
-    /// A committed vote for this node itself would also make it campaign at once, and so raise its
-    /// term before its peers have confirmed that its data is no old copy. Nothing else prevents
-    /// that.
-    ///
-    /// It is the state that a crash leaves just before the end of an election is durable.
+    /// Second, a committed vote for this node itself would make it campaign at once. It would then
+    /// raise its term before its peers had confirmed that its data is not an old copy. Nothing else
+    /// prevents that.
     pub fn without_known_leader(self) -> Self {
         LogStore {
             hides_leader: true,
@@ -150,14 +151,14 @@ impl<C: LogTypes> LogStore<C>
 where
     C::Entry: Clone,
 {
-    /// Reads live entries of `start..end`: at least one if there is one, and no more than have
-    /// `bytes_max` bytes.
+    /// Reads the live entries in `start..end`, up to `bytes_max` bytes, but always at least one if
+    /// there is any. An unreadable entry fails the store.
     async fn read(&self, range: (u64, u64), bytes_max: usize) -> io::Result<Vec<C::Entry>> {
         let entries = self.try_read(range, bytes_max).await?;
         entries.map_err(|unreadable| self.fail(unreadable))
     }
 
-    /// The same, but leaves it to the caller what an unreadable entry means for the store.
+    /// Like `read`, but lets the caller decide whether an unreadable entry fails the store.
     async fn try_read(
         &self,
         range: (u64, u64),
@@ -169,8 +170,7 @@ where
         if plan.on_disk.is_empty() {
             return Ok(Ok(plan.cached));
         }
-        // Old entries are mostly in the page cache. Where they are not, a disk read must not block
-        // the runtime of Raft's core.
+        // A disk read must not block Raft's thread.
         let from_disk = spawn_blocking(move || -> Result<Vec<_>, UnreadableEntry> {
             let read = |(location, index)| {
                 read_entry::<C>(location, index).map_err(|error| UnreadableEntry { index, error })
@@ -189,14 +189,16 @@ where
         self.directory.failure.fail(unreadable.error).into()
     }
 
-    /// Returns true if a snapshot from memory can replace this entry.
+    /// Returns true if a snapshot of the table in memory can replace this entry, which must be
+    /// committed.
     fn is_repairable(&self, unreadable: &UnreadableEntry) -> bool {
         let is_of_disk = matches!(unreadable.error, Error::Corrupted { .. } | Error::Io { .. });
         is_of_disk && unreadable.index < self.lock().committed.next_index()
     }
 
-    /// Reads `range` part by part. With a leader, ends with an error unless the vote is a committed
-    /// one for that leader: entries may otherwise be truncated and replaced in the middle.
+    /// Streams `range` in chunks. If `leader` is given, the stream fails unless the vote is still a
+    /// committed one for that leader. Otherwise entries could be truncated and replaced halfway
+    /// through.
     fn stream(
         &self,
         range: (u64, u64),
@@ -215,7 +217,8 @@ where
                     Ok(entries) => entries,
                     Err(error) => return Some((Err(error.into()), (None, ready))),
                 };
-                // Checked after the read: while the vote is the leader's, nothing is truncated.
+                // Check after the read. If the vote is still the leader's, nothing was truncated
+                // during it.
                 if let Some(error) = leader.and_then(|leader| reader.leader_changed(leader)) {
                     return Some((Err(error.into()), (None, ready)));
                 }
@@ -252,6 +255,7 @@ where
         match self.try_read((start, end), READ_BYTES_MAX).await? {
             Ok(entries) => Ok(entries),
             Err(unreadable) if self.is_repairable(&unreadable) => {
+                // Have the scrub purge the entry, and keep the node running meanwhile.
                 self.directory.failed_reads.notify_one();
                 tokio::time::sleep(FAILED_READ_PAUSE).await;
                 Ok(Vec::new())
@@ -323,6 +327,7 @@ where
                 let what = format!("vote {vote} after {current:?}");
                 return Err(Error::Refused(what).into());
             }
+            // True if this vote was cast earlier, and is now only being marked as committed.
             let is_cast = current.is_some_and(|current| current.leader_id() == vote.leader_id());
             let numbered = NumberedVote {
                 number: log.vote_number + 1,
@@ -335,9 +340,10 @@ where
             let queue = self.directory.wal.queue();
             let op = queue.submit(request)?;
             log.vote_number = numbered.number;
-            // When this call returns, openraft also takes all earlier writes for durable.
+            // Once this call returns, openraft assumes that all earlier writes are durable too. So
+            // skip the wait only if they are.
             if is_cast && queue.durable() >= op - 1 {
-                // The copy in the metadata has this term and candidate already.
+                // The copy in the metadata already has this term and candidate.
                 log.vote = Some(vote.clone());
                 return Ok(());
             }
@@ -384,7 +390,7 @@ where
             }
             log.shrink_cache(wal.queue().durable());
         }
-        // A stalled disk must slow down the appends, or the queue would fill the memory.
+        // A stalled disk must slow down the appends, or the queue would exhaust the memory.
         wal.queue().wait_for_room().await;
         Ok(())
     }
@@ -416,8 +422,8 @@ where
     }
 }
 
-/// Returns true if `next` may not follow `current`: it is less, or for another candidate of the
-/// same term.
+/// Returns true if `next` must not follow `current`, because it is less, or is for another
+/// candidate in the same term.
 pub(crate) fn goes_back<V: RaftVote>(current: &V, next: &V) -> bool {
     !matches!(
         RaftVote::partial_cmp(next, current),

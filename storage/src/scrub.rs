@@ -1,24 +1,25 @@
-//! Finds damage in the files of a running store, and makes the damaged bytes unnecessary.
+//! Finds corruption in the files of a running store, and repairs it by rewriting the data.
 //!
-//! **Fault: cold damage.** A running node reads next to nothing from its disk. So files can decay
-//! on one node after the other, and show it only when all nodes restart together.
+//! Handles: *corruption that goes unnoticed.* A running node reads almost nothing from its disk. So
+//! files can decay on one node after another, and that would show only when all nodes restart
+//! together.
 //!
-//! **Why a repair guesses nothing.** The running process has all of its state in memory. A repair
-//! writes that state again by the ordinary writes, each of which survives a power cut at any step,
-//! and never changes damaged bytes in place:
+//! A repair never has to guess, because the running process has all its state in memory. It writes
+//! that state again through the ordinary writes, each of which survives a power cut at any point.
+//! It never patches corrupt bytes in place, but makes them obsolete:
 //!
-//! | part | is unnecessary after |
+//! | corrupt part | is obsolete after |
 //! |---|---|
 //! | metadata, watermark | the next generation of the metadata |
 //! | snapshot | the next snapshot |
-//! | segment | a new segment, whose head has the vote, and a purge behind the next snapshot |
+//! | segment | a new segment, whose head has the vote, and the purge that follows the next snapshot |
 //!
-//! A crash before that leaves the damage, and the start refuses it.
+//! If the node crashes before that, the corruption remains, and the store refuses to open.
 
 use crate::data_directory::DataDirectory;
 use crate::error::Error;
 
-/// A part of a data directory that is verified at once.
+/// A part of a data directory that is verified in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoredPart {
     /// The metadata and the watermark.

@@ -1,11 +1,11 @@
-//! The current snapshot on the disk, which is replaced only by a newer one.
+//! The current snapshot on disk, which is only ever replaced by a newer one.
 //!
-//! A snapshot is built beside applying and may still be on its way to the disk when the leader
-//! sends a newer one. Written last, the older one would become the current one, below a log that
-//! was purged behind the newer: after a restart the node could not come up again. So writers take
-//! turns, and one that finds a newer snapshot there leaves it.
+//! A snapshot is built in the background, so it may still be unwritten when the leader sends a
+//! newer one. If the older one were written last, it would become the current snapshot, although
+//! the log has been purged up to the newer one. The node could then not restart. So writers take
+//! turns, and a build that finds a newer snapshot leaves it in place.
 //!
-//! Everything here that reads, writes or encodes runs on the blocking pool.
+//! All reading, writing and encoding here runs on the blocking pool.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,8 +44,9 @@ impl MetaFormat {
 #[derive(Clone)]
 pub(super) struct CurrentSnapshot {
     snapshots: SnapshotStore,
-    /// Log id of the current snapshot, as far as this process has read or written one. What was
-    /// there at the start is older than anything that is built, so it need not be known.
+    /// The log id of the current snapshot, once this process has read or written one. It need not
+    /// be known before that, because any snapshot that is built is newer than the one found at
+    /// startup.
     newest: Arc<Mutex<Option<LogId>>>,
     metrics: Arc<SnapshotMetrics>,
 }
@@ -53,7 +54,7 @@ pub(super) struct CurrentSnapshot {
 /// Metrics of snapshots.
 #[derive(Debug, Default)]
 pub struct SnapshotMetrics {
-    /// Encoding and writing one of this node's own.
+    /// The time to encode and write a snapshot of this node's own table.
     pub builds: DurationHistogram,
     /// Snapshots that came from a leader and were installed.
     pub received: Counter,
@@ -70,7 +71,7 @@ impl CurrentSnapshot {
         }
     }
 
-    /// The metrics of snapshots, as they are counted.
+    /// Returns the snapshot metrics.
     pub(super) fn metrics(&self) -> Arc<SnapshotMetrics> {
         Arc::clone(&self.metrics)
     }
@@ -80,8 +81,8 @@ impl CurrentSnapshot {
         self.snapshots.written_version().get()
     }
 
-    /// Has this node write in this format version from now on. When it returns, the data directory
-    /// says so durably.
+    /// Makes this node write this format version from now on. The change is durable when the call
+    /// returns.
     pub(super) async fn raise_version(&self, version: u8) -> io::Result<()> {
         let snapshots = self.snapshots.clone();
         blocking(move || {
@@ -97,7 +98,7 @@ impl CurrentSnapshot {
         blocking(move || current.read()).await
     }
 
-    /// Encodes the image, and leaves the disk as it is.
+    /// Encodes the image without writing it to disk.
     pub(super) async fn encode(&self, image: Image) -> io::Result<Bytes> {
         let version = self.snapshots.written_version().get();
         blocking(move || Ok(image.encode(version).into())).await
@@ -124,9 +125,8 @@ impl CurrentSnapshot {
         .await
     }
 
-    /// Makes a snapshot that was received the current one, and decodes it. One that can't be
-    /// decoded replaces nothing. The current one itself, installed at a start, is not written
-    /// again.
+    /// Decodes a received snapshot and makes it the current one. If it cannot be decoded, nothing
+    /// is replaced.
     pub(super) async fn receive(
         &self,
         meta: SnapshotMetaOf<TypeConfig>,
@@ -135,11 +135,13 @@ impl CurrentSnapshot {
         let current = self.clone();
         blocking(move || {
             let table = LockTable::decode(&data).map_err(io::Error::other)?;
-            // The snapshot may stand for the entry that says so.
+            // The snapshot may cover the entry that switched to its format version.
             let version = lock_table::format_version(&data).map_err(io::Error::other)?;
             let raised = current.snapshots.raise_written_version(version);
             raised.map_err(io::Error::other)?;
             let mut newest = current.newest();
+            // At startup openraft installs the current snapshot itself, which need not be written
+            // again.
             if newest.is_none() || *newest != meta.last_log_id {
                 current.write(&mut newest, &meta, &data)?;
                 current.metrics.received.add_one();
@@ -184,7 +186,7 @@ impl CurrentSnapshot {
     /// Locks the log id of the current snapshot. The lock is held while the disk is read or
     /// written, so that writers take turns.
     fn newest(&self) -> MutexGuard<'_, Option<LogId>> {
-        // A panic while it was held left either the old or the new id, both of which are true.
+        // A panic under the lock leaves either the old id or the new one, and both are valid.
         self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

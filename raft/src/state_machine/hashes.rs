@@ -1,4 +1,4 @@
-//! The hashes that the lock table had after the newest entries, for comparing replicas.
+//! The lock table's hash after each of the latest entries, for comparing replicas.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 use support::metrics::Counter;
 
-/// Most hashes that are kept: 1 MiB, and some 16 s of the log at full load.
+/// The maximum number of hashes that are kept. They use 1 MiB, and cover about 16 s at full load.
 const HASHES_MAX: usize = 65_536;
 
 /// The hash of the lock table after one entry.

@@ -1,13 +1,14 @@
 //! The AppendEntries request as it is sent and received (Raft paper, section 5.3:
 //! <https://raft.github.io/raft.pdf>).
 //!
-//! Faults answered:
+//! Handles:
 //!
-//! - *Requests without a bound.* openraft puts up to some hundreds of entries into one request. It
-//!   is divided into parts of about [`PART_BYTES_MAX`], each of which is a request of its own with
-//!   its own answer. openraft accepts answers up to any entry that it sent.
-//! - *Entries with a gap, or of a term before the last one.* openraft relies on their order, so it
-//!   is checked here.
+//! - *Requests of unbounded size.* openraft puts up to several hundred entries into one request. So
+//!   the request is split into parts of about [`PART_BYTES_MAX`], each of which is sent and
+//!   answered as a request of its own. openraft accepts an acknowledgement of any prefix of what it
+//!   sent.
+//! - *Entries with a gap, or with a decreasing term.* openraft assumes that entries are in order,
+//!   so the receiver checks that first.
 
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
@@ -19,14 +20,15 @@ use super::error::Error;
 use super::messages::{check_leader_vote, decode};
 use crate::type_config::{LogEntry, LogId, TypeConfig, Vote};
 
-/// Encoded entries after which a request is divided, in bytes. A larger entry is sent alone. A
-/// follower takes a part whole or not at all, so it is small beside the reserve of its log.
+/// The encoded size at which a request is split, in bytes. A larger entry is sent alone. A follower
+/// accepts a part either whole or not at all, so a part must be small compared with its disk
+/// reserve.
 const PART_BYTES_MAX: usize = 64 * 1024;
 
-/// Allowance for an entry besides its payload, in bytes.
+/// The estimated size of an entry without its payload, in bytes.
 const ENTRY_BYTES: usize = 64;
 
-/// Allowance for a membership and for each of its nodes, in bytes.
+/// The estimated size of a membership entry, and of each node in it, in bytes.
 const MEMBER_BYTES: usize = 1024;
 
 /// A part of a request as it is sent. Its encoding is that of [`ReceivedPart`].
@@ -107,7 +109,7 @@ struct ReceivedPart {
     entries: Vec<Formatted<LogEntry>>,
 }
 
-/// Decodes a part of a request of the peer `from`. For openraft it is a whole request.
+/// Decodes and validates one part from the peer `from`. openraft treats it as a complete request.
 pub(super) fn decode_append(
     from: u64,
     content: &[u8],

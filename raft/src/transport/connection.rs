@@ -1,8 +1,8 @@
-//! Frames over one TCP connection, polled by the task that owns it.
+//! Sends and receives frames on one TCP connection.
 //!
-//! A connection has neither a task nor a lock of its own. All that is queued goes out in one write,
-//! all that has arrived comes in with one read: a burst of requests costs two system calls and no
-//! hand-over between tasks.
+//! A connection has no task or lock of its own, and is polled by the task that owns it. Everything
+//! that is queued goes out in one write, and everything that has arrived comes in with one read. So
+//! a burst of requests costs two system calls, and no handoff between tasks.
 
 use std::io;
 use std::task::{Context, Poll, ready};
@@ -21,8 +21,8 @@ use super::seal::{Seal, TAG_BYTES};
 use super::stream::PeerStream;
 use super::tls::{self, PeerTls};
 
-/// Idle time after which the kernel probes the peer, and the pause between two probes. Requests
-/// have timeouts of their own, which are shorter; this one is for connections without a request.
+/// The idle time before the kernel probes the peer, and the interval between probes. This is for
+/// idle connections, because requests have their own timeouts.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
 /// A write buffer that grew beyond this many bytes is freed when it is empty.
@@ -36,7 +36,7 @@ pub(super) struct Connection {
     /// Seals all frames once both sides have authenticated.
     seal: Option<Seal>,
     write_buffer: Vec<u8>,
-    /// How much of `write_buffer` is written.
+    /// The number of bytes of `write_buffer` that have been written.
     written: usize,
 }
 
@@ -54,8 +54,8 @@ impl Connection {
         }))
     }
 
-    /// Begins a connection on a socket that was accepted, with TLS if the dialer begins with it.
-    /// No buffer is allocated before its first byte.
+    /// Starts a connection on an accepted socket, with TLS if the dialer starts a TLS handshake. No
+    /// buffer is allocated until the first byte arrives.
     pub(super) async fn accepted(
         mut socket: TcpStream,
         tls: Option<&PeerTls>,
@@ -89,7 +89,7 @@ impl Connection {
         &self.stream
     }
 
-    /// Seals all frames from now on and allows larger ones, because the peer has proved that it
+    /// Seals all further frames, and allows larger ones. Call this once the peer has proved that it
     /// knows the secret.
     pub(super) fn set_authenticated(&mut self, seal: Seal) {
         self.seal = Some(seal);
@@ -110,8 +110,8 @@ impl Connection {
             let start = out.len();
             encode(out)?;
             let length = out.len() - start;
-            // Before it is sealed: a frame that counts and is not sent would make the peer refuse
-            // all that follow.
+            // Check before sealing. Sealing advances the frame counter, so a frame that is sealed
+            // but not sent would make the peer reject all later ones.
             if length > FRAME_BYTES_MAX {
                 let max = FRAME_BYTES_MAX;
                 return Err(FrameTooLong { length, max }.into());
@@ -139,7 +139,7 @@ impl Connection {
         if self.write_buffer.capacity() > WRITE_BUFFER_KEPT_BYTES_MAX {
             self.write_buffer.shrink_to(0);
         }
-        // TLS keeps what the socket did not take.
+        // TLS may have buffered bytes that the socket did not accept.
         self.stream.writer().poll_flush(cx).map_err(Error::Lost)
     }
 
@@ -181,7 +181,7 @@ impl Connection {
         std::future::poll_fn(|cx| self.poll_frame(cx)).await
     }
 
-    /// Waits for the next frame, where the end of the connection is an error.
+    /// Waits for the next frame, and treats the end of the connection as an error.
     pub(super) async fn expect_frame(&mut self) -> Result<Bytes, Error> {
         self.next_frame()
             .await?
@@ -208,6 +208,7 @@ fn set_options(socket: &TcpStream) -> io::Result<()> {
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE)
         .with_interval(KEEPALIVE);
-    // Answers are small and waited for; nothing is gained by collecting them in the kernel.
+    // This also disables Nagle's algorithm, because replies are small and the peer is waiting for
+    // them.
     socket.set_options(&keepalive)
 }

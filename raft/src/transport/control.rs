@@ -1,8 +1,9 @@
 //! Control connections: requests that nodes send each other outside of Raft.
 //!
-//! They carry bootstrap, joining, incarnations and questions about a lost leader. The node defines
-//! their content and answers them; the transport only carries the bytes. This is the one kind of
-//! connection that is allowed before a node has a cluster and before its start is confirmed.
+//! They carry the requests for bootstrapping, joining, comparing incarnations and confirming a lost
+//! leader. The node defines and answers these requests, and the transport only carries the bytes.
+//! This is the only kind of connection that is allowed before a node has joined a cluster, and
+//! before its peers have confirmed that its data is current.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::identity::PeerIdentity;
 use super::messages::{self, Answer, MessageKind};
 use super::tunnel::Tunnel;
 
-/// Greatest length of a control request and of its answer, in bytes.
+/// The maximum length of a control request or its reply, in bytes.
 pub const CONTROL_BYTES_MAX: usize = 64 * 1024;
 
 /// The decisions that the transport leaves to the node.
@@ -27,17 +28,18 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// Takes over a tunnel that a peer has opened.
     fn accept_tunnel(&self, tunnel: Tunnel);
 
-    /// Returns true if this node takes part in elections yet.
+    /// Returns true if this node may vote yet.
     fn admits_vote(&self) -> bool;
 
-    /// Returns true if the log can take entries of so many bytes now.
+    /// Returns true if the log has room for `bytes` bytes of entries now.
     fn admits_entries(&self, bytes: usize) -> bool;
 
     /// Waits while this node's disk hangs. A disk that is only slow causes no wait.
     fn until_disk_works(&self) -> BoxFuture<'static, ()>;
 
-    /// Returns the peer addresses that a node may be at: its own if it is a member, else all that
-    /// are known. Its certificate must be for the host of one. `None` while that is not known yet.
+    /// Returns the peer addresses that a node may have: its own if it is a member, and otherwise
+    /// all known ones. Its certificate must match the host of one of them. Returns `None` while
+    /// they are not known yet.
     fn peer_addresses(&self, node_id: u64) -> Option<Vec<String>>;
 }
 

@@ -7,18 +7,18 @@ use support::secret::Secret;
 
 use super::tls::PeerTls;
 
-/// The credentials of a node. Each handshake takes those that are current.
+/// The credentials of a node. They can be reloaded, and each handshake uses the current ones.
 #[derive(Clone, Debug)]
 pub struct PeerCredentials {
-    /// The secret that all nodes share. While it is changed, the new one stands before the old one.
-    /// An empty one protects nothing.
+    /// The secret that all nodes share. During a rotation there are two, with the new one first. An
+    /// empty secret protects nothing.
     pub secrets: Reloadable<Vec<Secret>>,
     /// The certificate and the authorities; `None` if TLS is off.
     pub tls: Option<Reloadable<PeerTls>>,
 }
 
 impl PeerCredentials {
-    /// Makes credentials of these secrets alone, the newest first.
+    /// Creates credentials without TLS from these secrets, the newest first.
     pub fn of_secrets(secrets: &[impl AsRef<[u8]>]) -> Self {
         let secrets = secrets.iter().map(|one| Secret(one.as_ref().to_vec()));
         Self {

@@ -1,12 +1,12 @@
 //! Opens connections: resolves the name, connects, and runs the handshake.
 //!
-//! Faults answered:
+//! Handles:
 //!
 //! - *A slow name server.* Resolving the name does not count against the dial's timeout
 //!   ([`Resolver`]).
-//! - *A lost SYN*, which TCP repeats only after a second. The first attempt to connect gets all the
-//!   time, for a peer that is far away. A second one beside it starts again every
-//!   [`RECONNECT_PERIOD`], so that the end of a partition is noticed that soon.
+//! - *A lost SYN*, which TCP retransmits only after a second. The first connection attempt gets the
+//!   whole timeout, in case the peer is far away. A second attempt runs in parallel and restarts
+//!   every [`RECONNECT_PERIOD`], so the end of a partition is noticed within that time.
 //! - *A peer that accepts and sends nothing.* Connection and handshake share one timeout.
 //! - *A socket that connects to itself.* If a process dials a free port of the ephemeral range on
 //!   its own host, the kernel may connect the socket to itself (TCP's simultaneous open, RFC 9293,
@@ -42,8 +42,8 @@ const RECONNECT_PERIOD: Duration = Duration::from_millis(100);
 /// Time limit for a whole probe. A host that is up refuses within a round trip.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// The time for which a dial or a probe waits for a lookup before it uses the name's last good
-/// addresses. It leaves a probe more than half of its time.
+/// How long a dial or a probe waits for a name lookup before it uses the last good addresses. This
+/// leaves a probe more than half of its time.
 const LOOKUP_WAIT: Duration = Duration::from_millis(20);
 
 /// The result of probing an address.
@@ -100,14 +100,14 @@ impl Dialer {
     }
 
     /// Waits until the host of `address` (`host:port`) has been looked up once, with or without
-    /// success. A silent name server can make that take longer than any request may.
+    /// success. A silent name server can make that take longer than any request's timeout.
     pub async fn await_lookup(&self, address: &str) {
         let _ = self.resolver.resolve(address, Duration::ZERO).await;
     }
 
-    /// Sends one control request to the node at `address`, on a connection of its own, and returns
-    /// the answer. Works without a cluster id. `time_limit` is for all of it; a name lookup that
-    /// takes longer continues, and serves the next call.
+    /// Sends one control request to the node at `address`, on a new connection, and returns the
+    /// reply. This works without a cluster id. `time_limit` covers the whole call. A name lookup
+    /// that takes longer continues in the background, and serves the next call.
     pub async fn control(
         &self,
         address: &str,
@@ -124,8 +124,8 @@ impl Dialer {
             .unwrap_or(Err(Error::Timeout(time_limit)))
     }
 
-    /// Sends one control request to the node `id`, and returns the answer with its round trip.
-    /// `answer_limit` is for that round trip alone, without the dial.
+    /// Sends one control request to the node `id`, and returns the reply and its round-trip time.
+    /// `answer_limit` covers only the round trip, not the dial.
     pub(crate) async fn timed_control(
         &self,
         address: &str,
@@ -155,6 +155,7 @@ impl Dialer {
         kind: ConnectionKind,
         expected_node_id: Option<u64>,
     ) -> Result<Connection, Error> {
+        // A node that may be an old copy must not take part in Raft.
         if kind != ConnectionKind::Control && !self.own.takes_part() {
             return Err(Error::Refused(Refusal::NotReady));
         }
@@ -167,7 +168,7 @@ impl Dialer {
                 return open(None).await;
             };
             let error = match open(Some(tls)).await {
-                // The acceptor's verdict on this node's certificate comes with the first read.
+                // In TLS 1.3, a rejection of this node's certificate shows only at the first read.
                 Err(Error::Lost(error)) => Error::Tls(error),
                 Err(error @ Error::Refused(Refusal::CertificateName)) => error,
                 ended => return ended,
@@ -175,6 +176,7 @@ impl Dialer {
             if tls.mode == TlsMode::Require {
                 return Err(error);
             }
+            // TLS is optional while a cluster is turning it on or off.
             let plain = open(None).await;
             if (plain.is_ok() || !error.is_transient())
                 && let Some(dropped) = self.log.admit_text(&format!("{address}: {error}"))
@@ -188,6 +190,8 @@ impl Dialer {
             .unwrap_or(Err(Error::Timeout(DIAL_TIMEOUT)));
         match &dialled {
             Ok(_) => self.own.set_outdated(address, None),
+            // The peer writes a version that this build cannot read. In this refusal, `own` is the
+            // peer's side.
             Err(Error::Refused(Refusal::Version { own, .. })) if own.writes > VERSION_MAX => {
                 self.own.set_outdated(address, Some(own.writes));
             }
@@ -208,7 +212,7 @@ impl Dialer {
         dialled
     }
 
-    /// Connects and runs the handshake, under one secret after the other.
+    /// Connects and runs the handshake, trying each secret in turn.
     async fn open(
         &self,
         address: &str,
@@ -218,7 +222,7 @@ impl Dialer {
         tls: Option<&PeerTls>,
     ) -> Result<Connection, Error> {
         let own = &self.own;
-        // The oldest first; see the handshake's documentation.
+        // Try the oldest first, because during a rotation all nodes know that one.
         for Secret(secret) in own.credentials().secrets.get().iter().rev() {
             let socket = connect(resolved).await;
             let socket = socket.map_err(|source| connect_error(address, source))?;
@@ -278,6 +282,7 @@ async fn connect_repeatedly(address: SocketAddr) -> io::Result<TcpStream> {
 
 async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
+    // The socket has connected to itself, so no process listens on that port.
     if stream.local_addr()? == stream.peer_addr()? {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }

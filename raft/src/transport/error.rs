@@ -32,19 +32,19 @@ pub enum Error {
     /// The connection failed, or ended inside a message or before an answer.
     #[error("connection lost: {}", explain_io(.0))]
     Lost(#[from] io::Error),
-    /// No TLS session came about.
+    /// The TLS handshake failed.
     #[error("TLS failed: {}", explain_io(.0))]
     Tls(io::Error),
-    /// One of the two refuses the other.
+    /// One of the two nodes refused the other.
     #[error("refused: {0}")]
     Refused(#[from] Refusal),
     /// The peer could not prove its identity.
     #[error("the peer cannot be trusted: {0}")]
     Untrusted(&'static str),
-    /// A frame above the greatest length.
+    /// A frame exceeds the maximum length.
     #[error(transparent)]
     FrameTooLong(#[from] FrameTooLong),
-    /// Bytes that do not decode, or a message that does not belong there.
+    /// The bytes cannot be decoded, or the message is not valid on this connection.
     #[error("malformed message: {0}")]
     Malformed(&'static str),
     /// The peer got the request and did not serve it.
@@ -65,32 +65,33 @@ pub enum Error {
 }
 
 impl Error {
-    /// Creates the error for a connection that ended too early. `place` says where.
+    /// Creates the error for a connection that closed too early. `place` describes where.
     pub(super) fn unexpected_end(place: &'static str) -> Self {
         Error::Lost(io::Error::new(io::ErrorKind::UnexpectedEof, place))
     }
 
-    /// Returns true for errors that every start of a node causes and the next attempt resolves, so
-    /// that they need no line in the log. An old copy is told by control requests, and logs that
-    /// itself; a node that began its next incarnation during the handshake is refused once for one.
+    /// Returns true for errors that are normal while a node starts, and so are not worth logging.
+    /// `OldCopy` is among them for two reasons. A real old copy finds out through control requests,
+    /// and logs that itself. And a node that starts its next incarnation during a handshake is
+    /// refused once by mistake.
     pub(super) fn is_transient(&self) -> bool {
         match self {
             Self::Refused(Refusal::NotReady | Refusal::NoCluster | Refusal::OldCopy { .. }) => true,
-            // A peer that stops closes the connection without a verdict of TLS. One that closes it
-            // because it refuses this node logs the reason itself.
+            // A peer that is stopping closes the connection without a TLS alert. A peer that closes
+            // it to refuse this node logs the reason itself.
             Self::Tls(error) => error.kind() != io::ErrorKind::InvalidData,
             _ => false,
         }
     }
 
-    /// Returns true if the address leads to another node than expected, as it does throughout a
-    /// replacement. The leader has its own warning for the member that is missing.
+    /// Returns true if a different node than expected is at the address, which is normal during a
+    /// replacement. The leader has its own warning for the missing member.
     pub(super) fn is_other_node(&self) -> bool {
         matches!(self, Self::Refused(Refusal::OtherNode { .. }))
     }
 
-    /// Converts to the error that makes openraft do the right thing: replace a lost connection at
-    /// once, but wait before it tries a peer again that does not answer or refuses to.
+    /// Converts this to openraft's error. openraft replaces a lost connection at once, but backs
+    /// off before it retries a peer that is unreachable or refuses.
     pub(super) fn to_rpc_error(&self) -> RpcError {
         match self {
             Error::Lost(_) => RPCError::Network(NetworkError::new(self)),

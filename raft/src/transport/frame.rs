@@ -1,23 +1,23 @@
-//! Length-prefixed frames as plain data: no socket.
+//! Encodes and decodes length-prefixed frames, without any I/O.
 //!
-//! A frame is a `u32` length (big endian) and that many bytes. Faults answered:
+//! A frame is a `u32` length (big endian) and that many bytes. Handles:
 //!
-//! - *A false length.* The length is compared with the greatest one first, so `0xFFFF_FFFF` closes
-//!   the connection. Even an allowed length allocates nothing by itself: the buffer grows with the
-//!   bytes that have arrived.
-//! - *Peers without the secret.* Before the peer has proved that it knows the secret, the greatest
-//!   length is [`HANDSHAKE_FRAME_BYTES_MAX`], so a connection without the secret has a buffer of a
+//! - *A wrong length.* The length is first checked against the maximum, so `0xFFFF_FFFF` closes the
+//!   connection. Even a valid length allocates nothing by itself: the buffer grows only as bytes
+//!   arrive.
+//! - *Peers without the secret.* Until the peer has proved that it knows the secret, the maximum
+//!   length is [`HANDSHAKE_FRAME_BYTES_MAX`]. So an unauthenticated connection has a buffer of a
 //!   few hundred bytes, which grows to about a kilobyte.
-//! - *A stream cut inside a frame.* [`FrameDecoder::is_between_frames`] tells an end between two
-//!   frames, which can be orderly, from one inside a frame, which can't.
+//! - *A stream that ends inside a frame.* [`FrameDecoder::is_between_frames`] distinguishes that
+//!   from an end between two frames, which can be a clean close.
 
 use bytes::{Buf, BytesMut};
 
-/// Greatest length of a frame before the peer has proved that it knows the secret, in bytes.
+/// The maximum length of a frame before the peer has proved that it knows the secret, in bytes.
 pub(super) const HANDSHAKE_FRAME_BYTES_MAX: usize = 1024;
 
-/// Greatest length of a frame of an authenticated peer, in bytes. The coordinator bounds a log
-/// entry far below it, and a request with many entries is divided into several frames
+/// The maximum length of a frame from an authenticated peer, in bytes. The coordinator keeps each
+/// log entry far smaller, and a request with many entries is divided into several frames
 /// ([`append_entries`](super::messages::append_entries)).
 pub(super) const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -27,13 +27,13 @@ const READ_BYTES: usize = 16 * 1024;
 /// Length of the prefix of each frame, in bytes.
 const LENGTH_BYTES: usize = 4;
 
-/// A frame above the greatest length, announced by the peer or about to be sent.
+/// A frame that exceeds the maximum length, whether announced by the peer or about to be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a frame of {length} bytes where at most {max} are allowed")]
 pub struct FrameTooLong {
     /// The length of the frame in bytes.
     pub length: usize,
-    /// The greatest length in bytes.
+    /// The maximum length in bytes.
     pub max: usize,
 }
 
@@ -53,7 +53,7 @@ impl FrameDecoder {
         }
     }
 
-    /// Changes the greatest length for the frames that are not decoded yet.
+    /// Changes the maximum length for frames that have not been decoded yet.
     pub(super) fn set_frame_bytes_max(&mut self, bytes: usize) {
         self.frame_bytes_max = bytes;
     }
@@ -87,14 +87,14 @@ impl FrameDecoder {
         &mut self.buffer
     }
 
-    /// Returns true if nothing of a next frame has arrived.
+    /// Returns true if no byte of the next frame has arrived.
     pub(super) fn is_between_frames(&self) -> bool {
         self.buffer.is_empty()
     }
 }
 
 /// Appends one frame to `out`. `encode` appends the content, so that it is never copied. After an
-/// error `out` is as it was.
+/// error `out` is unchanged.
 pub(super) fn write_frame<E: From<FrameTooLong>>(
     out: &mut Vec<u8>,
     max: usize,

@@ -11,7 +11,7 @@ use super::credentials::PeerCredentials;
 use crate::format_version::{Announced, Versions};
 use crate::incarnation::KnownIncarnations;
 
-/// Most peer addresses that are remembered for refusing this node.
+/// The maximum number of peer addresses that are remembered as having refused this build.
 const ADDRESSES_MAX: usize = 128;
 
 /// The identity of this node: its id, its cluster, the shared secrets, and the incarnation of its
@@ -20,7 +20,7 @@ pub struct Identity {
     node_id: u64,
     cluster_id: OnceLock<u128>,
     credentials: PeerCredentials,
-    /// A copy of what is durable.
+    /// A copy of the incarnations that are stored on disk.
     incarnations: Mutex<Arc<KnownIncarnations>>,
     takes_part: watch::Sender<bool>,
     /// The format version that this node writes.
@@ -70,13 +70,13 @@ impl Identity {
         }
     }
 
-    /// Changes this to the identity of a node that writes in this format version.
+    /// Sets the format version that this node writes.
     pub(crate) fn writing(self, written: WrittenVersion) -> Self {
         Self { written, ..self }
     }
 
-    /// Changes this to the identity of a node whose start is not confirmed yet, so that it does not
-    /// take part.
+    /// Marks the node as starting. It takes no part in Raft until its peers have confirmed that its
+    /// data is current.
     pub(crate) fn starting(self, incarnations: KnownIncarnations) -> Self {
         self.set_incarnations(incarnations);
         self.set_takes_part(false);
@@ -131,7 +131,7 @@ impl Identity {
         waited.expect("the sender is borrowed here");
     }
 
-    /// Lets this node take part, or ends that.
+    /// Allows or forbids this node to take part in Raft.
     pub(crate) fn set_takes_part(&self, takes_part: bool) {
         self.takes_part.send_replace(takes_part);
     }
@@ -144,12 +144,12 @@ impl Identity {
         }
     }
 
-    /// Notes the format versions that node `id` has announced.
+    /// Records the format versions that node `id` has announced.
     pub(super) fn note_versions(&self, id: u64, versions: Versions) {
         self.announced.note(id, versions);
     }
 
-    /// Returns the greatest format version that node `id` reads, as far as this one knows.
+    /// Returns the highest format version that node `id` reads, if known.
     pub(crate) fn version_read_by(&self, id: u64) -> Option<u8> {
         if id == self.node_id {
             Some(VERSION_MAX)
@@ -158,8 +158,8 @@ impl Identity {
         }
     }
 
-    /// Notes that the node at `address` writes in this format version, which this build does not
-    /// read, and therefore refuses it; or that it does not (`None`).
+    /// Records that the node at `address` refuses this one, because it writes the format version
+    /// `written`, which this build cannot read. `None` clears that record.
     pub(super) fn set_outdated(&self, address: &str, written: Option<u8>) {
         self.outdated.send_if_modified(|outdated| match written {
             Some(version) if outdated.len() < ADDRESSES_MAX => {
@@ -170,8 +170,8 @@ impl Identity {
         });
     }
 
-    /// Returns the peer addresses whose nodes refuse this one for that reason, with the version
-    /// that they write.
+    /// Returns the addresses of the peers that refuse this build as too old, with the version that
+    /// each writes.
     pub(crate) fn outdated(&self) -> watch::Receiver<BTreeMap<String, u8>> {
         self.outdated.subscribe()
     }

@@ -1,11 +1,10 @@
 //! The messages of authenticated peers: one byte for the kind, then the content.
 //!
-//! Faults answered:
-//!
-//! - *A peer that is broken or lies.* Decoding is bounded by the frame. Everything that openraft
-//!   takes for granted is checked before it gets there: votes of the kind that the message carries,
-//!   and entries in order ([`append_entries`](super::append_entries)). A peer may only speak for
-//!   itself: the node id in a vote must be the one that the handshake proved.
+//! Handles: *a peer that is broken or lies.* Decoding is bounded by the frame's length. Everything
+//! that openraft assumes is checked before a message reaches it: the vote must be of the right kind
+//! for the message, and entries must be in order ([`append_entries`](super::append_entries)). A
+//! peer may also act only for itself, so the node id in a vote must be the one that the handshake
+//! proved.
 
 use bytes::Bytes;
 use openraft::raft::TransferLeaderRequest;
@@ -20,11 +19,12 @@ use super::frame::FRAME_BYTES_MAX;
 use super::raft_messages::{Candidacy, Transfer};
 use crate::type_config::{SnapshotMeta, TypeConfig, Vote};
 
-/// Greatest snapshot that is sent or received, in bytes: three times what 65,536 keys of greatest
-/// length need.
+/// The maximum size of a snapshot that is sent or received, in bytes. It is about twice the size of
+/// the largest lock table.
 pub(super) const SNAPSHOT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// The first byte of a frame: what the rest of it is. An answer has the kind of its request.
+/// The first byte of a frame, which identifies the message. A reply has the same kind as its
+/// request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum MessageKind {
@@ -58,7 +58,7 @@ pub(super) enum Denial {
     /// The node takes no part in this election.
     #[error("the node does not vote")]
     NotAdmitted,
-    /// This node receives as many snapshots as it allows.
+    /// This node is already receiving the maximum number of snapshots.
     #[error("too many snapshots at once")]
     Busy,
     /// Raft stopped.
@@ -169,8 +169,8 @@ pub(super) fn decode_snapshot_begin(from: u64, content: &[u8]) -> Result<Snapsho
 /// The next chunk of a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SnapshotChunk {
-    /// CRC-32 of all bytes of the snapshot up to the end of this chunk, so that a chunk that is
-    /// lost, doubled or changed shows in it and in every later one.
+    /// The CRC-32 of the snapshot up to the end of this chunk. So a chunk that is lost, duplicated
+    /// or altered fails this check and every later one.
     pub(super) crc: u32,
     /// The bytes of this chunk.
     pub(super) data: Bytes,

@@ -1,29 +1,30 @@
 //! The connections between the nodes of a cluster.
 //!
-//! Each connection is for one kind of request, so that a heartbeat never waits behind a snapshot:
+//! Each connection carries one kind of request, so that a heartbeat never waits behind a snapshot:
 //!
 //! | kind | carries | time limits |
 //! |---|---|---|
-//! | control | requests that the node defines; the only kind before a node has a cluster | the caller's |
+//! | control | requests that the node defines; the only kind allowed before a node has joined a cluster | set by the caller |
 //! | Raft | append streams (many requests in flight), votes, transfers of leadership | openraft's `soft_ttl`; for a vote 5 s; for an append at least 500 ms, and up to 5 s while heartbeats are answered |
-//! | snapshot | snapshots, in chunks that are answered one by one | a chunk 10 s, installing 60 s |
-//! | tunnel | messages of the nodes' owners: HTTP requests on their way to the leader | 5 s of silence |
+//! | snapshot | snapshots, in chunks that are acknowledged one by one | 10 s for a chunk, 60 s to install |
+//! | tunnel | HTTP requests that a follower relays to the leader, and their replies | 3 s of silence |
 //!
 //! # The path of an append
 //!
-//! On the leader, openraft's replication task gives its requests to a [`PeerClient`]
-//! (`network/peer_client.rs`). That takes a connection from the pool or has the `dialer` open one,
-//! with a `handshake`, and starts an append stream on it (`network/append_stream.rs`). The stream
-//! divides each request into parts of bounded size (`append_entries`), encodes them (`messages`),
-//! and queues them as frames (`frame`) on the `connection`.
+//! On the leader, openraft's replication task passes its requests to a [`PeerClient`]
+//! (`network/peer_client.rs`). The client takes a connection from the pool, or has the `dialer`
+//! open one and run the `handshake`. It then starts an append stream on that connection
+//! (`network/append_stream.rs`). The stream splits each request into parts of bounded size
+//! (`append_entries`), encodes them (`messages`), and queues them as frames (`frame`) on the
+//! `connection`.
 //!
 //! On the follower, the [`PeerServer`] has accepted the connection, run its side of the handshake,
-//! and given it to a task (`server/raft_connection.rs`). This decodes and checks each request,
-//! hands it to openraft, and writes the answers in the order of the requests. Back on the leader,
-//! the append stream adds to each answer which entries it is for, and openraft counts them towards
-//! the quorum.
+//! and handed it to a task (`server/raft_connection.rs`). That task decodes and validates each
+//! request, passes it to openraft, and writes the replies in request order. Back on the leader, the
+//! append stream matches each reply to the entries that it acknowledges, and openraft counts them
+//! towards the quorum.
 //!
-//! # The modules, each after those that it uses
+//! # Modules, in dependency order
 //!
 //! | module | |
 //! |---|---|
@@ -31,7 +32,7 @@
 //! | `error` | why a request failed, and why a connection is refused |
 //! | `tls`, `stream` | mutual TLS, and the bytes of a connection with or without it |
 //! | `credentials`, `identity` | who this node is, how it proves that, and who the peer is |
-//! | `seal` | encrypts the frames after the handshake, and notices changed ones |
+//! | `seal` | encrypts and authenticates the frames after the handshake |
 //! | `connection` | frames over one TCP connection |
 //! | `handshake` | proves that both know the cluster's secret, and agrees on a version |
 //! | `raft_messages`, `messages`, `append_entries` | the messages in the frames, checked before openraft sees them |
@@ -42,29 +43,29 @@
 //! | `network` | the sending side of openraft's requests |
 //! | `server` | the receiving side of all connections |
 //!
-//! # Which faults are answered where
+//! # Where each fault is handled
 //!
 //! - Peers without the secret, replay, reflection, another cluster, a build that is too old:
 //!   `handshake`.
 //! - Attackers on the path between two nodes: `seal`.
-//! - False lengths and streams that are cut: `frame`.
-//! - Peers that are broken or claim to be others: `messages` checks what they send. A node without
-//!   a log gives no vote (`server/raft_connection.rs`).
-//! - Floods, silence, too many connections: `server`.
-//! - Dead and stopped peers: a timeout on every answer, and keep-alive on idle connections. Nothing
-//!   is retried here: openraft repeats unanswered requests, and it may, because appends and votes
-//!   are idempotent.
-//! - Slow disks: votes and appends get more time (`network`). A disk that hangs stops the answers
-//!   to heartbeats too (`server/raft_connection.rs`).
+//! - Wrong lengths and truncated streams: `frame`.
+//! - Peers that are broken, or impersonate others: `messages` validates what they send. A node
+//!   without a log does not vote (`server/raft_connection.rs`).
+//! - Floods, silent connections, too many connections: `server`.
+//! - Dead and paused peers: every reply has a timeout, and idle connections use TCP keep-alive. The
+//!   transport never retries. openraft resends unanswered requests, which is safe because appends
+//!   and votes are idempotent.
+//! - Slow disks: votes and appends get more time (`network`). A node whose disk hangs also stops
+//!   replying to heartbeats (`server/raft_connection.rs`).
 //! - Slow name servers: `resolver`.
-//! - A leader whose process died: the end of its append streams is reported
-//!   (`server/leader_streams.rs`). It is a hint only.
+//! - A leader whose process has died: the end of its append streams is reported, as a hint only
+//!   (`server/leader_streams.rs`).
 //!
 //! # What the secret does not protect
 //!
-//! It proves no more than the knowledge of one secret that all nodes share, so a stolen secret lets
-//! its thief be any node, and read what was recorded before, unless `tls` is required. The CRC-32
-//! over a snapshot is against damage, not against forgery; that is what the frames' tags are for.
+//! All nodes share one secret, and the handshake proves only that a peer knows it. Unless `tls` is
+//! required, a stolen secret lets the thief impersonate any node, and decrypt recorded traffic. A
+//! snapshot's CRC-32 detects corruption, but not forgery. The frames' authentication tags do that.
 
 mod append_entries;
 mod connection;

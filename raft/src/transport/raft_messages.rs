@@ -1,8 +1,8 @@
 //! The formats of Raft's requests and answers between peers.
 //!
-//! Peers may run builds with different releases of openraft, so none of its types is encoded as it
-//! is ([`raft_formats`]). Changing a type here needs a new [format version](crate::format_version);
-//! `tests/formats.rs` pins the bytes.
+//! Peers may run builds with different releases of openraft, so openraft's own types are never
+//! serialised directly ([`raft_formats`]). Changing a type here needs a new [format
+//! version](crate::format_version); `tests/formats.rs` pins the bytes.
 
 use openraft::raft::{
     AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
@@ -17,7 +17,7 @@ use crate::type_config::{LogId, TypeConfig, Vote};
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum AppendAnswer {
     Success,
-    /// Never sent. It keeps the numbers of the variants after it.
+    /// Never sent. It is kept so that the later variants keep their numbers.
     PartialSuccess(#[serde(with = "raft_formats")] Option<LogId>),
     Conflict,
     HigherVote(#[serde(with = "raft_formats")] Vote),
@@ -58,10 +58,11 @@ impl From<VoteRequest<TypeConfig>> for Candidacy {
 impl Candidacy {
     /// Returns the request for a voter whose vote is `own_vote`. A pre-vote needs none.
     ///
-    /// openraft overrides the lease only of the leader that asked for the election, and wants that
-    /// leader's vote, which the message lacks. But a successor campaigns only while it follows that
-    /// leader, and in the next term, and a term has one leader. So the voter's leader is the one
-    /// that asked exactly if it leads the term before the candidate's.
+    /// openraft ignores a leader's lease only if that leader asked for the election. It needs that
+    /// leader's vote to check this, and the message does not include it. But a successor campaigns
+    /// only while it follows that leader, and does so in the next term, and each term has one
+    /// leader. So the voter's leader asked for the election exactly if it leads the term before the
+    /// candidate's.
     pub(super) fn into_request(self, own_vote: Option<Vote>) -> VoteRequest<TypeConfig> {
         let term_before = self.vote.leader_id.term.checked_sub(1);
         let has_asked = |leader: &Vote| {
@@ -177,6 +178,7 @@ impl From<TransferAnswer> for TransferLeaderResponse<TypeConfig> {
     }
 }
 
-/// The answer to a chunk of a snapshot: the receiver's vote after the last chunk, nothing before.
+/// The reply to a snapshot chunk: the receiver's vote for the last chunk, and `None` for the
+/// others.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct ChunkAnswer(#[serde(with = "raft_formats")] pub(super) Option<Vote>);

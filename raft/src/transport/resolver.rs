@@ -1,9 +1,9 @@
 //! Resolves the names of peers, and remembers their last good addresses.
 //!
-//! Faults answered:
+//! Handles:
 //!
-//! - *An address that changes.* Every use of a name starts a lookup, and takes its result if that
-//!   comes quickly. A later result serves the next use.
+//! - *An address that changes.* Every use of a name starts a lookup, and uses the result if it
+//!   arrives quickly. A later result serves the next use.
 //! - *A slow or silent name server.* The system's resolver waits 5 s before it tries the next
 //!   server, which is longer than a dial or an election may take. So a lookup runs in a task of its
 //!   own, and callers use the last good addresses meanwhile, and also after it has failed.
@@ -79,8 +79,9 @@ impl Resolver {
         Self { look_up, names }
     }
 
-    /// Returns at least one socket address for `address` (`host:port`). If the name was resolved
-    /// before, its lookup is waited for only until it is `fresh_within` old.
+    /// Returns at least one socket address for `address` (`host:port`). If the name has been
+    /// resolved before, this waits for the new lookup only until that has run for `fresh_within`,
+    /// and then returns the old addresses.
     pub(super) async fn resolve(
         &self,
         address: &str,
@@ -91,7 +92,7 @@ impl Resolver {
         }
         let name = self.name(address);
         let (mut started, mut finished) = (Instant::now(), 0);
-        // Subscribers wait for the end of a lookup only, so its start does not wake them.
+        // Subscribers wait only for the end of a lookup, so do not wake them when one starts.
         name.send_if_modified(|state| {
             finished = state.finished;
             started = *state.in_flight_since.get_or_insert_with(|| {
@@ -109,6 +110,7 @@ impl Resolver {
         let is_late = timeout_at(deadline, lookup).await.is_err();
         let state = name.borrow();
         match &state.error {
+            // Old addresses are better than none, even after a failed lookup.
             _ if !state.addresses.is_empty() => Ok(state.addresses.clone()),
             Some(error) if !is_late => Err(io::Error::other(error.clone())),
             _ => Err(io::Error::other("the name lookup timed out")),

@@ -1,18 +1,18 @@
-//! Seals the frames of an authenticated connection: each is encrypted and has a tag.
+//! Encrypts and authenticates the frames that follow the handshake. This is called *sealing* them.
 //!
-//! Faults answered, all by an attacker *on the path* who does not know the cluster's secret:
+//! It protects against an attacker *on the path* who does not know the cluster secret:
 //!
-//! - *Changed or invented frames.* The tag (ChaCha20-Poly1305, [RFC 8439]) is valid only for the
-//!   content that the peer sealed. A frame without a valid one ends the connection.
-//! - *Frames that are repeated, left out or in another order.* Each direction counts its frames,
-//!   and the count is the nonce. So a frame opens only in its own place.
-//! - *Frames of another connection, or sent back to their maker.* The keys are derived from the
-//!   random bytes that both sides gave in this handshake, and each direction has its own.
-//! - *Reading along.* Keys of locks are names that users choose; they stay secret.
+//! - *Altered or forged frames.* The tag (ChaCha20-Poly1305, [RFC 8439]) is valid only for the
+//!   content that the peer sealed. A frame with an invalid tag ends the connection.
+//! - *Repeated, dropped or reordered frames.* Each direction counts its frames, and uses the count
+//!   as the nonce. So a frame is valid only at its own position.
+//! - *Frames from another connection, or reflected to their sender.* The keys are derived from both
+//!   sides' random nonces in this handshake, and each direction has its own key.
+//! - *Eavesdropping.* Users choose the keys of their locks, and those stay confidential.
 //!
-//! What is left to the attacker: to delay, to cut, and to see how much is sent and when. An
-//! attacker who learns the secret later can read recorded frames, because the keys come from it and
-//! from bytes that are sent in the clear.
+//! The attacker can still delay or cut the connection, and see how much is sent and when. There is
+//! no forward secrecy: an attacker who learns the secret later can decrypt recorded frames, because
+//! the keys are derived from the secret and from bytes that are sent in the clear.
 //!
 //! [RFC 8439]: https://www.rfc-editor.org/rfc/rfc8439
 
@@ -21,7 +21,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::error::Error;
 
-/// Length of the tag behind each frame, in bytes.
+/// The length of the tag after each frame, in bytes.
 pub(super) const TAG_BYTES: usize = 16;
 
 /// Length of a key in bytes.
@@ -43,8 +43,8 @@ impl Seal {
         }
     }
 
-    /// Encrypts the frame that is `out` from `start` on, and appends its tag. Each call counts, so
-    /// the frame must be sent.
+    /// Encrypts `out[start..]` in place, and appends its tag. Each call advances the frame counter,
+    /// so the frame must then be sent.
     pub(super) fn close(&mut self, out: &mut Vec<u8>, start: usize) -> Result<(), Error> {
         let nonce = self.sending.next_nonce()?;
         let frame = &mut out[start..];

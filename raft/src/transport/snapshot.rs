@@ -1,15 +1,15 @@
 //! Sends and receives snapshots.
 //!
-//! A snapshot is announced with its size and sent in chunks. Each chunk is answered before the next
-//! is sent, so that at most one is in the sockets: on a slow link it shares the bandwidth with
-//! heartbeats instead of delaying them. The last answer comes when the snapshot is installed.
-//! Faults answered:
+//! A snapshot is announced with its size, and then sent in chunks. Each chunk is acknowledged
+//! before the next is sent, so at most one is in the socket buffers. On a slow link the transfer
+//! therefore shares the bandwidth with heartbeats, instead of delaying them. The last chunk is
+//! acknowledged once the snapshot is installed. Handles:
 //!
-//! - *Damage on the way, a chunk lost or doubled*: a checksum over everything up to each chunk.
-//! - *A false size*: it is compared with the greatest one, memory grows with what has arrived, and
-//!   more or less than announced is refused.
-//! - *Many at once*: the receiver accepts a bounded number and refuses the others.
-//! - *A sender or receiver that stops*: each step has a timeout.
+//! - *A corrupt, lost or duplicated chunk.* Each chunk has a checksum of everything up to its end.
+//! - *A wrong size.* The size is checked against the maximum, memory grows only as data arrives,
+//!   and a snapshot that is longer or shorter than announced is refused.
+//! - *Many snapshots at once.* The receiver accepts a limited number, and refuses the rest.
+//! - *A sender or receiver that stalls.* Each step has a timeout.
 
 use std::time::Duration;
 
@@ -40,15 +40,15 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the receiver to install the snapshot: it writes and syncs all of it.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Most snapshots that one node receives at the same time: one, and one more for a new leader while
-/// the old one's has not timed out.
+/// The maximum number of snapshots that a node receives at one time. The second is for a new
+/// leader, while the old leader's transfer has not timed out yet.
 const RECEIVED_AT_ONCE_MAX: usize = 2;
 
 /// The snapshots that this node is receiving, on all connections.
 pub(super) struct Reception {
     permits: Semaphore,
     chunks: Counter,
-    /// Lacks a permit for each snapshot that is being installed.
+    /// One permit is taken for each snapshot that is being installed.
     installs: Semaphore,
 }
 
@@ -174,6 +174,7 @@ async fn receive(
             ));
         }
         let received = (data.len() + chunk.data.len()) as u64;
+        // Empty chunks would let a peer keep the transfer open forever.
         if received > bytes || (chunk.data.is_empty() && received < bytes) {
             return Err(Error::Malformed(
                 "a snapshot whose size is not as announced",

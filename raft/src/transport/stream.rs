@@ -10,7 +10,7 @@ use support::net::TcpStream;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio_rustls::TlsStream;
 
-/// Sets this use of the TLS exporter apart from others.
+/// Distinguishes this use of the TLS exporter from others.
 const EXPORTER_LABEL: &[u8] = b"EXPERIMENTAL ticketing peer";
 
 /// The stream under a connection.
@@ -41,14 +41,15 @@ impl PeerStream {
             Self::Tls(stream) => ready!(pin!(stream.read_buf(buffer)).poll(cx)),
         };
         Poll::Ready(match read {
-            // Nodes close their sockets without TLS's notice. Frames show where a stream was cut.
+            // Nodes close their sockets without TLS's `close_notify`. The framing detects a
+            // truncated stream anyway.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
             read => read,
         })
     }
 
-    /// Returns true if nothing waits to be written or read, not even the end. Else the stream may
-    /// have lost a byte, and must be dropped.
+    /// Returns true if there is nothing to write or read, not even the end of the stream. After a
+    /// result of false the stream must be dropped, because the check may have consumed a byte.
     pub(super) fn is_idle(&self) -> bool {
         let (socket, is_drained) = match self {
             Self::Plain(socket) => (socket, true),

@@ -1,19 +1,21 @@
 //! Mutual TLS 1.3 between nodes, below the [`handshake`](super::handshake).
 //!
-//! Faults answered, beyond those that the cluster's secret answers:
+//! It adds protection that the cluster secret alone does not give, against:
 //!
-//! - *A stolen or guessed secret.* A node also needs a certificate of the cluster's authority. A
-//!   recording helps neither to guess the secret nor, with the secret, to read what was sent.
+//! - *A stolen or guessed secret.* A node also needs a certificate of the cluster's authority.
+//!   Recorded traffic does not help to guess the secret, and cannot be decrypted with it.
 //! - *A certificate of that authority for another host.* The dialer checks the name that it dials.
 //!   The acceptor checks the dialer's certificate against the host of the member that it claims to
-//!   be ([`PeerHandler::peer_addresses`](super::PeerHandler::peer_addresses)). A dialer that
-//!   is no member must be at a member's host, a configured one, or one that an operator admitted.
-//! - *A stolen certificate on the path.* Its holder has one TLS session with each node. The proofs
-//!   of the secret depend on the exporter of their session, so they are worthless in the other.
-//! - *An authority that was taken out.* No session is resumed, so each connection is checked.
+//!   be ([`PeerHandler::peer_addresses`](super::PeerHandler::peer_addresses)). A dialer that is not
+//!   a member must be at a member's host, a configured one, or one that an operator admitted.
+//! - *A man in the middle with a stolen certificate.* The attacker has a separate TLS session with
+//!   each node. The proofs of the secret are bound to their session's exporter, so they are useless
+//!   in the other session.
+//! - *An authority that has been removed.* Sessions are never resumed, so every connection's
+//!   certificate is checked.
 //!
 //! With [`TlsMode::Allow`] an attacker on the path can make TLS fail. Then the secret alone
-//! protects the connection. Lists of revoked certificates are not read.
+//! protects the connection. Certificate revocation lists are not checked.
 
 use std::io;
 use std::sync::Arc;
@@ -31,12 +33,13 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 /// The first byte of a TLS connection. Without TLS it is 0, from a frame's length.
 pub(super) const FIRST_BYTE: u8 = 0x16;
 
-/// The treatment of peers that have no working TLS.
+/// How a node treats peers that have no working TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsMode {
-    /// They are dialled and accepted without it. For the time in which TLS is turned on or off.
+    /// Connects to them and accepts them without TLS. This is for turning TLS on or off in a
+    /// running cluster.
     Allow,
-    /// They are refused.
+    /// Refuses them.
     Require,
 }
 
@@ -49,9 +52,9 @@ pub struct PeerTls {
 }
 
 impl PeerTls {
-    /// Sets TLS up for the peer address `own` (`host:port`). Fails if the key is not the
-    /// certificate's, or if a peer with the same `authorities` would refuse the certificate: a node
-    /// must not shut itself out by a wrong file.
+    /// Sets up TLS for the peer address `own` (`host:port`). Fails if the key does not match the
+    /// certificate, or if a peer with the same `authorities` would refuse the certificate. That
+    /// keeps a wrong file from locking the node out.
     pub fn new(
         mode: TlsMode,
         own: &str,

@@ -1,12 +1,13 @@
-//! Tunnels: connections that carry messages between the owners of two nodes, in both directions.
+//! Tunnels: two-way connections on which a follower relays HTTP requests to the leader.
 //!
-//! The transport authenticates and seals a tunnel, and then hands it over. Its messages are read,
-//! written and encrypted on the owner's thread and share no socket with Raft, so no amount of them
-//! delays a heartbeat. Tunnels exist from format version 2.
+//! The transport authenticates and seals a tunnel, and then hands it to its owner, the server.
+//! Messages are read, written and encrypted on the owner's thread, and share no socket with Raft.
+//! So no amount of them can delay a heartbeat. Tunnels exist from format version 2 on.
 //!
-//! Fault handled: *a peer that disappears without closing the connection.* Each end sends an empty
-//! frame every [`KEEPALIVE_PERIOD`], and gives up after [`SILENT_PERIODS_MAX`] without any frame.
-//! Periods are counted as they pass, so a process that was paused does not blame its peer.
+//! Handles: *a peer that disappears without closing the connection.* Each end sends an empty frame
+//! every [`KEEPALIVE_PERIOD`], and gives up after [`SILENT_PERIODS_MAX`] periods without receiving
+//! any frame. It counts periods instead of measuring time, so a process that was paused does not
+//! blame its peer.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -22,8 +23,9 @@ use super::error::Error;
 
 const KEEPALIVE_PERIOD: Duration = Duration::from_millis(500);
 
-/// Three seconds, as for any waiter's host: the leader drops a follower's waiters with its tunnel.
-/// An older peer sends a frame only every second, which still survives a pause of one second.
+/// This makes three seconds, the same as for any waiter's host, because the leader drops a
+/// follower's waiters when its tunnel closes. An older peer sends a frame only once a second, and
+/// can still pause for a second without losing the tunnel.
 const SILENT_PERIODS_MAX: u32 = 6;
 
 /// With more unwritten bytes than this, a tunnel [has no room](Tunnel::has_room).
@@ -70,8 +72,8 @@ impl Tunnel {
         poll_fn(|cx| self.connection.poll_flush(cx)).await
     }
 
-    /// Writes the queued messages and waits for one from the peer. Returns `None` instead when the
-    /// tunnel has room again, and for a keep-alive. Cancelling this loses nothing.
+    /// Writes the queued messages, and waits for one from the peer. Returns `None` instead after a
+    /// keep-alive, or when the tunnel has room again. It is cancel-safe.
     pub async fn receive(&mut self) -> Result<Option<Bytes>, Error> {
         let (had_room, keepalive) = (self.has_room(), self.next_keepalive);
         if Instant::now() < keepalive {
@@ -94,7 +96,8 @@ impl Tunnel {
         cx: &mut Context<'_>,
         had_room: bool,
     ) -> Poll<Result<Option<Bytes>, Error>> {
-        // Answers that arrived before the peer closed the connection count, so read first.
+        // Read first, so that replies that arrived before the peer closed the connection are not
+        // lost.
         if let Poll::Ready(frame) = self.connection.poll_frame(cx)? {
             let frame = frame.ok_or_else(|| Error::unexpected_end("the tunnel is closed"))?;
             self.silent_periods = 0;

@@ -1,4 +1,4 @@
-//! The messages of sessions to the driver.
+//! The messages that sessions send to the driver.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,25 +11,26 @@ use wire::{Envelope, Key, Level, Reason, Request, Token};
 use super::outbox::Outbox;
 use super::requesters::ProvenClient;
 
-/// A message of a session.
+/// A message from a session to the driver.
 #[derive(Debug)]
 pub(crate) enum SessionMessage {
     /// The client has authenticated. The session's first message.
     Opened {
         /// The session.
         session: SessionId,
-        /// Takes the session's replies.
+        /// The queue for the session's replies.
         outbox: Arc<Outbox>,
-        /// Its client.
+        /// The client's address and auth token.
         client: ProvenClient,
     },
-    /// The requests of one read, in order. Each release has taken its permit of the release lane.
+    /// The requests of one read, in order. Those that use the release lane already have their
+    /// permits.
     Requests {
         /// The session.
         session: SessionId,
-        /// When they were read: monotonic nanoseconds.
+        /// When they were read, in monotonic nanoseconds.
         arrived: u64,
-        /// At least one.
+        /// Never empty.
         requests: Vec<Envelope<Request>>,
     },
     /// No more requests will come; see [`Event::InputEnded`](engine::coordinator::Event).
@@ -39,18 +40,18 @@ pub(crate) enum SessionMessage {
         /// The error to send last.
         last: Option<Reason>,
     },
-    /// The client has sent a ping once, and now nothing for too long: its queued acquires are
-    /// dropped.
+    /// A client that sends pings has been silent for too long, so its queued acquires are dropped.
     Silent {
         /// The session.
         session: SessionId,
     },
-    /// A [long list](engine::coordinator::is_long_list) is written, so the next may come.
+    /// A [long list](engine::coordinator::is_long_list) has been written, so the next one may be
+    /// sent.
     ListWritten {
         /// The session.
         session: SessionId,
     },
-    /// A grant that was passed on surely did not reach its caller.
+    /// A grant certainly did not reach its caller, and should be released.
     Undelivered {
         /// The lock's name.
         key: Key,
@@ -61,27 +62,27 @@ pub(crate) enum SessionMessage {
     Closed {
         /// The session.
         session: SessionId,
-        /// Grants that surely did not reach the client.
+        /// Grants that certainly did not reach the client.
         undelivered: Vec<(Key, Token)>,
     },
 }
 
-/// A session's access to the driver. The driver ends when the last inbox is dropped.
+/// A session's handle to the driver. The driver stops when the last handle is dropped.
 #[derive(Clone)]
 pub(crate) struct Inbox {
-    /// Takes messages.
+    /// The channel to the driver.
     pub(crate) messages: mpsc::Sender<SessionMessage>,
-    /// A session takes a permit for each release and forgets it; the driver puts it back when the
-    /// release is settled.
+    /// Limits the releases, renewals and similar requests in flight. A session takes a permit for
+    /// each and forgets it, and the driver adds it back when the request has been settled.
     pub(crate) release_lane: Arc<Semaphore>,
-    /// Tells when requests arrived.
+    /// The clock that timestamps arriving requests.
     pub(crate) clock: Arc<dyn Clock>,
     /// Set by the driver after each round.
     pub(super) has_waiting_requests: Arc<AtomicBool>,
     pub(super) level: watch::Receiver<Level>,
 }
 
-/// The driver has ended, so no request is answered any more.
+/// The driver has stopped, so no more requests are answered.
 #[derive(Debug)]
 pub(crate) struct DriverGone;
 
@@ -91,7 +92,7 @@ impl Inbox {
         self.has_waiting_requests.load(Ordering::Relaxed)
     }
 
-    /// Sends a message. Waits while too many are on their way.
+    /// Sends a message. Waits if the channel is full.
     pub(crate) async fn send(&self, message: SessionMessage) -> Result<(), DriverGone> {
         self.messages.send(message).await.map_err(|_| DriverGone)
     }

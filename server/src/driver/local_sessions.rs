@@ -1,9 +1,9 @@
-//! Sessions inside the process, each for one request.
+//! Sessions inside the process, one for each request. The HTTP API uses them.
 //!
 //! The coordinator treats them like connections, so their requests share its queues, limits and
-//! quotas. Dropping a [call](LocalSessions::call) closes its session. That removes this request's
-//! waiter and releases a grant that the caller has not received, and it touches nothing else: a
-//! later attempt under the same claim keeps its place or its grant.
+//! quotas. Dropping a [call](LocalSessions::call) closes its session. That removes the request's
+//! waiter, and releases a grant that the caller has not received. It affects nothing else: a later
+//! attempt under the same claim keeps its place or its grant.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::inbox::{Inbox, SessionMessage};
 use super::outbox::Outbox;
 use super::requesters::ProvenClient;
 
-/// The sessions of connections count up from 0 and never get here.
+/// The first id of a local session. The ids of connections count up from 0, and never reach it.
 const FIRST_ID: u64 = 1 << 63;
 
 /// Access to the driver for requests that have no connection of their own. The driver runs until
@@ -40,7 +40,8 @@ impl LocalSessions {
         *self.inbox.level.borrow()
     }
 
-    /// Makes one request of any level. Returns `None` if its outcome is unknown.
+    /// Sends one request, of any protocol level, and waits for its reply. Returns `None` if the
+    /// outcome is unknown.
     pub(crate) async fn call(
         &self,
         client: ProvenClient,
@@ -51,6 +52,8 @@ impl LocalSessions {
             true => self.inbox.release_lane.acquire().await.ok(),
             false => None,
         };
+        // Reserve room for both messages first, so that a cancelled call sends both or neither. If
+        // the driver has stopped, nothing was sent, and the refusal is definitive.
         let Ok(mut places) = self.inbox.messages.reserve_many(2).await else {
             return Some(Reply::Error(Reason::NotActive).into());
         };
@@ -74,14 +77,14 @@ impl LocalSessions {
         for (message, place) in messages.into_iter().zip(&mut places) {
             place.send(message);
         }
-        // From here on the driver gives it back.
+        // From here on, the driver is responsible for returning the permit.
         if let Some(permit) = permit {
             permit.forget();
         }
         poll_fn(|cx| session.poll_reply(cx)).await
     }
 
-    /// Releases the grant in `reply`, if it has one. No caller may have seen it.
+    /// Releases the grant in `reply`, if there is one. The grant must not have reached any caller.
     pub(crate) fn give_back(&self, reply: &Reply) {
         if let Some((key, token)) = reply.grant() {
             let key = key.clone();
@@ -89,7 +92,8 @@ impl LocalSessions {
         }
     }
 
-    /// Sends a message without waiting, for the sake of `Drop`.
+    /// Sends a message without waiting, so that `Drop` can use it. If the channel is full, a new
+    /// task sends the message.
     fn send_soon(&self, message: SessionMessage) {
         if let Err(TrySendError::Full(message)) = self.inbox.messages.try_send(message)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -113,6 +117,7 @@ impl Session<'_> {
             let mut next = None;
             let contents = self.outbox.take(cx, 1, |reply| next = Some(reply));
             match next {
+                // Skip announcements, which do not answer the request.
                 Some(news) if matches!(news.message, Reply::Leader(_) | Reply::Level(_)) => {}
                 Some(reply) => return Poll::Ready(Some(reply)),
                 None if contents.ending => return Poll::Ready(None),

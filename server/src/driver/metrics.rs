@@ -4,7 +4,7 @@ use engine::coordinator::CoordinatorMetrics;
 use support::metrics::Histogram;
 use wire::{Reason, Reply};
 
-/// Bounds of commands in a batch; the last one is the most that there can be.
+/// Histogram buckets for the commands in a batch. The last one is the maximum batch size.
 const BATCH_COMMANDS: &[u64] = &[0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512];
 
 /// Replies and batches since the process started. Replies are counted when they are decided,
@@ -13,9 +13,9 @@ const BATCH_COMMANDS: &[u64] = &[0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512];
 pub struct ReplyMetrics {
     /// Acquires that were granted.
     pub granted: u64,
-    /// Acquires whose wait was over.
+    /// Acquires that timed out.
     pub timed_out: u64,
-    /// Acquires that met a limit.
+    /// Acquires that were refused by a limit.
     pub busy: u64,
     /// Releases that freed a key.
     pub released: u64,
@@ -62,9 +62,9 @@ impl ReplyMetrics {
             Reply::Moved(_) => &mut self.moved,
             Reply::Error(Reason::NoLeader) => &mut self.no_leader,
             Reply::Error(Reason::NotActive) => &mut self.not_active,
-            // Announcements, and the last reply of a session, answer no request.
+            // Announcements, and the error that ends a session, do not answer a request.
             Reply::Leader(_) | Reply::Level(_) | Reply::Error(_) => return,
-            // The coordinator counts these: it knows which kind of request they answer.
+            // The coordinator counts these, because it knows which kind of request they answer.
             Reply::Refused { .. }
             | Reply::Renewed { .. }
             | Reply::Withdrawn { .. }
@@ -75,7 +75,7 @@ impl ReplyMetrics {
         *counter += 1;
     }
 
-    /// Returns the counts with the refused acquires and the releases of level 2 included.
+    /// Returns these counts, plus the refused acquires and the releases of protocol level 2.
     pub(super) fn with(&self, coordinator: &CoordinatorMetrics) -> Self {
         Self {
             busy: self.busy + coordinator.claims_busy,

@@ -1,5 +1,5 @@
-//! The one task around the coordinator: it takes in events, carries out what the coordinator
-//! decides, and gives batches to the [`Consensus`].
+//! The task that runs the coordinator: it delivers events, carries out the coordinator's decisions,
+//! and proposes its batches to the [`Consensus`].
 //!
 //! ```text
 //!  sessions ──requests─►┌─────────────┐──Batch───► consensus: a cluster's log
@@ -10,31 +10,35 @@
 //!
 //! # Rounds
 //!
-//! The task sleeps until there is an event, takes in all that there are (bounded), lets the
-//! coordinator handle them, proposes while the pipeline has room, and wakes the sessions that got
-//! replies, each once. So batches grow by themselves with the load: requests that come while the
-//! batches in flight are being synced go into the next one. No timer delays a batch, since tokio's
-//! timers are only exact to a millisecond; they only wake the task for waits and leases that end.
+//! The task sleeps until there is an event, and then runs a *round*. It collects the pending
+//! events, up to a limit, and passes them to the coordinator. It proposes batches while the
+//! pipeline has room. Finally it wakes each session that has new replies, once.
+//!
+//! Requests that arrive while earlier batches are being synced go into the next batch, so batches
+//! grow by themselves under load. No timer delays a batch, because tokio's timers are accurate only
+//! to a millisecond. Timers only wake the task when a wait or a lease expires.
 //!
 //! # Why it is safe
 //!
-//! - *One consumer.* Every event reaches the coordinator from here and every reply leaves from
-//!   here, so a session's replies come in the order in which they were decided.
-//! - *Order within a round:* the apply stream, then the status, then the sessions. Outcomes that
-//!   were applied before the end of an epoch became known are answers of the log and still go out;
-//!   no request is judged by a coordinator whose epoch is known to be revoked. Apply stream and
-//!   status may overtake each other. That does no harm: a revocation names the last epoch that is
-//!   over, so it means the same before its activation and long after it.
-//! - *A process that slept* (SIGSTOP, a starved machine) may wake here before any other task has
-//!   checked that it still leads. So each round first asks whether the time for which that was
-//!   known is over ([`Consensus::expire`]), and then sees the revocation in the status.
-//! - *Stamps.* A batch's stamp is read after its last command is in, by the task that proposes it
-//!   next; no batch is proposed twice.
-//! - *No grant is lost on the way out.* A grant that an outbox does not take any more goes back to
-//!   the coordinator as undelivered. One that a session took but could not write comes back with
-//!   `SessionMessage::Closed`.
-//! - *Nothing blocks.* Outboxes and the proposer never wait, so sessions may wait for this task.
-//!   What clients do not read is bounded in bytes, over all sessions (see `stalls`).
+//! - *One task decides.* Every event reaches the coordinator through this task, and every reply
+//!   leaves through it. So a session gets its replies in the order in which they were decided.
+//! - *A round handles the feed of applied batches, then the status, then the sessions.* A batch
+//!   that was applied before the end of its epoch became known is committed, so its replies are
+//!   still sent. No request reaches a coordinator whose epoch is known to be revoked. The feed and
+//!   the status can overtake each other. That is harmless, because a revocation names the last
+//!   epoch that has ended, and so means the same whenever it arrives.
+//! - *A paused process* (SIGSTOP, an overloaded machine) may resume in this task, before any other
+//!   task has checked that it still leads. So each round first calls [`Consensus::expire`], which
+//!   revokes the epoch if the last contact with a quorum is too old.
+//! - *Stamps are never too early.* The driver reads a batch's stamp after its last command has
+//!   arrived, and never proposes a batch twice. So a lease never starts before its request was
+//!   sent.
+//! - *No grant is lost on its way to the client.* If an outbox rejects a grant, the driver returns
+//!   it to the coordinator as undelivered. If a session took a grant but could not write it, the
+//!   grant comes back with `SessionMessage::Closed`.
+//! - *The driver never blocks.* Adding to an outbox and proposing never wait, so sessions can wait
+//!   for the driver without a deadlock. The memory of replies that clients do not read is limited
+//!   across all sessions (see `stalls`).
 
 mod inbox;
 mod local_sessions;
@@ -86,31 +90,32 @@ pub use requesters::IdentityReport;
 pub(crate) use requesters::ProvenClient;
 pub(crate) use task::DriverTask;
 
-/// Most commands in one batch: with the longest keys and labels about 190 KB in the log.
+/// The maximum number of commands in a batch. With the longest keys and labels, that is about 190
+/// KB in the log.
 const BATCH_COMMANDS_MAX: usize = 512;
 
-/// Most messages from sessions that are taken in before the sessions are woken.
+/// The maximum number of messages from sessions that one round handles.
 const MESSAGES_PER_ROUND_MAX: usize = 64;
 
-/// Requests that are taken in before the coordinator proposes again. More at once would use up the
-/// acquires that may be in flight although the lock table is idle.
+/// Within a round, the driver proposes after this many requests. Otherwise a burst would reach the
+/// limit on acquires in flight while the lock table sat idle.
 const REQUESTS_PER_PROPOSAL: usize = BATCH_COMMANDS_MAX;
 
-/// Most messages of the apply stream that are taken in before the coordinator proposes again.
+/// The maximum number of feed messages that a round handles before it continues with the sessions.
 const FEEDS_PER_ROUND_MAX: usize = 64;
 
-/// Most messages from sessions that wait for the driver; a session with one more waits itself.
+/// The capacity of the driver's inbox. When it is full, sessions wait.
 const MESSAGES_MAX: usize = 1024;
 
-/// Most releases, renewals and withdrawals in flight in all sessions together
-/// (PROTOCOL section 7).
+/// The capacity of the release lane: the maximum number of releases, renewals, withdrawals and
+/// steps of runs in flight, across all sessions (PROTOCOL.md, section 7).
 pub(crate) const RELEASES_IN_FLIGHT_MAX: usize = 512;
 
-/// The longest sleep. A wake-up without an event costs nothing.
+/// The longest that the driver sleeps. Waking without an event is harmless.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
-/// Starts the task. It serves the locks of `consensus`, as the node whose client address is `own`
-/// (`None` in single mode).
+/// Starts the driver for the locks of `consensus`. `own` is this node's client address, or `None`
+/// in single mode.
 pub(crate) fn start(
     consensus: impl Consensus,
     own: Option<String>,
@@ -172,20 +177,22 @@ struct Driver<C> {
     metrics: ReplyMetrics,
     recent_keys: RecentKeys,
     phase: StopPhase,
-    /// True once the sessions were told to close. A new one is told so at once.
+    /// True once all sessions have been told to close. Any session that opens later is closed at
+    /// once.
     stopped: bool,
     quiet: watch::Sender<bool>,
     level: watch::Sender<Level>,
-    /// Empty between two events; kept so that its memory is used again.
+    /// Empty between events, and kept only to reuse its allocation.
     effects: Vec<Effect>,
-    /// Events that effects have caused: grants that no outbox took, and refused namings.
+    /// Events caused by effects: grants that an outbox rejected, and refused requests to name a
+    /// run.
     follow_ups: Vec<Event>,
     history: Option<Arc<History>>,
     /// The waits that ended in this round.
     waits: Vec<Waited>,
 }
 
-/// Reasons for a round.
+/// The reason why the driver woke up.
 enum Wake {
     Messages,
     Query(Query),
@@ -209,6 +216,7 @@ impl<C: Consensus> Driver<C> {
             let due = self.next_due(quiesce_until);
             let wake = tokio::select! {
                 count = inbox.recv_many(&mut messages, MESSAGES_PER_ROUND_MAX) => match count {
+                    // Every `Inbox` has been dropped, so no session is left.
                     0 => break,
                     _ => Wake::Messages,
                 },
@@ -218,10 +226,11 @@ impl<C: Consensus> Driver<C> {
                 (session, reply) = self.namings.next(), if !self.namings.is_idle() => {
                     Wake::Named(session, reply)
                 }
+                // Watches are answered in bursts, so continue at once if more are due.
                 () = std::future::ready(()), if self.coordinator.has_due_watches() => Wake::Timer,
                 () = timer.wait(due), if due.is_some() => Wake::Timer,
             };
-            // Messages may have come since then, most likely from other sessions.
+            // Whatever woke the task, include any messages that have arrived since.
             while messages.len() < MESSAGES_PER_ROUND_MAX
                 && let Ok(message) = inbox.try_recv()
             {
@@ -233,7 +242,8 @@ impl<C: Consensus> Driver<C> {
             }
             self.round(wake, &mut messages);
             if self.coordinator.has_due_watches() {
-                // The sessions write this burst of answers, and read renewals, before the next.
+                // Let the sessions write this burst of replies, and read renewals, before the next
+                // burst.
                 tokio::task::yield_now().await;
             }
             if self.phase > StopPhase::Serving {
@@ -242,12 +252,12 @@ impl<C: Consensus> Driver<C> {
         }
     }
 
-    /// Handles all events that there are, proposes, and wakes the sessions that got replies.
+    /// Handles the pending events, proposes, and wakes the sessions that have new replies.
     fn round(&mut self, wake: Wake, messages: &mut Vec<SessionMessage>) {
         let mut now = self.clock.now();
         self.consensus.expire(now);
-        // Taken before the apply stream, and handled after it: what was applied before an epoch
-        // ended is still answered.
+        // Read the status before the feed, but handle it afterwards. That way a batch that was
+        // applied before its epoch ended still gets its replies.
         let status = self.consensus.status();
         for _ in 0..FEEDS_PER_ROUND_MAX {
             match self.consensus.feed() {
@@ -258,6 +268,7 @@ impl<C: Consensus> Driver<C> {
         if let Some(status) = status {
             self.handle(now, Event::Status(status));
         }
+        // This comes before the requests, so that they are checked against the new rights.
         for event in self.requesters.follow_reload() {
             self.handle(now, event);
         }
@@ -282,7 +293,7 @@ impl<C: Consensus> Driver<C> {
             self.handle(now, Event::Tick);
         }
         self.propose();
-        // Before a client learns of its grant, and can end it.
+        // Record the waits before the clients learn of their grants, and so can release them.
         match &self.history {
             Some(history) if !self.waits.is_empty() => history.waited(now, &mut self.waits),
             _ => self.waits.clear(),
@@ -316,7 +327,7 @@ impl<C: Consensus> Driver<C> {
         self.handle(now, event);
     }
 
-    /// Answers a query; a dropped receiver is ignored.
+    /// Answers a query. The caller may have stopped waiting, which is not an error.
     fn answer(&mut self, now: u64, query: Query) {
         match query {
             Query::Report(answer) => {
@@ -337,6 +348,7 @@ impl<C: Consensus> Driver<C> {
                 let queue_max = share.min(INSPECTED_WAITERS_PER_KEY_MAX);
                 let grants = keys.flat_map(|grants| grants.iter().enumerate());
                 let inspections = grants.map(|(place, lock)| {
+                    // The holders of one key share its queue, so list the queue only once.
                     let queue_max = if place == 0 { queue_max } else { 0 };
                     let token = lock.grant.token;
                     self.coordinator.inspect(now, &lock.key, token, queue_max)
@@ -383,6 +395,7 @@ impl<C: Consensus> Driver<C> {
                 client,
             } => {
                 self.outboxes.open(session, outbox);
+                // A reload may have withdrawn the token since the handshake checked it.
                 let Some(requester) = self.requesters.open(session, client) else {
                     let withdrawn = Reply::Error(Reason::AuthFailed);
                     return self.outboxes.end(session, Some(withdrawn));
@@ -434,14 +447,15 @@ impl<C: Consensus> Driver<C> {
         arrived: u64,
         requests: Vec<Envelope<Request>>,
     ) {
-        // A session that was told to close gets no answers, so its requests are not carried out
-        // either. Only the permits of its releases go back.
+        // A session that has been told to close gets no more replies, so do not carry out its
+        // requests either. Only return their permits.
         if !self.outboxes.is_served(session) {
             let in_lane = requests.iter().filter(|it| uses_release_lane(&it.message));
             self.release_lane.add_permits(in_lane.count());
             return;
         }
         for request in requests {
+            // The coordinator reads no clock, and a step of a run records the wall time.
             if let Request::Run(_) = request.message {
                 self.handle(now, Event::WallClock(self.clock.unix_ms()));
             }
@@ -454,8 +468,8 @@ impl<C: Consensus> Driver<C> {
         }
     }
 
-    /// Lets the coordinator handle `event`, carries out its effects, and does the same for the
-    /// events that those cause.
+    /// Passes `event` to the coordinator and carries out the effects. Repeats that for any events
+    /// that the effects cause.
     fn handle(&mut self, now: u64, event: Event) {
         self.coordinator.handle(now, event, &mut self.effects);
         self.carry_out_effects();
@@ -478,6 +492,7 @@ impl<C: Consensus> Driver<C> {
                 }
                 Effect::Finish(session, last) => self.outboxes.end(session, last),
                 Effect::Close(session) => {
+                    // An acquire's outcome is unknown, so no reply would be true.
                     self.metrics.indeterminate += 1;
                     self.outboxes.end(session, None);
                 }
@@ -506,8 +521,12 @@ impl<C: Consensus> Driver<C> {
         self.release_lane.add_permits(settled_releases);
     }
 
+    /// Proposes batches until the pipeline is full or the coordinator has nothing to propose.
     fn propose(&mut self) {
+        // A stopping server proposes nothing, so that the batches in flight can drain and no
+        // request is left with an unknown outcome.
         while self.phase == StopPhase::Serving {
+            // Read the clock again for each batch: its stamp must not be older than its commands.
             let (now, gauges) = (self.clock.now(), self.coordinator.gauges());
             let in_flight = gauges.batches_in_flight;
             if !self.pipeline.has_room(now, in_flight, gauges.pending) {
@@ -521,15 +540,17 @@ impl<C: Consensus> Driver<C> {
                 .observe(batch.commands.len() as u64);
             self.pipeline.proposed(now, batch.sequence, in_flight);
             self.consensus.propose(epoch, batch);
-            // A single node has applied it already; in a cluster an earlier batch may be back.
+            // In single mode this batch has already been applied. In a cluster, an earlier one may
+            // have been.
             if let Some(feed) = self.consensus.feed() {
                 self.handle_feed(now, feed);
             }
         }
     }
 
-    /// Goes on with a planned stop once no batch is in flight, or the wait for that is `over`: says
-    /// so, and then, if the sessions are to close, refuses what is left and closes them.
+    /// Continues a planned stop once no batch is in flight, or once the wait for that has timed out
+    /// (`over`). Reports that the driver is quiet. In the last phase, it also refuses the remaining
+    /// requests and closes the sessions.
     fn advance_stop(&mut self, over: bool) {
         if self.coordinator.batches_in_flight() > 0 && !over {
             return;
@@ -544,7 +565,7 @@ impl<C: Consensus> Driver<C> {
         }
     }
 
-    /// Returns when to wake up even without an event.
+    /// Returns when the driver must wake up even if no event arrives.
     fn next_due(&self, quiesce_until: Option<Instant>) -> Option<Instant> {
         let now = Instant::now();
         let tick = self.coordinator.wakeup().map(|at| {

@@ -1,11 +1,12 @@
-//! Names runs by their schedules, for clients that do not parse them.
+//! Works out which run of a cron schedule a call belongs to, for clients that do not parse
+//! schedules themselves. Such a request is called a *naming*.
 //!
-//! | handles | by |
+//! | problem | solution |
 //! |---|---|
-//! | a schedule that never fires, or zone files on a slow disk | another thread, one request at a time |
-//! | a flood of requests | [`NAMINGS_MAX`] for each identity |
-//! | one identity whose flood delays the jobs of others | turns between identities |
-//! | the requests of a closed session, which could delay others for minutes | [`Namings::remove`] |
+//! | a schedule that never fires, or zone files on a slow disk, would block the driver | evaluate on another thread, one request at a time |
+//! | a flood of requests | queue at most [`NAMINGS_MAX`] for each identity |
+//! | one identity's flood delays the jobs of others | identities take turns |
+//! | a closed session's requests could delay others for minutes | drop them ([`Namings::remove`]) |
 
 use std::collections::VecDeque;
 use std::time::{Duration, UNIX_EPOCH};
@@ -20,15 +21,15 @@ use crate::schedule::{NamedRun, ScheduleError, zone};
 /// The maximum number of waiting requests of one identity.
 const NAMINGS_MAX: usize = 1_024;
 
-/// The same for all identities together. A request takes up to 1.5 KiB.
+/// The maximum for all identities together. A request uses up to 1.5 KiB.
 const ALL_NAMINGS_MAX: usize = 4 * NAMINGS_MAX;
 
 type Answer = Result<Attributes, AttributeRefusal>;
 
-/// The requests that are not answered.
+/// The naming requests that are queued or being evaluated.
 #[derive(Default)]
 pub(super) struct Namings {
-    /// One queue for each identity, in the order of their turns. None is empty.
+    /// One queue for each identity, in round-robin order. No queue is empty.
     queues: VecDeque<VecDeque<Naming>>,
     running: Option<(Naming, JoinHandle<Answer>)>,
 }
@@ -58,11 +59,13 @@ impl Namings {
         });
     }
 
-    /// Waits for the next reply; there must be a request. It may be dropped without loss.
+    /// Waits for the next reply. Must not be called while idle. It is cancel-safe, because the
+    /// running task is stored in `self`.
     pub(super) async fn next(&mut self) -> (SessionId, Envelope<Reply>) {
         let (naming, task) = self.running.get_or_insert_with(|| {
             let mut queue = self.queues.pop_front().expect("it is not idle");
             let naming = queue.pop_front().expect("no queue is empty");
+            // Send the identity to the back of the line, if it has more requests.
             self.queues.extend((!queue.is_empty()).then_some(queue));
             (naming.clone(), spawn_blocking(move || answer(&naming)))
         });
@@ -98,7 +101,8 @@ fn answer(naming: &Naming) -> Answer {
     if run.late > 0 {
         named = named.with(name::LATE, run.late);
     }
-    // The reply is not delayed instead: clients would take that for an outage.
+    // Tell an early caller when to start. If the reply were delayed instead, clients would mistake
+    // that for an outage.
     Ok(match run.early.as_secs() {
         0 => named,
         early => named.with(name::NOT_BEFORE, call.now + early),

@@ -1,18 +1,17 @@
-//! The replies to one session that are not written yet: the driver adds them, the session takes
-//! them.
+//! The queue of a session's unwritten replies. The driver adds to it, and the session takes from
+//! it.
 //!
-//! The driver never waits for a session. It puts replies here and goes on; the session's own task
-//! encodes and writes them. Waking is a step of its own, so that a session that gets many replies
-//! in one round of the driver is woken once.
+//! The driver never waits for a session. It queues a reply and continues, and the session's task
+//! encodes and writes it. Waking the session is a separate step, so a session that gets many
+//! replies in one round is woken only once.
 //!
-//! No grant is lost between the two: a reply either gets into the queue before the session closes
-//! it, and then the session accounts for it, or [`Outbox::push`] gives it back to the driver.
+//! No grant is lost between the two. Either a reply is queued before the session closes the outbox,
+//! and the session is then responsible for it, or [`Outbox::push`] returns it to the driver.
 //!
-//! Replies that are still to come count, too. Fault answered: a session that read on while the
-//! driver was busy could send it hundreds of thousands of requests before it saw the first reply,
-//! and was then cut at [`REPLIES_MAX`] although its client read everything. So the outbox also
-//! counts the reads whose requests the driver has not taken in yet, and the session does not read
-//! ahead of the driver by more than [`READS_AHEAD_MAX`].
+//! The outbox also counts the reads whose requests the driver has not handled yet, and the session
+//! stays at most [`READS_AHEAD_MAX`] reads ahead. Without that limit, a session could send a busy
+//! driver hundreds of thousands of requests before it saw the first reply. It would then be closed
+//! at [`REPLIES_MAX`], although its client was reading everything.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,15 +21,15 @@ use wire::{Envelope, LEVEL1_FRAME_BYTES_MAX, Reply};
 
 use super::stalls::reply_bytes;
 
-/// Most replies in the queue: more than one session can have to get, with all waiters, all acquires
-/// and all releases in flight at their hard caps, and ample room for refusals and announcements.
-/// The client of a session that gets here reads nothing.
+/// The maximum number of queued replies. It exceeds what one session can be owed with its waiters,
+/// acquires and releases all at their hard limits, with ample room for refusals and announcements.
+/// So a session reaches it only if its client reads nothing.
 const REPLIES_MAX: usize = 131_072;
 
-/// Most reads of one session whose requests wait for the driver.
+/// The maximum number of one session's reads that may be waiting for the driver.
 const READS_AHEAD_MAX: usize = 8;
 
-/// Room that an empty queue keeps: one burst does not hold memory forever.
+/// The capacity that an empty queue keeps, so that one burst does not hold memory forever.
 const REPLIES_KEPT_MAX: usize = 512;
 
 /// The maximum size of a reply that shares its write with others.
@@ -43,12 +42,12 @@ pub(crate) struct Outbox(Mutex<OutboxState>);
 #[derive(Debug, Default)]
 struct OutboxState {
     replies: VecDeque<Envelope<Reply>>,
-    /// The memory of `replies`, by [`reply_bytes`].
+    /// The memory used by `replies`, as estimated by [`reply_bytes`].
     bytes: usize,
-    /// The session had no room for a reply when it last came here.
+    /// True if the session's socket was full when the session last checked the outbox.
     is_stalled: bool,
     is_cut: bool,
-    /// Reads whose requests were sent to the driver and not taken in.
+    /// The number of reads whose requests the driver has not handled yet.
     reads_ahead: usize,
     waiters: usize,
     /// No more replies will come: the session writes those in the queue and closes.
@@ -65,18 +64,20 @@ pub(crate) struct OutboxContents {
     pub(crate) taken: usize,
     /// Replies that are still queued.
     pub(crate) left: usize,
-    /// The session has read far enough ahead: it is woken when the driver has caught up.
+    /// The session is too far ahead of the driver, and must stop reading until it is woken.
     pub(crate) is_ahead: bool,
-    /// The session's acquires that are queued behind others. It is woken when this changes.
+    /// The number of the session's acquires that are queued behind others. The session is woken
+    /// when this changes.
     pub(crate) waiters: usize,
-    /// The client reads too little: the session closes at once, without writing the rest.
+    /// The client reads too slowly, so the session must close at once, without writing the rest.
     pub(crate) is_cut: bool,
     /// No more replies will come.
     pub(crate) ending: bool,
 }
 
 impl Outbox {
-    /// Adds `reply`, without waking the session. Gives it back if the outbox takes none any more.
+    /// Adds `reply` without waking the session. Returns it as an error if the outbox accepts no
+    /// more replies.
     pub(crate) fn push(&self, reply: Envelope<Reply>) -> Result<(), Reply> {
         let mut state = self.state();
         if state.ending || state.closed {
@@ -90,7 +91,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Adds `last` if it is there, and takes no reply after it. Does not wake the session.
+    /// Adds `last`, if given, and rejects all later replies. Does not wake the session.
     pub(crate) fn finish(&self, last: Option<Reply>) {
         let mut state = self.state();
         if !state.ending && !state.closed {
@@ -101,25 +102,25 @@ impl Outbox {
         }
     }
 
-    /// Returns the memory of the queue if the session's socket takes no more for now.
+    /// Returns the memory used by the queue, but only if the session's socket is full.
     pub(super) fn stalled_bytes(&self) -> Option<usize> {
         let state = self.state();
         (state.is_stalled && !state.is_cut).then_some(state.bytes)
     }
 
-    /// Takes no more replies, and has the session close without writing. Does not wake it.
+    /// Rejects all later replies, and tells the session to close without writing. Does not wake it.
     pub(super) fn cut(&self) {
         let mut state = self.state();
         (state.ending, state.is_cut) = (true, true);
     }
 
-    /// Notes that the session sends the requests of one read to the driver.
+    /// Records that the session is sending the requests of one read to the driver.
     pub(crate) fn add_read_ahead(&self) {
         self.state().reads_ahead += 1;
     }
 
-    /// Notes that the driver has taken in the requests of one read. Returns true if the session
-    /// waits for that.
+    /// Records that the driver has handled the requests of one read. Returns true if the session
+    /// had stopped reading to wait for that.
     pub(crate) fn remove_read_ahead(&self) -> bool {
         let mut state = self.state();
         let waits = state.reads_ahead >= READS_AHEAD_MAX;
@@ -127,7 +128,7 @@ impl Outbox {
         waits
     }
 
-    /// Wakes the session, which looks into its outbox then.
+    /// Updates the session's number of waiters, and wakes its task.
     pub(crate) fn wake(&self, waiters: usize) {
         let mut state = self.state();
         state.waiters = waiters;
@@ -138,9 +139,9 @@ impl Outbox {
         }
     }
 
-    /// Gives up to `count_max` replies to `each`, and wakes `cx` at the next [`wake`](Self::wake).
-    /// A long reply is taken alone, because a write with a grant must fit into one TLS record.
-    /// A `count_max` of 0 means that the socket takes no more for now.
+    /// Passes up to `count_max` replies to `each`, and registers `cx` for the next
+    /// [`wake`](Self::wake). A `count_max` of 0 signals that the socket is full. A long reply is
+    /// always taken alone, because a write that contains a grant must fit into one TLS record.
     pub(crate) fn take(
         &self,
         cx: &mut Context<'_>,
@@ -155,7 +156,7 @@ impl Outbox {
             .take_while(|reply| is_short(reply))
             .count();
         let taken = short.max(1).min(state.replies.len()).min(count_max);
-        // One by one: if `each` panics, the others are still there.
+        // Remove them one at a time, so that the rest stay in the queue if `each` panics.
         (0..taken)
             .filter_map(|_| {
                 let reply = state.replies.pop_front()?;
@@ -181,7 +182,7 @@ impl Outbox {
         }
     }
 
-    /// Takes no reply any more, and returns those that were not taken out.
+    /// Rejects all later replies, and returns those that are still queued.
     pub(crate) fn close(&self) -> Vec<Reply> {
         let mut state = self.state();
         state.closed = true;

@@ -1,4 +1,4 @@
-//! The outboxes of all sessions, and which sessions are to be woken.
+//! The driver's side of all outboxes, and the list of sessions that it must wake.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub(super) struct Outboxes {
     sessions: BTreeMap<SessionId, SessionOutbox>,
     /// Sessions whose outbox has changed since they were last woken, each once.
     to_wake: Vec<SessionId>,
-    /// The bytes of all replies since stalled sessions were last checked.
+    /// The total size of the replies queued since the last check for stalled sessions.
     unchecked_bytes: usize,
 }
 
@@ -23,21 +23,22 @@ struct SessionOutbox {
     outbox: Arc<Outbox>,
     /// True if the session is in [`Outboxes::to_wake`].
     is_to_wake: bool,
-    /// True once the session was told to close: the coordinator does not know it any more.
+    /// True once the session has been told to close. The coordinator no longer serves it.
     ended: bool,
     /// True if the newest reply was [`NOT_ACTIVE`].
     refused: bool,
-    /// The value that the session was last woken with.
+    /// The number of waiters that the session was last told of.
     waiters: usize,
-    /// The coordinator gives a session one long list at a time.
+    /// The long list of holders that the session has yet to write. The coordinator sends it only
+    /// one at a time.
     list: Option<UnsentList>,
-    /// The number of checks in a row that found it stalled.
+    /// The number of consecutive checks that found the session stalled.
     stalled_checks: usize,
 }
 
-/// The last reply to every session when the process stops. It is definitive: an acquire that the
-/// client sent meanwhile, and that will not be read, was not granted, so the client may ask another
-/// node. Without this reply the client could not know that.
+/// The last reply to every session when the process stops. It tells the client that any acquire
+/// that is still unanswered was not granted, even one that the server never read. So the client can
+/// safely retry on another node.
 const NOT_ACTIVE: Reply = Reply::Error(Reason::NotActive);
 
 impl Outboxes {
@@ -60,12 +61,13 @@ impl Outboxes {
         self.sessions.remove(&session);
     }
 
-    /// Returns true if the session is there and was not told to close.
+    /// Returns true if the session exists and has not been told to close.
     pub(super) fn is_served(&self, session: SessionId) -> bool {
         self.sessions.get(&session).is_some_and(|s| !s.ended)
     }
 
-    /// Notes that the requests of one read were taken in, and how many waiters the session has now.
+    /// Records that the requests of one read have been handled, and wakes the session if it was
+    /// waiting for that or its number of waiters has changed.
     pub(super) fn taken_in(&mut self, session: SessionId, waiters: usize) {
         let known = self.sessions.get(&session);
         if known.is_some_and(|s| s.outbox.remove_read_ahead() || s.waiters != waiters) {
@@ -73,7 +75,8 @@ impl Outboxes {
         }
     }
 
-    /// Queues `reply`. If that is not possible any more and it is a grant, returns the grant.
+    /// Queues `reply`. If the session can no longer receive it and it is a grant, returns the
+    /// grant, which the caller must release.
     pub(super) fn reply(
         &mut self,
         session: SessionId,
@@ -96,15 +99,17 @@ impl Outboxes {
         Some((key.clone(), token))
     }
 
-    /// Notes that the session has written its long list, which also shows that its client reads.
+    /// Records that the session has written its long list, which also shows that its client is
+    /// reading.
     pub(super) fn list_written(&mut self, session: SessionId) {
         if let Some(known) = self.sessions.get_mut(&session) {
             (known.list, known.stalled_checks) = (None, 0);
         }
     }
 
-    /// Cuts sessions if too much memory waits behind stalled sockets; see [`stalls`].
+    /// Cuts sessions if the replies behind stalled sockets use too much memory; see [`stalls`].
     pub(super) fn cut_stalled(&mut self) {
+        // The check visits every session, so run it only after enough new replies.
         if self.unchecked_bytes < CHECK_AFTER_BYTES {
             return;
         }
@@ -126,7 +131,7 @@ impl Outboxes {
         }
     }
 
-    /// Has the session write the replies that it has, then `last`, and close.
+    /// Tells the session to write its queued replies, then `last`, and then to close.
     pub(super) fn end(&mut self, session: SessionId, last: Option<Reply>) {
         if let Some(known) = self.changed(session) {
             known.outbox.finish(last);
@@ -134,9 +139,9 @@ impl Outboxes {
         }
     }
 
-    /// Has the session write the replies that it has, then [`NOT_ACTIVE`], and close. One that was
-    /// told to close before is left as it is: its acquire may still be granted, so `NOT_ACTIVE`
-    /// could be false.
+    /// Tells the session to write its queued replies, then [`NOT_ACTIVE`], and then to close. A
+    /// session that was already told to close gets no further reply: its acquire may still be
+    /// granted, so `NOT_ACTIVE` could be false.
     pub(super) fn refuse(&mut self, session: SessionId) {
         let refused = self.sessions.get(&session).is_some_and(|s| s.refused);
         self.end(session, (!refused).then_some(NOT_ACTIVE));
@@ -151,7 +156,7 @@ impl Outboxes {
     }
 
     /// Wakes the sessions whose outbox has changed, and tells each how many waiters it has. That
-    /// changes only with a request or a reply, so the other sessions need no check.
+    /// number changes only with a request or a reply, so the other sessions need no check.
     pub(super) fn wake_changed(&mut self, waiters: impl Fn(SessionId) -> usize) {
         for session in self.to_wake.drain(..) {
             if let Some(known) = self.sessions.get_mut(&session) {

@@ -1,24 +1,24 @@
-//! Decides whether another batch may be proposed while earlier ones are in flight. Plain data.
+//! Decides whether another batch may be proposed while earlier ones are in flight.
 //!
-//! A commit costs far more CPU than a request does. Where commits are quick, a request therefore
-//! waits for the batch in flight, and shares the next commit with all that arrive meanwhile. Where
-//! they are slow, because of distance, the disk or their size, several batches overlap.
+//! A commit costs far more CPU than a request. So when commits are quick, a request waits for the
+//! batch in flight, and then shares the next commit with all requests that arrived meanwhile. When
+//! commits are slow, because of distance, the disk or their size, several batches overlap.
 
-/// Most batches that are proposed and not applied yet. Enough to keep network, disk and state
-/// machine busy at the same time; more would only make batches smaller.
+/// The maximum number of batches in flight. It is enough to keep the network, the disk and the
+/// state machine busy at the same time. More would only make batches smaller.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
-/// A commit that takes less is quick, in nanoseconds.
+/// A commit counts as quick if it takes less than this many nanoseconds.
 const QUICK_COMMIT_NS: u64 = 2_000_000;
 
-/// For how long after a quick commit small batches do not overlap, in nanoseconds.
+/// After a quick commit, small batches do not overlap for this many nanoseconds.
 const QUICK_PERIOD_NS: u64 = 1_000_000_000;
 
-/// So many pending requests are worth a commit of their own. With a higher limit, the nodes and a
-/// busy client wait for each other in turn.
+/// This many pending requests justify a commit of their own. With a higher threshold, the nodes and
+/// a busy client would take turns waiting for each other.
 const LARGE_BATCH_MIN: usize = 16;
 
-/// The duration of recent commits. Times are monotonic nanoseconds.
+/// Tracks how quick recent commits were. Times are monotonic nanoseconds.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
     /// The sequence number of the batch that is being timed, and when it was proposed.
@@ -27,22 +27,23 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Returns true if a batch of `pending` requests may follow those in flight. If not, the next
-    /// one that is applied is the time to ask again.
+    /// Returns true if a batch of `pending` requests may be proposed now. If not, the caller should
+    /// check again when the next batch has been applied.
     pub(super) fn has_room(&self, now: u64, in_flight: usize, pending: usize) -> bool {
         let may_overlap = now >= self.quick_until || pending >= LARGE_BATCH_MIN;
         in_flight == 0 || (may_overlap && in_flight < BATCHES_IN_FLIGHT_MAX)
     }
 
-    /// Notes that a batch is proposed behind `in_flight` others.
+    /// Records that a batch was proposed while `in_flight` others were in flight.
     pub(super) fn proposed(&mut self, now: u64, sequence: u64, in_flight: usize) {
-        // With none in flight, the batch that was being timed is lost.
+        // One batch is timed at a time. If none is in flight, the timed one was lost, so start
+        // over.
         if self.timed.is_none() || in_flight == 0 {
             self.timed = Some((sequence, now));
         }
     }
 
-    /// Notes that a batch of this process was applied.
+    /// Records that a batch of this process was applied.
     pub(super) fn applied(&mut self, now: u64, sequence: u64) {
         if let Some((_, proposed)) = self.timed.take_if(|(timed, _)| *timed == sequence)
             && now.saturating_sub(proposed) < QUICK_COMMIT_NS

@@ -1,10 +1,9 @@
-//! Queries of the running driver, for health, status and metrics, and an operator's requests to
-//! release a lock or to retire a job.
+//! Queries to the driver for health, status and metrics, and operators' requests to release a lock
+//! or retire a job.
 //!
-//! Queries have a short queue of their own, so that many sessions can't hold them back, and a
-//! caller with too many queries only waits itself. Each is answered between two rounds, in time
-//! that does not depend on the number of sessions, waiters or locks. An answer shows that the
-//! driver works.
+//! Queries have a short queue of their own. So busy sessions cannot delay them, and a caller that
+//! sends too many delays only other queries. The driver answers one per round, and leaves listings
+//! of the lock table to the consensus. Any answer also shows that the driver is running.
 
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
 use engine::lock_table::{Census, JobListing, Listing, Lock, Summary};
@@ -15,19 +14,21 @@ use wire::{Key, Level, Token};
 use super::metrics::ReplyMetrics;
 use super::requesters::IdentityReport;
 
-/// Most queries that wait for the driver. A caller with one more waits itself.
+/// The capacity of the query queue. When it is full, callers wait.
 pub(super) const QUERIES_MAX: usize = 16;
 
-/// Most waiters in one answer; each of its keys gets an equal share.
+/// The maximum number of waiters in one answer. Each key gets an equal share.
 pub(super) const INSPECTED_WAITERS_MAX: usize = 2048;
 
-/// Most waiters of one lock in an answer, so that a follower can pass that answer on.
+/// The maximum number of one lock's waiters in an answer, which keeps the answer small enough for a
+/// follower to relay.
 pub(super) const INSPECTED_WAITERS_PER_KEY_MAX: usize = 100;
 
-/// The driver at one moment.
+/// The driver's state at one moment.
 #[derive(Clone, Debug)]
 pub struct DriverReport {
-    /// True while requests are served: always in single mode, else while this node leads and may.
+    /// True while the node serves requests: always in single mode, and otherwise during a leader
+    /// epoch.
     pub active: bool,
     /// The coordinator's gauges.
     pub gauges: CoordinatorGauges,
@@ -37,7 +38,7 @@ pub struct DriverReport {
     pub replies: ReplyMetrics,
     /// The level of the client protocol that this node offers.
     pub level: Level,
-    /// The lock table, in numbers.
+    /// A summary of the lock table.
     pub table: Summary,
     /// The identities of the identities file, in order of name; none without such a file.
     pub identities: Vec<IdentityReport>,
@@ -52,7 +53,7 @@ pub struct KeyUsage {
     pub longest_queues: Vec<(Key, usize)>,
 }
 
-/// A query, and where its answer goes.
+/// A query, with the channel for its answer.
 pub(super) enum Query {
     Report(oneshot::Sender<DriverReport>),
     Inspect {
@@ -79,7 +80,7 @@ pub(super) enum Query {
     },
 }
 
-/// Asks the driver. Answers are `None` once it has ended.
+/// A handle for querying the driver. Every method returns `None` once the driver has stopped.
 #[derive(Clone)]
 pub struct Queries(pub(super) mpsc::Sender<Query>);
 
@@ -124,20 +125,20 @@ impl Queries {
             .flatten()
     }
 
-    /// Sums up the sticky grants and records.
+    /// Returns totals of the sticky grants and records.
     pub(crate) async fn census(&self) -> Option<Census> {
         self.ask(Query::Census).await.flatten()
     }
 
-    /// Has the coordinator release the grant `token` of `key`, if this node serves. The answer
-    /// comes when that has begun; the listing of locks shows when it is done.
+    /// Asks the coordinator to release the grant `token` of `key`, if this node is serving. Returns
+    /// before the release is committed, so list the locks to confirm it.
     pub async fn release(&self, key: Key, token: Token) -> Option<()> {
         self.ask(|answer| Query::Release { key, token, answer })
             .await
     }
 
-    /// Has the coordinator remove the entries of these jobs, if this node serves. The answer comes
-    /// when that has begun; the listing of jobs shows when it is done.
+    /// Asks the coordinator to remove these jobs, if this node is serving. Returns before the
+    /// removal is committed, so list the jobs to confirm it.
     pub async fn retire(&self, keys: Vec<Key>) -> Option<()> {
         self.ask(|answer| Query::Retire(keys, answer)).await
     }
@@ -149,7 +150,8 @@ impl Queries {
     }
 }
 
-/// Sends an answer that consensus is still working on, without holding up the driver.
+/// Waits for `value` in a separate task and sends it as the answer, so that the driver is not
+/// blocked.
 pub(super) fn answer_later<T: Send + 'static>(
     mut answer: oneshot::Sender<T>,
     value: impl Future<Output = T> + Send + 'static,

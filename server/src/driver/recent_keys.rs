@@ -1,5 +1,6 @@
-//! The keys of the latest acquires: a sample from which the admin endpoint finds the busiest keys.
-//! Counting by key would cost each acquire a lookup, and memory for each key that clients make up.
+//! The keys of the latest acquires, a sample from which the admin endpoint finds the busiest keys.
+//! Counting by key instead would cost a lookup for each acquire, and memory for every key that
+//! clients invent.
 
 use std::collections::VecDeque;
 

@@ -1,9 +1,9 @@
-//! The identity of each session, and the log lines and counts that name identities.
+//! Tracks the identity of each session, and logs and counts events by identity.
 //!
-//! Fault answered: *a token that is withdrawn, and a connection that lasts for months.* Each
-//! session keeps the token that it has proven. When the identities are reloaded, each token is
-//! looked up again, before any further request is judged. A new session is looked up here too, not
-//! in its handshake, so a handshake that began before the reload gains nothing by that.
+//! Handles: *a token that is withdrawn while a connection stays open for months.* The driver keeps
+//! the token with which each session authenticated. After the identities are reloaded, it looks up
+//! every token again before it handles another request. It also looks up the token of each new
+//! session, so a handshake that started before the reload cannot get in with a withdrawn token.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::identities::Identities;
 /// Counts of denied requests, in the order of [`Denial::ALL`].
 type DenialCounts = [u64; Denial::ALL.len()];
 
-/// One identity of the identities file, in numbers.
+/// The usage of one identity from the identities file.
 #[derive(Clone, Debug)]
 pub struct IdentityReport {
     /// The identity's name.
@@ -37,7 +37,7 @@ pub struct IdentityReport {
 pub(crate) struct ProvenClient {
     /// The client's end of the connection.
     pub(crate) address: SocketAddr,
-    /// The auth token that it has proven.
+    /// The auth token with which the client authenticated.
     pub(crate) token: AuthToken,
 }
 
@@ -50,13 +50,13 @@ impl ProvenClient {
     }
 }
 
-/// See the module's documentation.
+/// The identities of all open sessions.
 pub(super) struct Requesters {
     newest: Reloadable<Identities>,
-    /// The identities that the coordinator's sessions have.
+    /// The version of the identities that the coordinator's sessions use.
     in_use: Arc<Identities>,
     sessions: BTreeMap<SessionId, ProvenClient>,
-    /// Has exactly the names of `in_use`.
+    /// Denial counts, with exactly one entry for each name in `in_use`.
     denied: BTreeMap<Arc<str>, DenialCounts>,
     denial_log: LogLimiter,
     expiry_log: LogLimiter,
@@ -91,7 +91,8 @@ impl Requesters {
         self.sessions.remove(&session);
     }
 
-    /// Returns an event for each session if the identities were reloaded since the last call.
+    /// If the identities have been reloaded since the last call, returns one event for each
+    /// session: either its new identity, or its end.
     pub(super) fn follow_reload(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         let newest = self.newest.get();
@@ -116,7 +117,7 @@ impl Requesters {
         events
     }
 
-    /// Counts a denied request, and may log it.
+    /// Counts a denied request, and logs it unless the log is rate-limited.
     pub(super) fn denied(
         &mut self,
         requester: &Requester,
@@ -137,7 +138,7 @@ impl Requesters {
         }
     }
 
-    /// May log a grant that has ended by its lease.
+    /// Logs a lease that expired without a release, unless the log is rate-limited.
     pub(super) fn expired(
         &self,
         key: &Key,
@@ -162,7 +163,7 @@ impl Requesters {
         }
     }
 
-    /// Returns the numbers of each identity of the file.
+    /// Returns a report for each identity in the file.
     pub(super) fn report(&self, coordinator: &Coordinator) -> Vec<IdentityReport> {
         let reports = self.denied.iter().map(|(name, denied)| IdentityReport {
             name: Arc::clone(name),
@@ -173,7 +174,7 @@ impl Requesters {
     }
 }
 
-/// Returns counts for the names of `identities`; those that are in `before` go on from there.
+/// Returns counters for the names in `identities`, carrying over their values from `before`.
 fn counts_for(
     identities: &Identities,
     before: &BTreeMap<Arc<str>, DenialCounts>,

@@ -1,10 +1,11 @@
-//! The bound on the memory of replies that clients do not read.
+//! Limits the memory used by replies that clients do not read.
 //!
-//! Handles: *many clients that stop reading at once.* Each session limits its own unsent replies,
-//! but a thousand of them, each with its own version of a long list of holders, would still fill
-//! the node. So the driver adds up what waits behind stalled sockets, and cuts sessions until that
-//! fits. To a client that is a lost connection: its grants stay. Replies of other sessions need no
-//! bound here, because they are written as soon as the driver yields.
+//! Handles: *many clients that stop reading at once.* Each session limits its own unsent replies.
+//! But a thousand sessions, each with its own version of a long list of holders, could still
+//! exhaust the node's memory. So the driver adds up the replies behind stalled sockets, and closes
+//! sessions until the total is within the limit. The client sees a lost connection, and keeps its
+//! grants. Other sessions need no limit here, because they write their replies as soon as the
+//! driver yields.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,13 +16,13 @@ use wire::{Envelope, Holders, Reply};
 /// The maximum memory of the replies of all stalled sessions.
 const STALLED_BYTES_MAX: usize = 32 << 20;
 
-/// The replies, in bytes, after which that is checked again.
+/// The limit is checked again after this many bytes of new replies.
 pub(super) const CHECK_AFTER_BYTES: usize = STALLED_BYTES_MAX / 4;
 
-/// A reply's share of a queue that may be half empty, with the longest key.
+/// The estimated memory of one reply with the longest key, allowing for a queue that is half empty.
 const REPLY_BYTES: usize = 256;
 
-/// Returns the memory that `reply` has for itself, which leaves out a shared list.
+/// Returns the memory that `reply` uses, excluding a long list, which sessions share.
 pub(super) fn reply_bytes(reply: &Envelope<Reply>) -> usize {
     match &reply.message {
         Reply::Holders { holders, .. } if !is_long_list(holders) => {
@@ -47,18 +48,18 @@ impl UnsentList {
     }
 }
 
-/// A session whose socket takes no more for now.
+/// A session whose socket is full.
 pub(super) struct Stall {
     pub(super) session: SessionId,
     /// The memory of its queue.
     pub(super) bytes: usize,
     pub(super) list: Option<UnsentList>,
-    /// The number of checks in a row that found it stalled.
+    /// The number of consecutive checks that found the session stalled.
     pub(super) checks: usize,
 }
 
-/// Returns the sessions to cut: those that have kept the most memory for the longest time. A list
-/// counts once, in equal parts for the sessions that share it.
+/// Returns the sessions to close, starting with those that have held the most memory for the
+/// longest time. A shared list counts once, and is divided equally among its sessions.
 pub(super) fn to_cut(mut stalls: Vec<Stall>) -> Vec<SessionId> {
     let mut sharers = BTreeMap::<UnsentList, usize>::new();
     for list in stalls.iter().filter_map(|stall| stall.list) {

@@ -1,4 +1,4 @@
-//! The driver's task as its owner sees it: how it is stopped.
+//! The handle with which the server stops the driver.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::queries::Queries;
 
-/// How long a stop waits for batches in flight, so that their requests still get an answer.
+/// How long a stop waits for the batches in flight, so that their requests still get replies.
 pub(super) const QUIESCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The steps of a planned stop.
@@ -16,9 +16,10 @@ pub(super) const QUIESCE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) enum StopPhase {
     /// No stop has begun.
     Serving,
-    /// Nothing is proposed any more.
+    /// The driver proposes no more batches.
     Quiescing,
-    /// Every session is refused, answered and closed once no batch is in flight.
+    /// Once no batch is in flight, the driver refuses the remaining requests and closes all
+    /// sessions.
     Stopping,
 }
 
@@ -51,22 +52,23 @@ impl DriverTask {
         self.queries.clone()
     }
 
-    /// Stops proposing, and waits (bounded) until no batch is in flight. No request is then
-    /// indeterminate: each is answered, or can be refused.
+    /// Stops proposing, and waits up to [`QUIESCE_TIMEOUT`] until no batch is in flight. After that
+    /// no request is indeterminate: each has its reply, or can safely be refused.
     pub(crate) async fn quiesce(&self) {
         self.advance(StopPhase::Quiescing);
         let mut quiet = self.quiet.clone();
-        // Requests of batches that take longer end as indeterminate. An error means that the task
-        // has ended.
+        // If a batch takes longer, its requests end as indeterminate. An error means that the task
+        // has already ended.
         let _ = timeout(QUIESCE_TIMEOUT, quiet.wait_for(|quiet| *quiet)).await;
     }
 
-    /// Has every session answered and closed, after [`quiesce`](Self::quiesce).
+    /// Tells the driver to answer and close every session. Call it after
+    /// [`quiesce`](Self::quiesce).
     pub(crate) fn stop(&self) {
         self.advance(StopPhase::Stopping);
     }
 
-    /// Waits until the task has ended: after a stop, when the last session is closed.
+    /// Waits until the task has ended. After a stop, that happens when the last session has closed.
     pub(crate) async fn ended(&mut self) {
         if let Err(error) = (&mut self.task).await
             && error.is_panic()
@@ -75,7 +77,7 @@ impl DriverTask {
         }
     }
 
-    /// Ends the task at once, without answers to the sessions that are left.
+    /// Aborts the task, without replying to the remaining sessions.
     pub(crate) fn abort(&self) {
         self.task.abort();
     }

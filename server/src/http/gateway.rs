@@ -1,12 +1,14 @@
-//! Takes a request to the leader, wherever that is, and retries what is safe to retry.
+//! Sends a request to the leader, which may be this node or another, and retries when that is safe.
 //!
-//! A try is answered, or refused, or its outcome is unknown. After a refusal an acquire was surely
-//! not granted, so it is sent again with what is left of its wait. After an unknown outcome it is
-//! not: the caller decides. Renewals, withdrawals and watches can be repeated in either case.
+//! Each try ends in one of three ways: with a reply, with a refusal by a node that cannot serve, or
+//! with an unknown outcome. After a refusal, an acquire was certainly not granted, so the gateway
+//! resends it with the rest of its wait. After an unknown outcome it may have been granted, so the
+//! route decides what to do. All other requests, such as renewals, withdrawals and watches, are
+//! safe to resend in both cases.
 //!
-//! Handles: *a leader that goes silent.* Its tunnel stays open for seconds. So a request that can
-//! be repeated leaves it as soon as this node knows the next leader, and the time that it lost
-//! there does not count against its wait for a leader.
+//! Handles: *a leader that goes silent.* The tunnel to such a leader stays open for seconds. So a
+//! request that is safe to resend abandons the tunnel as soon as this node learns of a new leader.
+//! The time that it lost there does not count against its wait for a leader.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -27,29 +29,29 @@ use super::metrics::HttpMetrics;
 use super::relay::{Caller, Follower};
 use crate::driver::LocalSessions;
 
-/// Each request has a session of its own, so one owner does for all.
+/// The owner id of every request. One is enough, because each request has its own session.
 pub(super) const OWNER: Owner = Owner(1);
 
 /// A request waits at least this long for a leader, so that most elections go unnoticed.
 const LEADER_WAIT_MIN: Duration = Duration::from_secs(2);
 
-/// How long a request waits for the format switch that it needs. A new cluster or node learns its
-/// leader just before it applies the switch.
+/// How long a request waits for the cluster to switch to the format version that it needs. A new
+/// cluster or node learns of its leader just before it applies that switch.
 const SWITCH_WAIT: Duration = Duration::from_secs(2);
 
-/// How long after the end of its wait a try is given up as unknown.
+/// A try with no reply this long after the end of its wait has an unknown outcome.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a try may still take when the server stops.
+/// How long a try may continue after the server has started to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause between two tries doubles from the first to the second. A change of leader ends it,
-/// and starts again from the first.
+/// The pause between tries starts at the minimum, and doubles up to the maximum. A change of leader
+/// interrupts the pause and resets it.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Most withdrawals in the background, and how long each looks for a leader. A grant that is not
-/// withdrawn ends with its lease.
+/// The maximum number of background withdrawals, and how long each waits for a leader. A grant that
+/// is not withdrawn expires with its lease.
 const WITHDRAWALS_MAX: usize = 1024;
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -102,8 +104,8 @@ impl Gateway {
         self.call_with(caller, request.into(), wait).await.0
     }
 
-    /// Like [`call`](Self::call), with attributes in both directions. It waits as long for a leader
-    /// as a request with this `wait`. A request with attributes needs level 4.
+    /// Like [`call`](Self::call), but with attributes on the request and the reply, which need
+    /// protocol level 4. `wait` sets how long it waits for a leader.
     pub(super) async fn call_with(
         &self,
         caller: &Caller,
@@ -132,7 +134,8 @@ impl Gateway {
         self.stop.has_changed().is_err()
     }
 
-    /// Sleeps until `moment`. Fails if the server stops first, so that the caller tries another.
+    /// Sleeps until `moment`. Fails if the server stops first, so that the caller can try another
+    /// node.
     pub(super) async fn sleep_until(&self, moment: Instant) -> Result<(), Failure> {
         let mut stop = self.stop.clone();
         tokio::select! {
@@ -144,7 +147,8 @@ impl Gateway {
     /// Sends a withdrawal without waiting for it.
     pub(super) fn withdraw_in_background(self: &Arc<Self>, caller: &Arc<Caller>, what: Withdraw) {
         let permit = Arc::clone(&self.withdrawals).try_acquire_owned();
-        // A request that is dropped with the runtime has nowhere to send it from.
+        // Give up if too many withdrawals are pending, or if the runtime is shutting down. The
+        // grant then expires with its lease.
         let (Ok(permit), Ok(runtime)) = (permit, Handle::try_current()) else {
             return;
         };
@@ -156,7 +160,7 @@ impl Gateway {
         }));
     }
 
-    /// Tries until there is a reply, or no try may begin because `patience` has run out.
+    /// Retries until the leader replies, or until `patience` has run out.
     async fn retry(
         &self,
         caller: &Caller,
@@ -191,6 +195,8 @@ impl Gateway {
                 Err(failure) => failure,
             };
             let elapsed = started.elapsed();
+            // The first try may have spent its time on a silent leader, so allow time to find the
+            // next one.
             if take(&mut is_first) && is_repeatable(&request) {
                 patience = patience.max(ANSWER_TIMEOUT.min(elapsed + LEADER_WAIT_MIN));
             }
@@ -200,6 +206,7 @@ impl Gateway {
             };
             let left = until.saturating_sub(elapsed);
             if left.is_zero() || self.is_stopping() {
+                // Do not report that nothing was changed if an earlier try may have taken effect.
                 return Err(if may_have_run {
                     Failure::Unknown
                 } else {
@@ -207,7 +214,8 @@ impl Gateway {
                 });
             }
             pause = match timeout(pause.min(left), self.leader_changed()).await {
-                // A new leader refuses for a moment, until it has applied its first entry.
+                // A new leader refuses requests until it has applied its first entry, so retry
+                // soon.
                 Ok(()) => PAUSE_MIN,
                 Err(_) => PAUSE_MAX.min(pause * 2),
             };
@@ -247,8 +255,8 @@ impl Gateway {
                     TunnelError::OldFormat => Failure::NotUpgraded,
                     TunnelError::Unreachable => Failure::NoLeader,
                 })?;
-                // Before the switch, the leader may not know the frame. It would close the tunnel,
-                // which others wait in.
+                // Before the format switch, the leader may not know this frame. It would then close
+                // the tunnel, in which other requests are waiting.
                 if request.level() > self.local.level().max(Level::Two) {
                     return Err(Failure::NotUpgraded);
                 }
@@ -275,8 +283,9 @@ impl Gateway {
         reply.ok_or(Failure::Unknown)
     }
 
-    /// Adds `details` if the reply can have a slot other than 0. Each try decides anew, because a
-    /// node that has just started learns its level together with its leader.
+    /// Adds the attribute `details`, which requests the grant's slot, if that slot can be other
+    /// than 0. This is decided for each try, because a node that has just started learns its
+    /// protocol level only when it finds its leader.
     fn asking_for_slot(&self, mut request: Envelope<Request>) -> Envelope<Request> {
         let has_slot = match &request.message {
             Request::Claim(acquire) => acquire.limit != Limit::EXCLUSIVE,
@@ -296,7 +305,8 @@ impl Gateway {
     }
 }
 
-/// A grant that the caller does not have yet. Dropping this sends its withdrawal, if it has one.
+/// Guards a grant that has not reached the caller yet. If the request is dropped while `withdrawal`
+/// is set, the grant is withdrawn.
 pub(super) struct Undelivered<'a> {
     pub(super) gateway: &'a Arc<Gateway>,
     pub(super) caller: &'a Arc<Caller>,
@@ -311,7 +321,7 @@ impl Drop for Undelivered<'_> {
     }
 }
 
-/// Returns true if `request` may be sent again after an unknown outcome.
+/// Returns true if `request` is safe to resend after an unknown outcome.
 fn is_repeatable(request: &Envelope<Request>) -> bool {
     !matches!(request.message, Request::Claim(_) | Request::Named(_))
 }
@@ -325,7 +335,7 @@ fn wait_of(request: &mut Request) -> Option<&mut Wait> {
     }
 }
 
-/// Returns `request` with the wait that is left after `delay`.
+/// Returns a copy of `request` whose wait is reduced by `delay`.
 fn delayed(request: &Envelope<Request>, delay: Duration) -> Envelope<Request> {
     let mut request = request.clone();
     if let Some(wait) = wait_of(&mut request.message) {
@@ -339,8 +349,8 @@ pub(super) fn wait_after(Wait(seconds): Wait, delay: Duration) -> Wait {
     Wait(seconds.saturating_sub(delay.as_secs().try_into().unwrap_or(u8::MAX)))
 }
 
-/// Returns the milliseconds of `delay` that may be added to a lease. Like the leader's part, they
-/// are 0.1 % short, for clocks that run at different rates.
+/// Converts `delay` to the milliseconds that can safely be added to a lease. Like the leader, it
+/// subtracts 0.1 % to allow for clocks that run at different rates.
 pub(super) fn sure_millis(delay: Duration) -> u32 {
     u32::try_from((delay - delay / 1000).as_millis()).unwrap_or(0)
 }

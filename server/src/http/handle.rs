@@ -1,20 +1,22 @@
 //! The handle of a grant: everything that a renewal or a release needs, as one string.
 //!
-//! The server keeps no record of handles, so each is valid on every node. It needs no signature
-//! either: the lock table acts only if token and claim both match, and the claim is a secret.
-//! The handle of a run also has the terms of its record, which the leader checks as any client's.
+//! The server keeps no record of handles, so each is valid on every node. A handle needs no
+//! signature either: the lock table acts only if both the token and the claim match, and the claim
+//! is a secret. A run's handle also contains the terms of its record, which the leader checks as it
+//! would for any client.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use wire::{Claim, Key, Label, RunKey, StickyLease, Token};
 
-/// The first byte, so that the layout can change.
+/// The first byte of a lock's handle. It allows the layout to change later.
 const LAYOUT: u8 = 1;
 
-/// The first byte for a run. After the key come its id, lifetime and runner, each after a space.
+/// The first byte of a run's handle. The key is followed by the run's id, the record's lifetime and
+/// the runner's label, each after a space.
 const RUN_LAYOUT: u8 = 2;
 
-/// A grant, as its holder names it.
+/// The values with which a holder identifies its grant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Handle {
     pub(super) token: Token,

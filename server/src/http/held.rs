@@ -1,13 +1,14 @@
-//! Names the holders in the response to an acquire that found its key held.
+//! Lists the current holders in the response to an acquire that found its key held.
 //!
-//! The list comes from a watch in the caller's name. So the leader decides who may read the key.
-//! A watch has only tokens and labels; the rest is added from this node's own lock table, for the
-//! grants that it has applied.
+//! The list comes from a watch that is sent with the caller's token, so the leader decides whether
+//! the caller may read the key. A watch returns only tokens and labels. The other details come from
+//! this node's own lock table, for the grants that it has already applied.
 //!
-//! Handles: *a crowd that tries a key with a thousand holders.* Requests that are refused at the
-//! same time share one lookup, a response names only the first few holders, and one lookup at a
-//! time reads the lock table, so that renewals and health checks find room in the driver's queue.
-//! The names are optional: a lookup that is late, or one too many, leaves the refusal without them.
+//! Handles: *many callers that try a key with a thousand holders.* Requests that are refused at the
+//! same time share one lookup, and a response lists only the first few holders. Only one lookup
+//! reads the lock table at a time, which leaves room in the driver's query queue for renewals and
+//! health checks. The list is optional: if a lookup is slow, or there are too many, the refusal is
+//! sent without it.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -23,13 +24,14 @@ use super::relay::Caller;
 use crate::driver::Queries;
 use crate::escape;
 
-/// The maximum number of holders in a response, which then stays below its connection's buffers.
+/// The maximum number of holders in a response. It keeps the response smaller than the connection's
+/// buffers.
 const NAMED_MAX: usize = 4;
 
 /// The maximum number of different lookups in progress.
 const LOOKUPS_MAX: usize = 256;
 
-/// The longest that a refusal waits for the names.
+/// How long a refusal waits for the list of holders.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The lookups in progress on this node.
@@ -54,7 +56,7 @@ impl Lookups {
         }
     }
 
-    /// Returns the refusal of an acquire with the holders in it, if they can be had.
+    /// Returns the refusal of an acquire with its holders listed, or `None` if the lookup fails.
     pub(super) async fn refusal(
         &self,
         gateway: &Gateway,
@@ -79,9 +81,11 @@ impl Lookups {
         timeout(LOOKUP_TIMEOUT, answer).await.ok()?.clone()
     }
 
+    /// Returns the lookup in progress for the same question, or starts one if there is room.
     fn join(&self, question: (Vec<u8>, Key, Limit)) -> Option<Arc<Lookup>> {
         let all = self.in_progress.lock();
         let mut all = all.unwrap_or_else(PoisonError::into_inner);
+        // Forget finished lookups, so that a later request does not get their stale answer.
         all.retain(|lookup| lookup.upgrade().is_some_and(|l| !l.answer.initialized()));
         let mut lookups = all.iter().filter_map(Weak::upgrade);
         if let Some(same) = lookups.find(|lookup| lookup.question == question) {
@@ -101,6 +105,7 @@ impl Lookups {
         let listing = queries.locks(key.as_str().to_owned(), count, true).await;
         let listed = listing.into_iter().flat_map(|listing| listing.locks);
         let locks = listed.map(|listed| listed.lock);
+        // The listing is by prefix, so it can include longer keys.
         locks.filter(|lock| lock.key == *key).collect()
     }
 }
@@ -152,8 +157,8 @@ fn name(holder: &Holder) -> String {
     }
 }
 
-/// Explains a refusal that `count` holders alone do not. The acquire had `limit`, and `lowest` is
-/// the lowest limit of a holder, if one is known.
+/// Explains a refusal that is surprising given `count` holders. `limit` is that of the acquire, and
+/// `lowest` is the lowest limit among the holders, if known.
 fn reason(count: usize, limit: u16, lowest: Option<u16>) -> Option<String> {
     let has_room = |limit: u16| count < usize::from(limit);
     // Readers and writers exclude each other on purpose.

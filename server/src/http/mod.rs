@@ -11,13 +11,13 @@
 //! | `fields`, `handle` | the input, and the handle of a grant |
 //! | `problem`, `outcomes` | the errors, and the one that each refusal or failure becomes |
 //! | `held` | names the holders when an acquire finds its key held |
-//! | `holder_lists` | renders a list of holders once for all who get it |
-//! | `own_lease` | the lease of a grant, for a renewal that names none |
+//! | `holder_lists` | renders a list of holders once for all requests that get it |
+//! | `own_lease` | looks up a grant's lease, for a renewal that specifies none |
 //! | `gateway` | finds the leader, retries what is safe to retry |
 //! | `relay` | carries requests from a follower to the leader |
 //!
-//! A request is a future on the thread of the sessions and the driver. When its caller disconnects,
-//! the future is dropped, which removes its waiter on whichever node leads.
+//! Each request is a future that runs on the same thread as the sessions and the driver. If the
+//! caller disconnects, the future is dropped, which removes its waiter from the leader's queue.
 
 mod access;
 mod connection;
@@ -65,10 +65,10 @@ pub(crate) struct Port {
     pub(crate) hosts: Vec<String>,
 }
 
-/// The running API. Dropping it answers the requests in flight and closes all connections, and
+/// The running API. Dropping it answers the requests in flight and closes all connections.
 /// [`Server::stop`] waits for that.
 pub(crate) struct Http {
-    /// Nothing is sent: the tasks wait for it to be dropped.
+    /// Never sent on. The tasks stop when it is dropped.
     _running: watch::Sender<()>,
     tasks: JoinSet<()>,
     metrics: Arc<HttpMetrics>,

@@ -1,17 +1,18 @@
-//! The routes that run a job once. The node acquires the job's key and begins the run as a client
-//! of protocol level 4 does. The handle has all that the finish needs, so any node can send that.
+//! The routes that run a job once. The node acquires the job's key and begins the run, as a client
+//! of protocol level 4 would. The response has a handle with everything that the finish needs, so
+//! the caller can send the finish to any node.
 //!
 //! | fault | what happens |
 //! |---|---|
-//! | a begin is sent twice | each copy draws its own claim, so it waits like another caller |
-//! | its caller leaves before the response | the grant is withdrawn |
-//! | its response is lost | the grant ends with its lease, and the run counts as interrupted |
-//! | the leader dies during the wait | a higher attempt replaces whatever the last one got |
-//! | the wait outlasts `remember` | a missing record proves nothing, so the caller gets no handle |
+//! | a begin is sent twice | each copy gets its own random claim, so it waits like any other caller |
+//! | the caller disconnects before the response | the grant is withdrawn |
+//! | the response is lost | the lease expires, and the run counts as interrupted |
+//! | the leader dies during the wait | a new attempt replaces any grant of the previous one |
+//! | the wait lasts longer than `remember` | a missing record no longer proves that the job has not run, so the caller gets no handle |
 //! | this node's clock is slow | the leader refuses a run whose record may have expired |
-//! | a finish comes after an outage | it counts unless the grant has ended, which only the table decides |
+//! | a finish arrives after an outage | it counts unless the grant has ended, which only the lock table decides |
 //! | a finish is sent twice | the record knows the claim that wrote it, and keeps its outcome |
-//! | a finish has an unfit `reason` | it is cleaned, as a refusal would repeat the job |
+//! | a finish has an invalid `reason` | the reason is cleaned up, because refusing the finish would make the job run again |
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -33,7 +34,8 @@ use super::relay::Caller;
 use super::run_plan::RunPlan;
 use super::shared::Shared;
 
-/// The maximum number of acquires for one request: another follows each lost leader.
+/// The maximum number of acquires for one request. Each unknown outcome, as in a failover, causes
+/// another.
 const ACQUIRES_MAX: u32 = 16;
 
 const TOO_LATE: &str = "this request has waited longer than `remember`, so the job may have run \
@@ -100,17 +102,20 @@ pub(super) async fn begin(
         let is_in_time = started.elapsed().as_secs() < u64::from(u32::from(terms.remember));
         is_in_time.then_some(()).ok_or(Code::Held.because(TOO_LATE))
     };
-    // A caller that will not work must not use up an attempt.
+    // Check before the begin, so that a caller that will not run the job does not use up an
+    // attempt.
     check_in_time()?;
     let handle = Handle { token, claim, key };
     let request = step(&handle, terms, plan.step, RunOutcome::Started);
     let mut attributes = plan.attributes;
+    // Send the current time, so that the leader can detect that this node's clock is slow.
     if attributes.get(name::TICK).is_some() {
         let clock = UNIX_EPOCH.elapsed().unwrap_or_default();
         attributes = attributes.with(name::NOW, clock.as_secs());
     }
     let request = Envelope::new(request, attributes);
-    // An election may take the rest of the wait, but the grant is of no use after its lease.
+    // The begin may spend the rest of the wait on an election, but no longer than the lease, after
+    // which the grant is useless.
     let patience = Wait(wait_after(wait, started.elapsed()).0.min(lease.seconds()));
     let (outcome, details) = gateway.call_with(caller, request, patience).await;
     let Ok(Reply::Run {
@@ -129,7 +134,8 @@ pub(super) async fn begin(
     }
     if recorded {
         run["record"] = json!({ "label": label.as_str(), "outcome": details.get(name::OUTCOME) });
-        // Released before the response, or the caller's next request could find the key held.
+        // The run already has a record, so the caller skips it. Release the key before responding,
+        // or the caller's next request could find it still held.
         if let Some(release) = grant.withdrawal.clone().map(Request::Withdraw)
             && gateway.call(caller, release).await.is_ok()
         {
@@ -137,6 +143,7 @@ pub(super) async fn begin(
         }
         return Ok(run);
     }
+    // Check again, because the begin may have waited for an election.
     check_in_time()?;
     grant.withdrawal = None;
     run["handle"] = handle.encode_run(terms).into();
@@ -177,6 +184,8 @@ async fn acquire(
                 let waited_ms = u64::from(waited_ms) + u64::from(sure_millis(delay));
                 return Ok((token, waited_ms + 1000 * u64::from(request.lease.seconds())));
             }
+            // The key may have been granted, with a token that we do not know. So a withdrawal has
+            // to cover the whole claim.
             Err(Failure::Unknown) => grant.withdrawal = Some(withdrawal(None)),
             _ => return Err(run_problem(answer)),
         }
@@ -221,8 +230,10 @@ pub(super) async fn finish(
     }
 }
 
-/// Returns a step of a run. Its label ends with `outcome`, where clients of level 3 read it.
+/// Builds the request for one step of a run. The label ends with `outcome`, because clients of
+/// protocol level 3 read it from there.
 fn step(handle: &Handle, terms: &RunTerms, step: RunStep, outcome: RunOutcome) -> Request {
+    // Shorten the runner's label, at a character boundary, to leave room for the outcome.
     let mut ends = (0..LABEL_BYTES_MAX - outcome.as_str().len()).rev();
     let runner = ends.find_map(|end| terms.runner.as_str().get(..end));
     let label = format!("{} {outcome}", runner.unwrap_or_default());

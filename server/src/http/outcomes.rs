@@ -1,4 +1,4 @@
-//! Words the outcomes of a request that are no success.
+//! Converts refusals and failures into the errors of the HTTP API.
 
 use wire::{Attributes, Cause, Reply, name};
 
@@ -12,7 +12,7 @@ const NOT_UPGRADED: &str = "this request needs a newer format version, and the c
     switch to it while a member is down or runs an older release. `ticketing status` names that \
     member: start, upgrade or remove it";
 
-/// Words an outcome that is no success.
+/// Returns the error for an unsuccessful outcome.
 pub(super) fn problem(outcome: Outcome) -> Problem {
     match outcome {
         Ok(Reply::TimedOut { .. }) => Code::Held.because("the key is held, and the wait expired"),

@@ -1,7 +1,7 @@
-//! Finds the lease of a grant, for a renewal that names none.
+//! Looks up a grant's lease, for a renewal that does not specify one.
 //!
-//! It is read from this node's own lock table, which a follower has too. So neither the handle nor
-//! the request to the leader has to carry it.
+//! The lease comes from this node's own lock table, which followers have too. So neither the handle
+//! nor the request to the leader has to carry it.
 //!
 //! A follower may not have applied a grant that was made a moment ago. That is harmless: a renewal
 //! never shortens a lease, and one that does not extend it leaves the stored lease as it is.
@@ -14,13 +14,14 @@ use wire::{HOLDERS_MAX, Lease};
 use super::handle::Handle;
 use crate::driver::Queries;
 
-/// The time for the lookup. A renewal is more urgent than its length.
+/// The timeout for the lookup. Renewing in time matters more than renewing for the right length.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the lease of the acquire or renewal that last extended the grant, if this node knows it.
 pub(super) async fn own_lease(queries: &Queries, handle: &Handle) -> Option<Lease> {
     let lookup = async {
-        // Most keys have one holder, and a longer listing would continue with other keys.
+        // Try one result first. Most keys have one holder, and a longer listing would continue with
+        // other keys that have this prefix.
         for count_max in [1, HOLDERS_MAX.into()] {
             let listing = queries
                 .locks(handle.key.as_str().to_owned(), count_max, true)

@@ -1,10 +1,11 @@
-//! The routes: each makes one request of protocol level 2, and words its reply. Requests with
-//! a holder name go to [`sticky`], and runs to [`once`].
+//! The routes of the API. Each sends one request of protocol level 2, and converts the reply to
+//! JSON. Requests with a holder name go to [`sticky`], and runs go to [`once`].
 //!
-//! Fault handled: *a request that a proxy or `curl --retry` sends twice.* Without a claim the two
-//! are separate acquires. With one they have the same attempt, so the lock table refuses the later.
-//! A release names token and claim, so it cannot end a newer grant. The server withdraws a whole
-//! claim only if it drew the claim itself, when no caller can hold a grant under it.
+//! Handles: *a request that a proxy or `curl --retry` sends twice.* Without a claim, the two copies
+//! are separate acquires. With a claim they have the same attempt number, so the lock table refuses
+//! the second. A release names both the token and the claim, so it cannot end a newer grant. The
+//! server withdraws a whole claim only if it generated that claim itself, because then no caller
+//! can be holding a grant under it.
 
 use std::sync::Arc;
 
@@ -125,11 +126,11 @@ impl Route {
     }
 }
 
-/// Tells a proxy whether this node can take a request to a leader.
+/// Tells a proxy whether this node can forward a request to a leader.
 ///
-/// The admin endpoint's `/readyz` asks for more. Some of its conditions, such as a quarantine or
-/// low disks, can fail on all nodes at once while renewals and releases still work. A proxy would
-/// then have no node left, and the holders would lose their locks.
+/// The admin endpoint's `/readyz` is stricter. Some of its conditions, such as a quarantine or low
+/// disks, can fail on all nodes at once while renewals and releases still work. A proxy would then
+/// have no node left, and the holders would lose their locks.
 fn ready(shared: &Shared) -> Result<Bytes, Problem> {
     if shared.server.is_stopping() {
         Err(Code::NoLeader.because("this node is stopping"))
@@ -201,9 +202,11 @@ async fn acquire_with_claim(
             "handle": Handle { token, claim, key }.encode(),
             "lease_ms": u64::from(waited_ms) + 1000 * u64::from(lease.seconds()),
         })),
+        // The caller knows its own claim, so its next attempt can replace any grant.
         Err(Failure::Unknown) if chosen.is_some() => Err(Code::OutcomeUnknown.because(
             "the lock may have been granted: retry with the same claim and a higher `attempt`",
         )),
+        // Only this node knows the claim, so only this node can free a possible grant.
         Err(Failure::Unknown) => {
             let withdrawal = Withdraw {
                 owner: OWNER,
@@ -231,6 +234,7 @@ async fn renew(shared: &Shared, caller: &Caller, body: &[u8]) -> Result<Value, P
         return sticky::renew(&shared.gateway, caller, &fields).await;
     }
     let (handle, mut lease) = (handle(&fields)?, lease(&fields)?);
+    // Without `lease`, renew for the grant's own lease if that is longer than the default.
     if !fields.has("lease")
         && let Some(own) = own_lease(&shared.queries, &handle).await
         && own.seconds() > lease.seconds()

@@ -1,6 +1,7 @@
-//! Reads which run a request to `/v1/once` is for, and on which terms.
+//! Works out which run a request to `/v1/once` is for, and with which options.
 //!
-//! This node's clock names the run when the request arrives, however long it then waits.
+//! The run is chosen by this node's clock at the moment when the request arrives, however long the
+//! request then waits.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -27,7 +28,7 @@ struct Naming {
     id: String,
     /// The default lifetime of the record.
     remember_seconds: u64,
-    /// When the next run is due, in seconds from 1970.
+    /// When the next run is due, in Unix seconds.
     due: Option<u64>,
     /// The run's tick and the following one.
     ticks: Option<(u64, u64)>,
@@ -124,7 +125,8 @@ fn by_id_or_period(
     })
 }
 
-/// Asks the leader, which reads schedules off its serving thread and within one limit for all.
+/// Asks the leader to evaluate the schedule. The leader does that on a separate thread, under one
+/// limit for all callers.
 async fn by_schedule(
     gateway: &Gateway,
     caller: &Caller,
@@ -137,6 +139,8 @@ async fn by_schedule(
     for name in [name::SCHEDULE, name::TZ] {
         fields.required(name, |text| attributes.push(name, text.trim()))?;
     }
+    // A step with the attribute `schedule` only asks which run it is, so the token, the id and the
+    // lifetime are placeholders.
     let request = Request::Run(Box::new(Run {
         step: RunStep::Begin,
         remember: StickyLease::from_seconds(1).expect("it is within the bounds"),
@@ -160,7 +164,8 @@ async fn by_schedule(
                 early: start.saturating_sub(now),
             })
         }
-        // This request changes nothing, even if it has arrived, so both errors are definitive.
+        // This request changes nothing even if it reached the leader, so both errors are
+        // definitive.
         (Err(Failure::Unknown), ..) if gateway.has_leader() && !gateway.is_stopping() => {
             Err(Code::Limit.because("the leader has not evaluated the schedule in time"))
         }

@@ -1,19 +1,22 @@
-//! The routes for a lock that belongs to a holder name, and outlives its caller.
+//! The routes for sticky locks, which belong to a holder name and outlive the request that took
+//! them.
 //!
-//! The node acquires as a client of protocol level 3 does. It asks whether the name holds the key
-//! on the caller's terms, waits for a short grant if it does not hold it, and converts that grant.
+//! The node acquires in three steps, as a client of protocol level 3 would. It first asks whether
+//! the name already holds the key on the caller's terms. If not, it queues for a grant with a short
+//! lease. It then converts that grant into the sticky one.
 //!
-//! Fault handled: *a caller that leaves, or a node that dies, while the request is queued.* Only a
-//! short grant is ever queued for, and only the request's own future converts it. So a caller whose
-//! hang-up the node has read gets no long lease. A short grant that is not converted is withdrawn
-//! by its claim. That cannot end a converted grant, which has no claim, and which a repeated
-//! request may be using. If the node reads the grant before the hang-up, the name holds the lock,
-//! as after a lost response.
+//! Handles: *a caller that disconnects, or a node that dies, while the request is queued.* Only a
+//! short grant is ever queued for, and only the request's own future converts it. So once the node
+//! has noticed a disconnect, the caller gets no long lease. A short grant that is not converted is
+//! withdrawn by its claim. That withdrawal cannot end a converted grant, which has no claim, and
+//! which a retry of the request may be using. If the node sees the grant before the disconnect, the
+//! name holds the lock, just as after a lost response.
 //!
-//! Fault handled: *a paused node that reads a release long after its caller gave up,* released
-//! elsewhere and acquired again. A release first looks up its token, and that round trip lets the
-//! connection notice the hang-up and drop the request. A pause after the look-up leaves a release
-//! with the old token.
+//! Handles: *a paused node that reads a release long after its caller gave up.* By then the caller
+//! may have released the lock through another node, and acquired it again. So a release first looks
+//! up the grant's token. That round trip gives the connection time to notice the disconnect and
+//! drop the request. If the pause comes after the lookup, the release has the old token, and cannot
+//! end the new grant.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,11 +35,12 @@ use super::outcomes;
 use super::problem::{Code, Problem};
 use super::relay::Caller;
 
-/// The longest lease of the short grant, which is all that a node leaves behind if it dies.
+/// The maximum lease of the short grant. A node that dies before the conversion blocks the key for
+/// at most this long.
 const SHORT_LEASE_SECONDS: u8 = 10;
 
-/// The most times that an acquire starts: again after each lost leader, and after each race with
-/// another request of the same name.
+/// The maximum number of rounds for one acquire. It starts over after each failover, and after each
+/// race with another request of the same name.
 const ROUNDS_MAX: usize = 16;
 
 const NEEDS_LEASE: &str = "`holder` needs `lease`, because nothing renews such a lock: add how \
@@ -70,6 +74,7 @@ pub(super) async fn acquire(
     for _ in 0..ROUNDS_MAX {
         let (delay, request) = (started.elapsed(), in_form(StickForm::Acquire(limit)));
         match gateway.call_with(caller, request, wait_left()).await {
+            // The name does not hold the key, so queue for it.
             (outcome, _) if is_refused(&outcome, Cause::Ended) => {}
             answer => return acquired(answer, delay),
         }
@@ -95,6 +100,7 @@ pub(super) async fn acquire(
         };
         let token = match gateway.call_with(caller, request, wait_left()).await.0 {
             Ok(Reply::Claimed { token, .. }) => token,
+            // Another request of this name got the key first, and the next round finds it.
             outcome if is_refused(&outcome, Cause::HeldByName) => continue,
             Err(Failure::Unknown) => {
                 gateway.withdraw_in_background(caller, withdrawal());
@@ -115,6 +121,7 @@ pub(super) async fn acquire(
         if matches!(outcome, Ok(Reply::Sticky { .. })) {
             short.withdrawal = None;
         }
+        // `Ended` means that the short grant was gone before the conversion, so start over.
         if !is_refused(&outcome, Cause::Ended) {
             return acquired((outcome, attributes), delay);
         }
@@ -191,13 +198,14 @@ fn lease(fields: &Fields) -> Result<Option<StickyLease>, Problem> {
     Ok(seconds.map(|seconds| StickyLease::from_seconds(seconds).expect("it is within the bounds")))
 }
 
-/// It is never longer than `lease`, because a conversion shortens no lease.
+/// Returns the lease of the short grant. It is never longer than `lease`, because a conversion
+/// cannot shorten a lease.
 fn short_lease(lease: StickyLease) -> Lease {
     let seconds = u8::try_from(u32::from(lease)).unwrap_or(u8::MAX);
     Lease::from_seconds(seconds.min(SHORT_LEASE_SECONDS)).expect("it is within the bounds")
 }
 
-/// On the wire, token 0 would mean any grant of the name.
+/// Parses a fencing token. It rejects 0, which on the wire would mean any grant of the name.
 fn parse_token(text: &str) -> Result<Token, &'static str> {
     let number = text.parse().ok();
     let number = number.filter(|number| *number != 0 && !text.starts_with('+'));
@@ -215,7 +223,8 @@ fn acquired(answer: (Outcome, Attributes), delay: Duration) -> Result<Value, Pro
     }
 }
 
-/// Words the outcome of an `s` that was sent `delay` after the HTTP request arrived.
+/// Builds the response from the reply to a `Stick` request, which was sent `delay` after the HTTP
+/// request arrived.
 fn granted(
     (outcome, attributes): (Outcome, Attributes),
     delay: Duration,

@@ -1,60 +1,63 @@
-//! One authenticated connection: frames in, replies out, an orderly end.
+//! One authenticated client connection: reads its requests, writes its replies, and closes it.
 //!
-//! One task owns the stream. It reads when it may, decodes what it read and sends it to the driver
-//! as one message, writes the replies that the driver put into its outbox, and watches its [time
-//! limits](super::timeouts). One poll function does all of it, so a session causes no more wake-ups
-//! than its socket and the driver do.
+//! One task owns the stream. It decodes the requests of each read and sends them to the driver as
+//! one message, writes the replies that the driver has put into its outbox, and enforces its
+//! [timeouts](super::timeouts). A single poll function does all of this, so the session adds no
+//! wake-ups to those of its socket and the driver.
 //!
-//! # When it does not read
+//! # Backpressure
 //!
-//! - The outbox and the write in progress hold more than [`UNSENT_REPLIES_MAX`] replies: a client
-//!   that does not read can't send more requests.
-//! - The driver has not taken in what was read before: its replies are still to come.
-//! - A release, renewal or withdrawal waits for a permit of the release lane. They are never
-//!   refused, so this is their backpressure.
+//! The session stops reading from its socket while any of these is true:
+//!
+//! - More than [`UNSENT_REPLIES_MAX`] replies are unsent, counting the outbox and the current
+//!   write. So a client that does not read its replies cannot send more requests.
+//! - The driver has not yet handled several earlier reads, whose replies are therefore still to
+//!   come.
+//! - A request is waiting for a permit of the *release lane*, the queue for releases, renewals,
+//!   withdrawals and the steps of runs. A full lane delays such a request instead of refusing it.
 //! - The driver's inbox is full.
 //!
-//! # How it ends
+//! # How a session ends
 //!
-//! | cause | consequence |
+//! | cause | what happens |
 //! |---|---|
-//! | the client closes its side between frames | the coordinator answers what is decided (bounded), flush |
-//! | a malformed frame, or one that takes too long | as above, then `E` |
-//! | the coordinator ends it | flush (bounded) |
-//! | slow: more than [`UNSENT_REPLIES_MAX`] unsent replies, and the socket has stalled | cut |
-//! | stalled sessions keep too much memory, and the driver picks this one | cut |
+//! | the client closes its side between two frames | outstanding replies are awaited for a limited time, and flushed |
+//! | a frame is malformed, or takes too long to arrive | the same, followed by an error reply, `E` |
+//! | the coordinator ends the session | the queued replies are flushed |
+//! | more than [`UNSENT_REPLIES_MAX`] replies are unsent, and the socket has stalled | cut |
+//! | stalled sessions use too much memory, and the driver picks this one | cut |
 //! | the connection breaks | cut |
-//! | its own task panics | cut, see below |
+//! | the session's task panics | cut; see below |
 //!
-//! A flush that takes too long is a cut as well. In all cases sending is shut down first, then the
-//! driver is told of the grants that surely did not reach the client, then input is discarded for a
-//! moment.
+//! To *cut* a session is to close it without writing its remaining replies. A session whose flush
+//! takes too long is cut too. In every case the session first shuts down sending, and then reports
+//! to the driver which grants certainly did not reach the client, so that they can be released. Any
+//! further input is discarded for a moment.
 //!
-//! # A waiter that has gone silent
+//! A client is cut for being slow only after one more attempt to write: when the timer wakes the
+//! task, the task writes first and checks the time afterwards. So a client is never blamed because
+//! the task, or the whole process, was not scheduled for a while.
+//!
+//! # Waiters that go silent
 //!
 //! While the session has queued acquires, the kernel [probes](super::probes) the client's host.
-//! That misses a frozen process, and a dead host behind a proxy. So a client that has sent a ping
-//! once also loses its queued acquires when it sends nothing for `SILENCE_MAX`. Its connection and
-//! its grants stay.
+//! That does not detect a frozen process, or a dead host behind a proxy. So a client that has ever
+//! sent a ping also loses its queued acquires if it sends nothing for `SILENCE_MAX`. It keeps its
+//! connection and its grants.
 //!
-//! # On a spare slot
+//! # Sessions on a spare slot
 //!
-//! A session [above a connection limit](super::slots) passes on no acquire and no watch, and soon
-//! ends with `E not_active`. That reply is definitive for the requests that were left out.
+//! A session [above a connection limit](super::slots) exists only so that holders can renew and
+//! release. It drops acquires and watches, and soon ends with `E not_active`. That reply tells the
+//! client that the dropped requests had no effect.
 //!
-//! # When its task panics
+//! # Panics
 //!
-//! That is a defect, and no other client may notice it. The runtime keeps the panic to the task,
-//! but the driver would go on with a session that has no task: its waiters would keep their places,
-//! and one of them would be granted a key that no client uses. So the panic is caught, and the
-//! driver is told that the session is closed, as after any other end. How far the last write came
-//! is not known then, so only grants that were still in the outbox count as undelivered.
-//!
-//! # "Slow"
-//!
-//! A client is judged slow only after another attempt to write: the timer wakes the task, which
-//! writes first and looks at the time afterwards. So a session is not cut because its task (or the
-//! whole process) was not scheduled for a while.
+//! A panic in the session's task is a bug, and must not affect other clients. tokio confines it to
+//! the task, but the driver would still consider the session open. Its waiters would stay queued,
+//! and be granted keys that no client uses. So the session catches the panic, and reports to the
+//! driver that it has closed. It is then unknown how much of the last write was sent, so only the
+//! grants that were still in the outbox count as undelivered.
 
 use std::future::poll_fn;
 use std::io;
@@ -82,13 +85,14 @@ use super::timeouts::{SessionTimeout, Timeouts};
 use super::write_buffer::{REPLIES_PER_WRITE_MAX, WriteBuffer};
 use crate::driver::{DriverGone, Inbox, Outbox, OutboxContents, ProvenClient, SessionMessage};
 
-/// With more unsent replies than this, a session is not read from.
+/// The session stops reading while more replies than this are unsent.
 const UNSENT_REPLIES_MAX: usize = 256;
 
-/// How long a session on a spare slot takes requests.
+/// How long a session on a spare slot accepts requests.
 const SPARE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long it still does after an acquire or a watch: a holder may send its renewal right behind.
+/// How long it still accepts them after it has dropped an acquire or a watch. This is not zero,
+/// because a holder may send a renewal right after such a request.
 const SPARE_WAITER_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// An authenticated connection; see the [module](self).
@@ -102,26 +106,26 @@ pub(super) struct Session<T> {
     read_buffer: ReadBuffer,
     write_buffer: WriteBuffer,
     waiting_release: Option<WaitingRelease>,
-    /// The level whose frames are decoded. The coordinator checks that it was offered.
+    /// The protocol level used for decoding. The coordinator checks that the server offers it.
     level: Level,
-    /// True once the client has sent a ping, and so has promised to show that it is alive.
+    /// True once the client has sent a ping, which commits it to showing that it is alive.
     sends_pings: bool,
-    /// True once it has sent a watch.
+    /// True once the client has sent a watch.
     watches: bool,
-    /// Its acquires that are queued behind others.
+    /// The number of this session's acquires that are queued behind others.
     waiters: usize,
     probes: Probes,
-    /// True if it serves only renewals and releases.
+    /// True if the session is on a spare slot, and so serves only holders.
     is_spare: bool,
-    /// True when no more input is taken.
+    /// True once the session accepts no more input.
     input_ended: bool,
-    /// The error that is sent behind the last answer.
+    /// The error to send after the last reply.
     last_error: Option<Reason>,
     timeouts: Timeouts,
     timer: LazyTimer,
 }
 
-/// A release that waits for a permit of the release lane.
+/// A request, such as a release or a renewal, that is waiting for a permit of the release lane.
 struct WaitingRelease {
     release: Envelope<Request>,
     permit: Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>> + Send>>,
@@ -143,21 +147,21 @@ enum SessionEvent {
     Received,
     /// The client closed its side.
     EndOfInput,
-    /// The waiting release has its permit.
+    /// The waiting request has received its permit.
     ReleasePermitted(Envelope<Request>, OwnedSemaphorePermit),
-    /// A long list of holders is written.
+    /// A long list of holders has been written.
     ListWritten,
     /// All replies are written, and none will follow.
     Flushed,
     /// The connection is broken.
     Lost,
-    /// A time limit is reached.
+    /// A timeout has expired.
     TimedOut(SessionTimeout),
 }
 
 impl<T: ClientStream> Session<T> {
-    /// Creates a session on an authenticated `stream`. `received` holds the bytes that came behind
-    /// the handshake.
+    /// Creates a session on an authenticated `stream`. `received` holds any bytes that arrived
+    /// after the handshake.
     pub(super) fn new(
         id: SessionId,
         client: SocketAddr,
@@ -189,20 +193,22 @@ impl<T: ClientStream> Session<T> {
         }
     }
 
-    /// Makes it a session on a spare slot.
+    /// Marks the session as being on a spare slot.
     pub(super) fn serve_holders_only(&mut self) {
         self.is_spare = true;
         self.timeouts.end_spare_within(SPARE_TIMEOUT);
     }
 
-    /// Serves the client, which has proven `token`, until the connection ends. Returns the stream,
-    /// whose input is still to be discarded, unless it is closed already.
+    /// Serves the client, which has authenticated with `token`, until the session ends. Returns the
+    /// stream, so that the caller can discard its remaining input, or `None` if it is already
+    /// closed.
     pub(super) async fn run(mut self: Box<Self>, token: AuthToken) -> Option<T> {
         let Ok(served) = catch_panic(self.serve(token)).await else {
             self.abandon().await;
             return None;
         };
         let flushed = served.unwrap_or(false);
+        // Shut down first, so that a grant that is reported as undelivered cannot still be sent.
         shut_down(&mut self.stream, flushed).await;
         let written = self.write_buffer.into_undelivered::<T>();
         let undelivered = written.chain(grants(self.outbox.close())).collect();
@@ -210,12 +216,12 @@ impl<T: ClientStream> Session<T> {
             session: self.id,
             undelivered,
         };
-        // Without a driver, the grants end by their leases.
+        // If the driver has already stopped, the grants expire with their leases.
         let _ = self.inbox.send(closed).await;
         Some(self.stream)
     }
 
-    /// Ends the session after its task has panicked. The stream is not used any more.
+    /// Closes the session after its task has panicked, without writing to the stream again.
     async fn abandon(self: Box<Self>) {
         self.metrics.record(self.client, ClientFailure::Panicked);
         drop(self.stream);
@@ -226,7 +232,7 @@ impl<T: ClientStream> Session<T> {
         let _ = self.inbox.send(closed).await;
     }
 
-    /// Serves the client. Returns true if all replies are flushed.
+    /// Runs the session's event loop. Returns true if all replies were flushed.
     async fn serve(&mut self, token: AuthToken) -> Result<bool, DriverGone> {
         let opened = SessionMessage::Opened {
             session: self.id,
@@ -237,7 +243,7 @@ impl<T: ClientStream> Session<T> {
             },
         };
         self.inbox.send(opened).await?;
-        // The first frames may have come right behind the handshake.
+        // The first frames may have arrived together with the handshake.
         self.send_requests(None).await?;
         loop {
             match poll_fn(|cx| self.poll_event(cx)).await {
@@ -252,6 +258,7 @@ impl<T: ClientStream> Session<T> {
                         .await?;
                 }
                 SessionEvent::EndOfInput => {
+                    // Input that ends in the middle of a frame is malformed.
                     let in_frame = self.timeouts.frame.has_started();
                     self.end_input(in_frame.then_some(Reason::BadRequest))
                         .await?;
@@ -260,7 +267,8 @@ impl<T: ClientStream> Session<T> {
                     self.end_input(Some(Reason::BadRequest)).await?;
                 }
                 SessionEvent::TimedOut(SessionTimeout::Answers) => {
-                    // What the coordinator answers from here on is not sent to this client.
+                    // Stop waiting for replies. The outbox rejects any later one, so the driver
+                    // will release a grant that comes too late.
                     self.outbox.finish(self.last_error.map(Reply::Error));
                     self.timeouts.answers_given_up();
                 }
@@ -270,9 +278,12 @@ impl<T: ClientStream> Session<T> {
                 }
                 SessionEvent::TimedOut(SessionTimeout::Quiet) => {
                     self.probes.check(&self.stream);
+                    // A reply to a dead host would restart the kernel's timeout, and keep the
+                    // session's other waiters queued. Keep-alives prevent that; see `probes`.
                     if !self.sends_pings && self.waiters + usize::from(self.watches) > 1 {
                         self.write_buffer.add_keep_alive();
                     }
+                    // Silence means nothing from a client that never promised pings.
                     if self.timeouts.silence.period_ended() && self.sends_pings {
                         let silent = SessionMessage::Silent { session: self.id };
                         self.inbox.send(silent).await?;
@@ -289,8 +300,8 @@ impl<T: ClientStream> Session<T> {
         }
     }
 
-    /// Sends `first` and all complete frames of the input to the driver, up to a release that has
-    /// to wait for its permit.
+    /// Sends `first` and all complete frames in the read buffer to the driver, as one message.
+    /// Stops at a request that has to wait for a permit.
     async fn send_requests(
         &mut self,
         first: Option<(Envelope<Request>, OwnedSemaphorePermit)>,
@@ -307,7 +318,7 @@ impl<T: ClientStream> Session<T> {
                 requests,
             };
             self.inbox.send(requests).await?;
-            // From here on the driver gives them back.
+            // From here on, the driver is responsible for returning the permits.
             if let Some(permits) = permits {
                 permits.forget();
             }
@@ -318,7 +329,7 @@ impl<T: ClientStream> Session<T> {
         }
     }
 
-    /// Adds all complete frames to `requests`, and the permits of the releases among them to
+    /// Decodes all complete frames into `requests`, and adds the lane permits that they need to
     /// `permits`. Returns the reason if a frame is malformed.
     fn decode(
         &mut self,
@@ -331,18 +342,21 @@ impl<T: ClientStream> Session<T> {
                     let request = &envelope.message;
                     self.read_buffer.consume(consumed);
                     self.timeouts.frame.stop();
+                    // Switch now, because frames of a higher level may follow in this same read.
                     if matches!(request, Request::Hello) {
                         self.level = Level::Four;
                     }
-                    // The coordinator checks that the first ping is allowed. Later ones need not
-                    // wake it.
+                    // The coordinator checks that the first ping is allowed. Later pings only show
+                    // that the client is alive, so they need not wake the driver.
                     if matches!(request, Request::Ping) && replace(&mut self.sends_pings, true) {
                         continue;
                     }
+                    // Nothing may wait on a spare slot, or waiters would fill those slots too.
                     if self.is_spare && !is_for_holders(request) {
                         self.timeouts.end_spare_within(SPARE_WAITER_TIMEOUT);
                         continue;
                     }
+                    // The replies to a watch can be large, and would pile up in the kernel.
                     if matches!(request, Request::Watch(_)) && !replace(&mut self.watches, true) {
                         limit_unsent(&self.stream);
                     }
@@ -354,6 +368,8 @@ impl<T: ClientStream> Session<T> {
                                 None => *permits = Some(permit),
                             },
                             Err(_) => {
+                                // Leave the following frames undecoded, so that none overtakes this
+                                // request.
                                 let waiting = WaitingRelease::new(envelope, release_lane);
                                 self.waiting_release = Some(waiting);
                                 return None;
@@ -364,6 +380,7 @@ impl<T: ClientStream> Session<T> {
                 }
                 Decode::Incomplete(keep_alives) => {
                     self.read_buffer.consume(keep_alives);
+                    // Part of a frame has arrived, so the rest must follow in time.
                     if !self.read_buffer.pending().is_empty() {
                         self.timeouts.frame.start();
                     }
@@ -374,8 +391,9 @@ impl<T: ClientStream> Session<T> {
         }
     }
 
-    /// Takes no more input. `error` is sent last, and says what was wrong with it, if anything.
+    /// Stops reading. `error`, if any, is sent to the client after the remaining replies.
     async fn end_input(&mut self, error: Option<Reason>) -> Result<(), DriverGone> {
+        // `NotActive` ends a session on a spare slot, which is not the client's fault.
         if let Some(reason) = error.filter(|reason| *reason != Reason::NotActive) {
             let malformed = ClientFailure::Malformed(reason);
             self.metrics.record(self.client, malformed);
@@ -390,7 +408,7 @@ impl<T: ClientStream> Session<T> {
         self.inbox.send(ended).await
     }
 
-    /// Writes, then reads, then looks at the time limits.
+    /// Polls for the next event: writes first, then reads, and checks the timeouts last.
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<SessionEvent> {
         let Ok((contents, flushed)) = self.poll_write(cx) else {
             return Poll::Ready(SessionEvent::Lost);
@@ -415,6 +433,8 @@ impl<T: ClientStream> Session<T> {
             && self.waiting_release.is_none()
             && !too_many_unsent
             && !contents.is_ahead;
+        // The client is not blamed for an unfinished frame, or for silence, while the session
+        // itself is not reading.
         self.timeouts.frame.set_reading(reading);
         self.waiters = contents.waiters;
         self.timeouts.silence.update(self.waiters > 0, reading);
@@ -425,8 +445,9 @@ impl<T: ClientStream> Session<T> {
             return Poll::Ready(event);
         }
         match self.timeouts.next(too_many_unsent) {
-            // Endless input uses up the task's budget, and without one tokio's timers stay pending.
-            // The other limits need that: they must not expire before the socket has been tried.
+            // A client that sends without pause uses up the task's tokio budget, and timers do not
+            // fire without budget. These two timeouts must fire regardless. The others must not,
+            // because they may expire only after the socket has been tried.
             Some((at, timeout @ (SessionTimeout::Spare | SessionTimeout::Flush))) => {
                 let reached = pin!(unconstrained(self.timer.wait(Some(at)))).poll(cx);
                 reached.map(|()| SessionEvent::TimedOut(timeout))
@@ -439,14 +460,16 @@ impl<T: ClientStream> Session<T> {
         }
     }
 
-    /// Writes as much as the socket takes. Returns what is left in the outbox, and true if all
-    /// replies that were taken out of it are flushed.
+    /// Writes as much as the socket accepts. Returns the state of the outbox, and true if every
+    /// reply taken from it has been flushed.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> io::Result<(OutboxContents, bool)> {
         loop {
             let flushed = match self.write_buffer.poll_flush(&mut self.stream, cx) {
                 Poll::Ready(done) => done.map(|()| true)?,
                 Poll::Pending => false,
             };
+            // Until the last write is flushed, leave further replies in the outbox. The driver can
+            // measure them there, and their grants are known to be unsent.
             let count_max = if flushed { REPLIES_PER_WRITE_MAX } else { 0 };
             let contents = self
                 .outbox
@@ -484,11 +507,11 @@ impl<T: ClientStream> Session<T> {
                 SessionEvent::Received
             }
             Ok(()) => SessionEvent::EndOfInput,
-            // A TLS client that closed its socket without saying so in TLS.
+            // A TLS client closed its socket without sending `close_notify`.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => SessionEvent::EndOfInput,
             Err(_) => {
-                // A TLS stream that can't go on tries to write an alert, and with it the bytes that
-                // it had accepted before.
+                // A TLS stream that fails tries to write an alert, and with it any bytes that it
+                // had buffered. So the grants among those bytes may have reached the client.
                 self.write_buffer.assume_accepted_reached();
                 SessionEvent::Lost
             }
@@ -496,7 +519,7 @@ impl<T: ClientStream> Session<T> {
     }
 }
 
-/// Returns true if a session on a spare slot passes `request` on.
+/// Returns true if a session on a spare slot serves `request`.
 fn is_for_holders(request: &Request) -> bool {
     uses_release_lane(request) || matches!(request, Request::Hello | Request::Ping)
 }

@@ -1,5 +1,5 @@
-//! Raft's log in memory: all that was submitted to the WAL, durable or not, with the newest
-//! entries.
+//! The in-memory state of Raft's log: everything that has been submitted to the WAL, whether
+//! durable or not, and a cache of the latest entries.
 
 use std::collections::VecDeque;
 
@@ -12,10 +12,10 @@ use crate::error::Error;
 use crate::raft_formats::{Formatted, HasFormat, LogTypes};
 use crate::wal::{EntryLocation, Op, Wal};
 
-/// Bytes of the newest entries, encoded, that stay in memory after they are durable.
+/// The encoded size of the latest entries that stay cached after they are durable.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 
-/// The log as Raft has asked for it.
+/// The log as Raft sees it, including changes that are not durable yet.
 pub(crate) struct SubmittedLog<C: LogTypes> {
     /// The newest vote whose term and candidate are durable.
     pub(super) vote: Option<VoteOf<C>>,
@@ -24,7 +24,7 @@ pub(crate) struct SubmittedLog<C: LogTypes> {
     pub(super) committed: Option<LogIdOf<C>>,
     pub(super) purged: Option<LogIdOf<C>>,
     pub(super) last: Option<LogIdOf<C>>,
-    /// The live entries are `first..next`; `None` while the next one may have any index.
+    /// The live entries, as `first..next`. `None` while the next entry may have any index.
     range: Option<(u64, u64)>,
     /// The newest entries, up to `next`.
     cache: VecDeque<CachedEntry<C>>,
@@ -47,7 +47,7 @@ pub(super) struct ReadPlan<C: LogTypes> {
 }
 
 impl<C: LogTypes> SubmittedLog<C> {
-    /// Takes over the log that a recovery found.
+    /// Builds the state from a WAL that has just been recovered.
     pub(crate) fn recover(wal: &Wal) -> Result<SubmittedLog<C>, Error> {
         let recovered = wal.recovered();
         let decode_id = |bytes: &Vec<u8>| decode::<LogIdOf<C>>(bytes, "log id");
@@ -65,7 +65,8 @@ impl<C: LogTypes> SubmittedLog<C> {
             }
         }
         let committed = recovered.committed.as_ref().map(decode_id).transpose()?;
-        // The committed log id is written after the entries up to it.
+        // The committed log id is written after the entries that it covers, so they must all be
+        // there.
         let (next, end) = (committed.next_index(), last.next_index());
         if next > end {
             let what = format!("committed log entries {end} to {} are missing", next - 1);
@@ -83,7 +84,8 @@ impl<C: LogTypes> SubmittedLog<C> {
         })
     }
 
-    /// Encodes entries, each of at most `bytes_max` bytes, and checks that they follow the log.
+    /// Encodes entries of at most `bytes_max` bytes each, and checks that they continue the log
+    /// without a gap.
     pub(super) fn encode(
         &self,
         entries: impl Iterator<Item = C::Entry>,
@@ -115,8 +117,9 @@ impl<C: LogTypes> SubmittedLog<C> {
         self.cache.push_back(CachedEntry { entry, bytes, op });
     }
 
-    /// Drops old entries from the cache until it has its size, but only durable ones: those that
-    /// the first `durable` operations appended.
+    /// Drops old entries until the cache is within its limit. It drops only durable entries, which
+    /// are those of the first `durable` operations, because the others cannot be read from disk
+    /// yet.
     pub(super) fn shrink_cache(&mut self, durable: u64) {
         while self.cache_bytes > CACHE_BYTES_MAX
             && let Some(cached) = self.cache.pop_front_if(|cached| cached.op <= durable)
@@ -125,7 +128,7 @@ impl<C: LogTypes> SubmittedLog<C> {
         }
     }
 
-    /// Returns true if there is an entry to be truncated from `next` on.
+    /// Returns true if the log has an entry at index `next` or later.
     pub(super) fn reaches(&self, next: u64) -> bool {
         self.range.is_some_and(|(_, end)| next < end)
     }
@@ -160,13 +163,14 @@ impl<C: LogTypes> SubmittedLog<C> {
         }
         let first = self.range.map_or(0, |(first, _)| first).max(index + 1);
         self.range = Some((first, next.max(first)));
+        // A purge can cover the whole log, as when a snapshot from the leader is installed.
         if self.last.as_ref().is_none_or(|last| last.index <= index) {
             self.last = Some(upto);
         }
         self.purged = Some(upto);
     }
 
-    /// Returns the index of the first entry in the cache, or of the next one.
+    /// Returns the index of the first cached entry, or the next index if the cache is empty.
     fn cache_first(&self) -> u64 {
         self.range.map_or(0, |(_, next)| next) - self.cache.len() as u64
     }
@@ -176,7 +180,8 @@ impl<C: LogTypes> SubmittedLog<C>
 where
     C::Entry: Clone,
 {
-    /// Finds the live entries of `start..end`, until they have `bytes_max` bytes, but at least one.
+    /// Locates the live entries in `start..end`, up to `bytes_max` bytes, but always at least one
+    /// if there is any.
     pub(super) fn plan_read(
         &self,
         wal: &Wal,
@@ -189,6 +194,7 @@ where
         let on_disk = wal.locate(start, cached_start, bytes_max)?;
         let mut bytes: usize = on_disk.iter().map(EntryLocation::bytes).sum();
         let mut cached = Vec::new();
+        // If the size limit cut the entries on disk short, adding cached ones would leave a gap.
         if start + on_disk.len() as u64 == cached_start {
             let skipped = cached_start.saturating_sub(self.cache_first());
             let wanted = end.saturating_sub(cached_start) as usize;

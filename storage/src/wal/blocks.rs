@@ -1,11 +1,12 @@
 //! Writes whole blocks of a segment, so that the writes can bypass the page cache.
 //!
 //! A direct write costs less CPU than a write to the cache and its writeback, and the kernel
-//! accounts it at its true size. It is still followed by a sync, which empties the device's cache.
+//! accounts for it at its true size. It is still followed by a sync, which empties the device's
+//! cache.
 //!
-//! **Handles: a file system that refuses direct writes** only when it gets one, as mergerfs does.
-//! The write is repeated through the cache, like all later ones to that segment. That is safe
-//! because nothing in its blocks is acknowledged yet.
+//! Handles: *a file system that opens a file for direct writes but then rejects them,* as mergerfs
+//! does. The write is repeated through the page cache, as are all later writes to that segment.
+//! That is safe, because nothing in its blocks has been acknowledged yet.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use std::sync::Arc;
 use super::segment::{self, Segment};
 use crate::disk::{BLOCK_BYTES, Directory, DiskFile};
 
-/// Memory that is kept between two writes. One large batch does not hold its memory forever.
+/// The buffer capacity that is kept between writes, so that one large batch does not hold memory
+/// forever.
 const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// The handles through which a segment is written.
@@ -21,7 +23,7 @@ pub(crate) struct BlockWriter {
     buffered: Arc<dyn DiskFile>,
     /// The direct handle, or the buffered one.
     file: Arc<dyn DiskFile>,
-    /// Holds the blocks of a write, at an address that is a multiple of their size.
+    /// A buffer in which the blocks of a write are aligned, as direct I/O requires.
     memory: Vec<u8>,
 }
 
@@ -38,10 +40,11 @@ impl BlockWriter {
         }
     }
 
-    /// Writes whole blocks at the beginning of a block.
+    /// Writes whole blocks. `offset` must be at a block boundary.
     pub(crate) fn write(&mut self, offset: usize, blocks: &[u8]) -> io::Result<()> {
         self.memory.clear();
         self.memory.reserve(BLOCK_BYTES + blocks.len());
+        // Skip ahead to the first aligned address in the buffer.
         let start = self.memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
         self.memory.resize(start, 0);
         self.memory.extend_from_slice(blocks);

@@ -1,29 +1,30 @@
-//! The disk reserve: spare segments for a time when the disk is full.
+//! The disk reserve: spare segment files that keep the log working on a full disk.
 //!
-//! **The fault.** The disks of equal nodes fill together. If their logs need a new file just then,
-//! all nodes end within milliseconds, and none can start again, because a start writes too.
+//! Identical nodes fill their disks at the same time. If their logs then needed a new file, all
+//! nodes would fail within milliseconds, and none could restart, because starting needs to write
+//! too.
 //!
-//! **The answer.** The log owns [`SPARE_SEGMENTS`] files more than it needs, allocated and written
-//! once, each of a segment's size. The next segment is one of them under a new name, and each purge
-//! gives files back. So the log reuses its files, and takes room from the file system only to fill
-//! the reserve again. When a part of the reserve cannot be replaced, the component that decides
-//! about purges purges early.
+//! So the log owns [`SPARE_SEGMENTS`] more files than it needs, each allocated, written once, and
+//! as large as a segment. A new segment is one of these files under a new name, and each purge
+//! returns files to the reserve. The log therefore needs space from the file system only to refill
+//! the reserve. If that fails, the node purges its log early.
 //!
-//! Purged segments are kept beyond that, up to [`SPARE_PLACES`] files. Each write takes a block, so
-//! filling a new file with zeros for each segment would double what the disk has to write.
+//! Purged segments are kept beyond the reserve, up to [`SPARE_PLACES`] files. Otherwise each new
+//! segment would have to be filled with zeros first, which would double what the disk writes.
 //!
-//! The reserve is *low* when half of it is used. A leader then refuses acquires, and leaves the
-//! rest for releases, snapshots and a start.
+//! The reserve is *low* when half of it is used and cannot be replaced. A leader then refuses
+//! acquires, and leaves the rest for releases, snapshots and a restart.
 //!
-//! **Writes can be faster than purges**: a follower catches up, or releases go on while a snapshot
-//! is slow. The writer can't wait for a purge, which is a record behind the others in its queue. So
-//! entries wait before they reach Raft, until [`DiskReserve::has_room`] says that they fit into
-//! the files that the log owns. The segment that is being written does not count there. It takes
-//! the small records that can't wait: votes, purges and the entries that Raft makes itself.
+//! **Writes can outpace purges,** for example while a follower catches up, or while releases
+//! continue during a slow snapshot. The writer cannot wait for a purge, because the purge is a
+//! record further back in its own queue. So entries wait before they reach Raft, until
+//! [`DiskReserve::has_room`] reports that they fit into the files that the log owns. That check
+//! ignores the segment that is being written, which leaves room for the small records that cannot
+//! wait: votes, purges, and the entries that Raft creates itself.
 //!
-//! The files of metadata and snapshots have their full length from the first start on, so they need
-//! no room either. All of this holds for file systems that write in place (ext4, XFS). A file
-//! system that copies on write (btrfs, ZFS) needs room for every write.
+//! The metadata and snapshot files have their full size from the first start, so they need no new
+//! space either. All of this holds for file systems that write in place (ext4, XFS). A
+//! copy-on-write file system (btrfs, ZFS) needs free space for every write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -48,11 +49,11 @@ pub struct DiskReserve {
     segment_bytes: u64,
     block_bytes: usize,
     spares: AtomicU64,
-    /// The next segment is prepared.
+    /// True if the next segment has been prepared.
     prepared: AtomicBool,
     /// Bytes of the records that are submitted and not written yet, with their padding.
     unwritten: AtomicU64,
-    /// The last attempt to make a spare file failed.
+    /// True if the last attempt to create a spare file failed.
     stuck: AtomicBool,
     disk_free_bytes: AtomicU64,
 }
@@ -80,12 +81,12 @@ impl DiskReserve {
         self.spares.store(spares as u64, Ordering::SeqCst);
     }
 
-    /// Notes whether the next segment is prepared. A file must not count as a spare one as well.
+    /// Records whether the next segment is prepared. Its file must not also be counted as a spare.
     pub(crate) fn set_prepared(&self, prepared: bool) {
         self.prepared.store(prepared, Ordering::SeqCst);
     }
 
-    /// Returns the most that a write of records with so many bytes takes.
+    /// Returns the maximum space that a write of `bytes` bytes of records takes, with padding.
     fn padded(&self, bytes: usize) -> u64 {
         (bytes + padding::RECORD_BYTES).next_multiple_of(self.block_bytes) as u64
     }
@@ -107,14 +108,16 @@ impl DiskReserve {
         self.unwritten.load(Ordering::SeqCst) > 0
     }
 
-    /// Returns true if entries of so many bytes fit behind all that is submitted, without a new
-    /// file. The caller includes the entries that it has let pass and Raft may not have submitted.
+    /// Returns true if `entry_bytes` of entries fit after everything that has been submitted,
+    /// without a new file. The caller must include entries that it has admitted but that Raft may
+    /// not have submitted yet.
     pub fn has_room(&self, entry_bytes: usize) -> bool {
-        // Read in this order, a race with the log can only show less room than there is.
+        // With the reads in this order, a race with the writer can only underestimate the room.
         let bytes = self.padded(entry_bytes) + self.unwritten.load(Ordering::SeqCst);
         let prepared = u64::from(self.prepared.load(Ordering::SeqCst));
         let files = prepared + self.spares.load(Ordering::SeqCst);
-        // Twice, because an entry that does not fit leaves up to its own length unused.
+        // Count the bytes twice, because an entry that does not fit into a segment leaves up to its
+        // own length unused there.
         2 * bytes <= files * (self.segment_bytes - padded_head_bytes_max(self.block_bytes) as u64)
     }
 
@@ -123,7 +126,7 @@ impl DiskReserve {
         self.segment_bytes
     }
 
-    /// Notes the result of the last attempt to make a file.
+    /// Records the result of the latest attempt to create a file, and logs when that changes.
     pub(crate) fn note_attempt(&self, error: Option<&Error>) {
         let was_stuck = self.stuck.swap(error.is_some(), Ordering::Relaxed);
         match error {
@@ -150,8 +153,8 @@ impl DiskReserve {
         SPARE_SEGMENTS as u64 * self.segment_bytes
     }
 
-    /// Returns the bytes that the file system has left for this process. The value is some seconds
-    /// old at most.
+    /// Returns the free space that the file system offers this process. The value is at most a few
+    /// seconds old.
     pub fn disk_free_bytes(&self) -> u64 {
         self.disk_free_bytes.load(Ordering::Relaxed)
     }
@@ -161,7 +164,8 @@ impl DiskReserve {
         self.stuck.load(Ordering::Relaxed) && self.bytes() < self.bytes_wanted()
     }
 
-    /// Returns true while that part is half of the reserve or more.
+    /// Returns true while at least half of the reserve is used, and the disk has no room to replace
+    /// it.
     pub fn is_low(&self) -> bool {
         self.is_short() && self.bytes() * 2 <= self.bytes_wanted()
     }

@@ -1,9 +1,10 @@
-//! The state of the log after some records: the newest vote, the live entries, and their positions.
+//! The state that results from the log's records: the latest vote, the live entries, and their
+//! positions.
 //!
 //! The writer applies each operation as it writes it, and recovery applies the same operations as
-//! it reads them. One set of rules brings both to the same state. The head of each segment has the
-//! state at its beginning. So earlier segments are not needed any more once their entries are
-//! purged, and recovery can compare its state with the writer's.
+//! it reads them, so both reach the same state. The head of each segment stores the state at its
+//! start. So earlier segments can be dropped once their entries are purged, and recovery can check
+//! its own state against the writer's.
 
 use std::collections::VecDeque;
 
@@ -69,9 +70,9 @@ impl Position {
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     state: WalState,
-    /// Positions of the entries `known..entries.next`. `known` is greater than `entries.first` only
-    /// during a recovery. It starts at the oldest segment that is needed, whose head can name
-    /// earlier entries that were purged or truncated later.
+    /// The positions of the entries `known..entries.next`. `known` exceeds `entries.first` only
+    /// during recovery. Recovery starts at the oldest segment that is needed, whose head may refer
+    /// to earlier entries that were later purged or truncated.
     positions: VecDeque<Position>,
     known: u64,
 }
@@ -92,8 +93,8 @@ impl Index {
         &self.state
     }
 
-    /// Applies the operation whose record begins at `offset` of `segment`. If it cannot follow the
-    /// operations before it, changes nothing and returns the reason.
+    /// Applies the operation whose record starts at `offset` in `segment`. If the operation cannot
+    /// follow the previous ones, changes nothing and returns the reason.
     pub(crate) fn apply(&mut self, op: &Op, segment: u64, offset: u32) -> Result<(), String> {
         match op {
             Op::Vote(vote) => {
@@ -198,8 +199,8 @@ impl Index {
             .map_or(0..0, |entries| entries.first..entries.next)
     }
 
-    /// Returns the live entries whose position is not known: none, except in damaged or half-read
-    /// logs.
+    /// Returns the live entries whose position is unknown. There are none, unless the log is
+    /// corrupt or only partly read.
     pub(crate) fn missing(&self) -> std::ops::Range<u64> {
         let entries = self.entries();
         entries.start..self.known.clamp(entries.start, entries.end)

@@ -1,11 +1,13 @@
 //! The write-ahead log: numbered segments of checksummed records, with one writer.
 //!
-//! It knows bytes and indices, not Raft: it does not compare votes or decode entries. Its promises:
+//! The WAL handles bytes and indices, and knows nothing of Raft: it does not compare votes or
+//! decode entries. It guarantees the following:
 //!
-//! - An operation is durable when its completion is called with `Ok`, and so are all before it.
-//! - After a crash, [`recovery`] returns exactly the operations up to some point at or after the
-//!   last completion. If it cannot, it refuses the log and names the damage.
-//! - After a failed write or sync no operation is completed any more.
+//! - When an operation's completion is called with `Ok`, that operation and all earlier ones are
+//!   durable.
+//! - After a crash, [`recovery`] returns a prefix of the operations that includes every completed
+//!   one. If it cannot, it refuses the log and reports where it is corrupt.
+//! - After a failed write or sync, no further operation succeeds.
 //!
 //! | module, in the order of their dependencies | |
 //! |---|---|
@@ -17,7 +19,7 @@
 //! | [`watermark`] | how far everything was acknowledged |
 //! | [`disk_reserve`] | spare segments for a full disk |
 //! | [`segment_pool`] | prepares and recycles segments in the background |
-//! | [`loaded_segment`], [`unused_files`], [`recovery`] | opens a log: torn or damaged? |
+//! | [`loaded_segment`], [`unused_files`], [`recovery`] | open a log, and distinguish a torn write from corruption |
 //! | [`layout_1`] | reads the log of the first release, for its migration |
 //! | [`blocks`], [`queue`], [`recent_syncs`], [`writer`] | writes and syncs batches |
 
@@ -68,7 +70,7 @@ pub(crate) use segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 pub(crate) use watermark::WatermarkFile;
 pub use writer::LogMetrics;
 
-/// An open log. Dropping it writes the rest of the queue and ends its threads.
+/// An open log. Dropping it writes the rest of the queue and stops its threads.
 pub(crate) struct Wal {
     store_id: u128,
     directory: Arc<dyn Directory>,
@@ -93,7 +95,7 @@ impl std::fmt::Debug for Wal {
     }
 }
 
-/// The place of an entry, from which it can be read without a lock.
+/// The location of an entry, from which it can be read without holding a lock.
 #[derive(Debug)]
 pub(crate) struct EntryLocation {
     position: Position,
@@ -175,7 +177,7 @@ impl Wal {
         })
     }
 
-    /// Writes what is in the queue, in a simulation.
+    /// Writes the queued operations. A simulation calls this, because it has no writer thread.
     pub(crate) fn step(&self) {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         writer.take_if(|writer| !writer.step());
@@ -199,17 +201,17 @@ impl Wal {
         Arc::clone(&self.reserve)
     }
 
-    /// Returns the queue of the IO thread.
+    /// Returns the queue of the writer thread.
     pub(crate) fn queue(&self) -> &WriteQueue {
         &self.queue
     }
 
-    /// Returns the greatest length of an encoded entry.
+    /// Returns the maximum length of an encoded entry.
     pub(crate) fn entry_bytes_max(&self) -> usize {
         segment::entry_bytes_max(self.segment_bytes, self.directory.block_bytes())
     }
 
-    /// Returns the watermark, in which the metadata notes its generation.
+    /// Returns the watermark, in which the metadata records its generation.
     pub(crate) fn watermark(&self) -> Arc<Mutex<WatermarkFile>> {
         Arc::clone(&self.watermark)
     }
@@ -218,7 +220,7 @@ impl Wal {
         self.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the numbers of the segments that a start would need.
+    /// Returns the numbers of the segments that a restart would need.
     pub(crate) fn segments(&self) -> Vec<u64> {
         self.live().segments.keys().copied().collect()
     }
@@ -226,13 +228,14 @@ impl Wal {
     /// Verifies that the disk has all durable records of a segment, if it is still needed.
     pub(crate) fn verify(&self, number: u64) -> Result<(), Error> {
         let directory = &*self.directory;
-        // Read first: the writer may add to the segment meanwhile, but not before this offset.
+        // Read the watermark first. The writer may append to the segment meanwhile, but never
+        // before this offset.
         let durable = self
             .watermark
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .watermark();
-        // A segment that is held is not recycled.
+        // Holding a reference to a segment keeps it from being recycled.
         let live = self.live();
         let [segment, _next] =
             [number, number + 1].map(|number| live.segments.get(&number).cloned());
@@ -241,19 +244,21 @@ impl Wal {
             return Ok(());
         };
         let failed = |error| Error::io("read", &directory.path(&segment::name(number)), error);
+        // Verify the bytes on the disk, not a cached copy.
         segment.file.drop_cache().map_err(failed)?;
         let loaded = LoadedSegment::read(directory, self.store_id, number)?;
         if number == durable.segment {
             return loaded.check_reaches(durable.offset, 0);
         }
-        // A head that can't be read is damage of the next segment, whose repair drops this one too.
+        // An unreadable head means that the next segment is corrupt, and its repair drops this one
+        // too.
         let next = Beginning::read(directory, number + 1)
             .ok()
             .and_then(|next| next.head);
         loaded.check_reaches(0, next.map_or(0, |head| head.sequence))
     }
 
-    /// Verifies that the disk has a whole watermark.
+    /// Verifies that the watermark on disk is intact.
     pub(crate) fn verify_watermark(&self) -> Result<(), Error> {
         let watermark = self
             .watermark
@@ -264,13 +269,14 @@ impl Wal {
         WatermarkFile::open(&*self.directory).map(drop)
     }
 
-    /// Adds no more records to a segment, so that it is dropped when its entries are purged.
+    /// Stops adding records to a segment, so that it is dropped once its entries have been purged.
     pub(crate) fn abandon(&self, number: u64) -> Result<(), Error> {
         let mut live = self.live();
         live.abandoned = live.abandoned.max(number);
         let purged = live.index.state().purged.clone();
         drop(live);
-        // They may be purged already, and only a purge drops segments. Repeating one loses nothing.
+        // The entries may have been purged already, but only a purge drops segments. So repeat the
+        // last purge, which is harmless.
         let Some(purged) = purged else {
             return Ok(());
         };
@@ -284,7 +290,8 @@ impl Wal {
         self.queue.submit(WriteRequest { ops, done }).map(drop)
     }
 
-    /// Returns the bytes of log after entry `after`; all of them if that entry is purged or `None`.
+    /// Returns the size of the log after entry `after`, in bytes. If that entry is purged or
+    /// `None`, returns the size of the whole log.
     pub(crate) fn bytes_after(&self, after: Option<u64>) -> u64 {
         let live = self.live();
         let entries = live.index.entries();
@@ -297,15 +304,14 @@ impl Wal {
         distance.unwrap_or(0) + position.map_or(0, |position| position.bytes.into())
     }
 
-    /// Returns the newest entry with at least `bytes` of log between its beginning and that of
-    /// entry `upto`.
+    /// Returns the latest entry that starts at least `bytes` bytes before entry `upto`.
     pub(crate) fn entry_before(&self, upto: u64, bytes: u64) -> Option<u64> {
         let live = self.live();
         live.index.entry_before(upto, bytes, self.segment_bytes)
     }
 
-    /// Finds entries from `start` on, before `end`, until they have more than `bytes_max` bytes,
-    /// but at least one. All of them must be durable and live.
+    /// Locates the entries in `start..end`, up to `bytes_max` bytes, but always at least one. All
+    /// of them must be durable and live.
     pub(crate) fn locate(
         &self,
         start: u64,
@@ -349,7 +355,7 @@ impl EntryLocation {
             .file
             .read_at(offset, &mut bytes)
             .map_err(|error| Error::io("read", &self.path, error))?;
-        // Recovery has refused unknown versions, so one that shows up now is damage.
+        // Recovery has already refused unknown versions, so one that appears now is corruption.
         let op = record::read(&bytes, &self.segment.salt).and_then(|record| record.op().ok()?);
         match op {
             Some(Op::Entry {
@@ -368,7 +374,8 @@ impl Drop for Wal {
     fn drop(&mut self) {
         self.queue.close();
         if let Some(thread) = self.thread.take() {
-            // A panic there has failed the store, and the hook has reported it.
+            // If the thread panicked, it has already failed the store, and the panic hook has
+            // reported it.
             let _ = thread.join();
         }
     }

@@ -1,24 +1,26 @@
-//! Pads each write to the end of its block, so that the next write begins in a new one.
+//! Pads each write to the end of its block, so that the next write starts in a new block.
 //!
-//! **Handles: an interrupted write that leaves garbage** in all of each block that it touches. If
-//! such a block held acknowledged records, they would be lost, and perhaps on all nodes at once.
+//! Handles: *an interrupted write that leaves garbage in every block that it touches.* If such a
+//! block held acknowledged records, they would be lost, possibly on all nodes at once.
 //!
-//! From format version 3 on, one [filler](super::record) takes the rest of the block, if it fits.
+//! From format version 3 on, a single [filler](super::record) record takes the rest of the block,
+//! if it fits.
 //!
-//! **Earlier versions stay as they are.** Their releases read records without gaps, so padding is
-//! made of records that change nothing: truncations far beyond the last entry. They have a fixed
-//! length, so the last one rarely ends with the block. It is then *cut*: the next write begins with
-//! the rest of it. Until then the log ends before the cut record, and neither the watermark nor
-//! a `synced` field covers it. Losing the next block loses nothing that was acknowledged. A gap
-//! that is too short for a filler gets a cut record in every version.
+//! **Cut records.** Releases that use earlier versions know no filler, and expect records without
+//! gaps. So for them, padding consists of records that change nothing: truncations far beyond the
+//! last entry. These have a fixed length, so the last one rarely ends exactly at the block
+//! boundary. It is then *cut*, and the next write starts with the rest of it. Until that write, the
+//! log ends before the cut record, and neither the watermark nor any `synced` field covers it. So
+//! losing the next block loses nothing that was acknowledged. In every version, a gap that is too
+//! short for a filler gets a cut record.
 //!
-//! A padding record depends only on the salt and its number. So recovery can tell a cut one from
-//! other bytes, and a later process can complete it. The same dependence keeps the stale bytes of a
-//! recycled file from completing it.
+//! A padding record depends only on the salt and on its sequence number. So recovery can recognise
+//! a cut one, and a later process can complete it. For the same reason, the stale bytes of a
+//! recycled file cannot complete it.
 //!
 //! **A log that ends without padding** was written by an earlier release, or its last write was
-//! torn. Its last block must not be written again either, so the [writer](super::writer) continues
-//! in a new segment.
+//! torn. Its last block must not be rewritten either, so the [writer](super::writer) continues in a
+//! new segment.
 
 use support::format_version::VERSION_MIN;
 
@@ -28,7 +30,7 @@ use super::segment::Segment;
 /// The length of a padding record.
 pub(crate) const RECORD_BYTES: usize = HEADER_BYTES + 8;
 
-/// The end of the whole records in a segment.
+/// The end of the last complete record in a segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct End {
     pub(crate) offset: u32,
@@ -41,7 +43,8 @@ pub(crate) fn write_record(out: &mut Vec<u8>, segment: &Segment, sequence: u64) 
     write_records(out, segment, sequence, 1);
 }
 
-/// Appends to `out` the bytes between `end` and the end of its block. Returns the new end.
+/// Appends padding records to `out`, from `end` to the end of its block. Returns the end of the
+/// last complete one.
 pub(crate) fn fill(out: &mut Vec<u8>, segment: &Segment, end: End, block_bytes: usize) -> End {
     let gap = next_block(segment, end.offset, block_bytes) - end.offset as usize;
     let length = out.len() + gap;
@@ -98,6 +101,7 @@ fn write_records(out: &mut Vec<u8>, segment: &Segment, first: u64, count: usize)
             synced: 0,
             version: VERSION_MIN,
         };
+        // The top bit puts the index beyond any real entry, so the truncation drops nothing.
         let next = (1 << 63) | (secret ^ sequence);
         record::write_op(out, header, &Op::Truncate { next });
     }

@@ -1,4 +1,4 @@
-//! The queue of writes between their callers and the one writer.
+//! The queue of pending writes, between the log's callers and its writer thread.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,14 +12,15 @@ use super::record::Op;
 use crate::error::Error;
 use crate::failure::Failure;
 
-/// Bytes in the queue from which on an append waits. This bounds the memory that a stalled disk can
-/// cost.
+/// Appends wait while the queue holds more bytes than this, which limits the memory that a stalled
+/// disk can tie up.
 pub(crate) const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Bytes of a batch. This bounds the writer's buffer and the time that the first write waits.
+/// A batch takes no more requests once it has this many bytes. That limits the writer's buffer, and
+/// the latency of the batch's first request.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// A callback that is called once, when its operations are durable or never will be. If a panic in
-/// the IO thread drops it uncalled, it reports a failure.
+/// A callback that runs once, when its operations have become durable or have failed. If a panic in
+/// the writer thread drops it, it reports a failure.
 pub(crate) struct Completion(Option<Box<dyn FnOnce(io::Result<()>) + Send>>);
 
 impl Completion {
@@ -27,7 +28,7 @@ impl Completion {
         Completion(Some(Box::new(call)))
     }
 
-    /// Makes the completion of operations that no caller waits for.
+    /// Returns a completion that does nothing, for operations that no caller waits for.
     pub(crate) fn none() -> Completion {
         Completion(None)
     }
@@ -58,7 +59,7 @@ pub(crate) struct WriteRequest {
 /// The queue, and the number of writes that are durable.
 pub(crate) struct WriteQueue {
     pending: Mutex<Pending>,
-    /// Wakes the log's thread.
+    /// Wakes the writer thread.
     filled: Condvar,
     drained: Notify,
     failure: Failure,
@@ -73,8 +74,8 @@ struct Pending {
     bytes: usize,
     /// The number of operations that were ever submitted.
     submitted: u64,
-    /// The newest committed log id, if it is not in the log yet. It does not wake the IO thread:
-    /// see [`WriteQueue::set_committed`].
+    /// The latest committed log id, if it has not been written yet. It does not wake the writer
+    /// thread; see [`WriteQueue::set_committed`].
     committed: Option<Vec<u8>>,
     closed: bool,
 }
@@ -95,11 +96,11 @@ impl WriteQueue {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a request and returns the number of its last operation. Refuses it after a failure.
+    /// Adds a request, and returns the number of its last operation. Fails if the store has failed.
     pub(crate) fn submit(&self, request: WriteRequest) -> Result<u64, Error> {
         let mut pending = self.lock();
-        // Checked under the lock. The IO thread sets the failure first and then empties the queue
-        // under the lock, so no request stays in it.
+        // Check under the lock. The writer thread sets the failure first and then empties the queue
+        // under the lock, so no request can be left behind.
         self.failure.check()?;
         let bytes = bytes(&request);
         self.reserve.add_unwritten(bytes);
@@ -107,13 +108,14 @@ impl WriteQueue {
         pending.submitted += request.ops.len() as u64;
         pending.requests.push_back(request);
         let submitted = pending.submitted;
-        // Else the IO thread would wake up only to wait for the lock.
+        // Unlock first, or the writer thread would wake up only to wait for the lock.
         drop(pending);
         self.filled.notify_one();
         Ok(submitted)
     }
 
-    /// Blocks until there are requests, and returns true, or until the queue is closed and empty.
+    /// Blocks until there are requests, and returns true. Returns false once the queue is closed
+    /// and empty.
     pub(crate) fn wait_for_requests(&self) -> bool {
         let is_idle = |pending: &mut Pending| pending.requests.is_empty() && !pending.closed;
         let waited = self.filled.wait_while(self.lock(), is_idle);
@@ -121,8 +123,8 @@ impl WriteQueue {
         !pending.requests.is_empty()
     }
 
-    /// Leaves the newest committed log id to be written with the next batch. Losing it loses
-    /// nothing: it only shortens the wait of a restarted node.
+    /// Sets the committed log id to write with the next batch. Losing it is harmless, because it
+    /// only helps a restarted node to catch up sooner.
     pub(crate) fn set_committed(&self, id: Vec<u8>) {
         self.lock().committed = Some(id);
     }
@@ -132,7 +134,7 @@ impl WriteQueue {
         loop {
             let drained = self.drained.notified();
             tokio::pin!(drained);
-            // Registered before the check, or a drain between the two would be missed.
+            // Register before the check, or a drain between the two would be missed.
             drained.as_mut().enable();
             if self.lock().bytes <= QUEUE_BYTES_MAX {
                 return;
@@ -156,14 +158,14 @@ impl WriteQueue {
         !self.lock().requests.is_empty()
     }
 
-    /// Ends the IO thread as soon as it has written the rest of the queue.
+    /// Tells the writer thread to stop once it has written the rest of the queue.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
         self.filled.notify_one();
     }
 
-    /// Returns a batch of requests with the committed log id that is written after them, or `None`
-    /// if there is nothing to write. That id alone is worth a write only when the queue is closed.
+    /// Returns the next batch of requests, and the committed log id to write after them. Returns
+    /// `None` if there is nothing to write. The id alone is written only once the queue is closed.
     pub(crate) fn next_batch(&self) -> Option<(Vec<WriteRequest>, Option<Vec<u8>>)> {
         let mut pending = self.lock();
         if pending.requests.is_empty() && !pending.closed {
@@ -178,7 +180,7 @@ impl WriteQueue {
             batch.push(request);
         }
         pending.bytes -= taken;
-        // While requests are left, the entry that the log id names may be among them.
+        // Hold the id back while requests remain, because its entry may be among them.
         let committed = match pending.requests.is_empty() {
             true => pending.committed.take(),
             false => None,
@@ -193,13 +195,14 @@ impl WriteQueue {
         for request in &batch {
             self.reserve.remove_unwritten(bytes(request));
         }
+        // Update the count first, so that it is current when a caller wakes up.
         self.durable.fetch_add(ops as u64, Ordering::AcqRel);
         for request in batch {
             request.done.call(Ok(()));
         }
     }
 
-    /// Refuses a batch and all later requests.
+    /// Fails the store, and with it `batch` and all later requests.
     pub(crate) fn fail(&self, batch: Vec<WriteRequest>, why: &str) {
         self.failure.set(why);
         let later = std::mem::take(&mut self.lock().requests);

@@ -1,4 +1,4 @@
-//! Records: the bytes of a segment.
+//! The encoding of the records in a segment.
 //!
 //! A record is a header of 32 bytes and a payload, padded with zeros to a multiple of 8:
 //!
@@ -13,11 +13,12 @@
 //! | 29 | format version of the payload |
 //! | 30..32 | zero |
 //!
-//! The hash finds damage and tells records from all other bytes, those of an earlier life of the
-//! file and those that clients forged included, each with a probability of error of 2^-64.
+//! The hash detects corruption. It also distinguishes records from all other bytes, including stale
+//! records in a recycled file and records that a client has forged. The chance of an error is 2^-64
+//! in each case.
 //!
-//! The payload of a *filler* is zeros. It is compared instead of hashed, which finds the same
-//! damage and saves hashing most of a block in each write.
+//! The payload of a *filler* is all zeros, and is compared instead of hashed. That detects the same
+//! corruption, and saves hashing most of a block in each write.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,8 +35,8 @@ const VERSION_AT: usize = 29;
 pub(crate) const ALIGNMENT: usize = 8;
 /// Longest vote or log id, encoded.
 pub(crate) const SMALL_BYTES_MAX: usize = 240;
-/// Payload of every vote: number, length, and the vote with zeros after it. The size is fixed, so
-/// that a damaged length cannot make another vote of it.
+/// The payload size of every vote: its number, its length, and the vote padded with zeros. The size
+/// is fixed, so that a corrupt length cannot turn it into a different vote.
 const VOTE_BYTES: usize = 8 + 2 + SMALL_BYTES_MAX;
 
 /// The kind of the first record of a segment, in every version.
@@ -245,7 +246,7 @@ fn write(out: &mut Vec<u8>, header: RecordHeader, kind: u8, payload: impl FnOnce
     seal(record, &header.salt);
 }
 
-/// Writes the hash of a record, when all the rest of it is there.
+/// Writes a record's hash. The rest of the record must be complete.
 fn seal(record: &mut [u8], salt: &Salt) {
     let hash = salt.hash(split_hashed(record).0);
     record[..HASH_BYTES].copy_from_slice(&hash.to_le_bytes());
@@ -287,7 +288,7 @@ impl Record<'_> {
         self.kind == KIND_PURGE
     }
 
-    /// Returns the operation; `None` if the payload makes no sense.
+    /// Returns the operation, or `None` if the payload is invalid.
     pub(crate) fn op(&self) -> Result<Option<Op>, UnknownVersion> {
         match self.version {
             1..=5 => Ok(Op::read_payload(self.kind, self.payload)),
@@ -296,8 +297,8 @@ impl Record<'_> {
     }
 }
 
-/// Reads the record at the beginning of `bytes`, if a whole one of the segment with this salt is
-/// there.
+/// Reads the record at the start of `bytes`, if it is intact and belongs to the segment with this
+/// salt.
 pub(crate) fn read<'a>(bytes: &'a [u8], salt: &Salt) -> Option<Record<'a>> {
     // Compares the salt before it hashes anything: see the salt's documentation.
     let sequence = sequence(bytes, salt)?;
@@ -322,8 +323,8 @@ pub(crate) fn read<'a>(bytes: &'a [u8], salt: &Salt) -> Option<Record<'a>> {
     })
 }
 
-/// Returns the sequence number that a record at the beginning of `bytes` would have, if there can
-/// be one of the segment with this salt. This is much cheaper than [`read`].
+/// Returns the sequence number in the header at the start of `bytes`, if that header matches the
+/// salt. This does not verify the record, so it is much cheaper than [`read`].
 pub(crate) fn sequence(bytes: &[u8], salt: &Salt) -> Option<u64> {
     let header = bytes.first_chunk::<HEADER_BYTES>()?;
     if header[SALT_PREFIX_AT..][..SALT_PREFIX_BYTES] != salt.prefix() {

@@ -1,34 +1,37 @@
-//! Opens a log: tells a torn tail from damage.
+//! Opens a log, and decides whether it ends in a torn write or is corrupt.
 //!
-//! **The question.** Reading stops somewhere: at zeros, at records of an earlier life, at bytes
-//! that are no record. Either the rest was never acknowledged, because of a crash in the middle of
-//! a write, or it is lost. Dropping acknowledged records would let this node vote twice or forget
-//! what it promised a leader. Refusing after every crash would make the log useless. So recovery
-//! cuts the log only where nothing proves that more had been durable. Proofs are:
+//! **Torn or corrupt?** Reading stops at zeros, at stale records in a recycled file, or at bytes
+//! that are not a record. Either the rest was never acknowledged, because a crash interrupted the
+//! write, or it has been lost. Dropping acknowledged records would let this node vote twice, or
+//! forget what it promised a leader. Refusing to open after every crash would make the log useless.
+//! So recovery cuts the log only where nothing proves that more of it was durable. There are three
+//! kinds of proof:
 //!
-//! 1. The [watermark](super::watermark). It covers everything that was acknowledged before a crash
-//!    of the process, and after a power cut what was acknowledged when it last reached the disk.
-//! 2. A later record of the same segment whose `synced` is after the gap. Each write tells how far
-//!    the write before it had come, so after a power cut everything but the last write is proven.
-//! 3. The head of a later segment, which is written only when all before it is durable.
+//! 1. The [watermark](super::watermark). After a process crash it covers everything that was
+//!    acknowledged. After a power cut it covers what was acknowledged when it last reached the
+//!    disk.
+//! 2. A later record in the same segment whose `synced` field is past the gap. Each write records
+//!    where the previous one ended, so after a power cut everything except the last write is
+//!    proven.
+//! 3. The head of a later segment, which is written only once everything before it is durable.
 //!
-//! One case remains: the last write before a *power cut*, if the *disk* then damages it as well.
-//! Only a second copy could tell that from a write that never ended.
+//! One case cannot be detected: the *disk* corrupts the last write before a *power cut*. Only a
+//! second copy could distinguish that from a write that never finished.
 //!
-//! **Completeness.** The newest segment says which one is the oldest that is needed. All between
-//! must exist, and their records must reach to the head of the next segment. A file of another size
-//! than its head says is damaged. The sequence of the records has no gap, the state in each head
-//! equals that after the records before it, and in the end the position of every live entry is
-//! known.
+//! **Completeness.** The newest segment names the oldest one that is still needed. Every segment in
+//! between must exist, and its records must reach the head of the next. A file whose size differs
+//! from that in its head is corrupt. Sequence numbers must have no gaps, the state in each head
+//! must equal the state after the preceding records, and in the end the position of every live
+//! entry must be known.
 //!
-//! **Stray records.** A power cut may keep the second half of the last write and lose the first.
-//! When new records happen to end where a record of the second half begins, it would come back. So
-//! stray records are overwritten with zeros, and that is synced, before anything is appended. The
-//! block in which the log ends is left as it is: see [`padding`].
+//! **Stray records.** A power cut may keep the second half of the last write and lose the first. If
+//! new records later happened to end where one of those stray records starts, it would come back to
+//! life. So recovery overwrites stray records with zeros, and syncs that, before anything is
+//! appended. It does not touch the block in which the log ends; see [`padding`].
 //!
-//! **One sync first.** After a kill between a write and its sync, the records that recovery read
-//! may be in the page cache only. Raft will build on them, so they are synced before Raft gets
-//! them.
+//! **A sync comes first.** If the process was killed between a write and its sync, the records that
+//! recovery read may exist only in the page cache. Raft will build on them, so they are synced
+//! before Raft sees them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -75,7 +78,8 @@ pub(crate) fn create(
     for name in directory.list().map_err(failed)? {
         directory.remove(&name).map_err(failed)?;
     }
-    // It gets its name with its head: the garbage of an interrupted write would look like use.
+    // Name the file only once it has its head. Otherwise the garbage of an interrupted write would
+    // make the log look used.
     let temporary = "first.tmp";
     let first = segment::create_file(directory, temporary, segment_bytes, |_| Ok(true))?;
     let first = first.expect("the callback never stops it");
@@ -101,8 +105,8 @@ pub(crate) fn create(
         .map_err(failed)
 }
 
-/// Returns true if a log was ever opened here, as far as the files tell: they are not just the rest
-/// of an interrupted [`create`].
+/// Returns true if the files show that a log was ever opened here, and are not just left over from
+/// an interrupted [`create`].
 pub(crate) fn is_used(directory: &dyn Directory) -> Result<bool, Error> {
     match WatermarkFile::open(directory) {
         Ok(file) if file.watermark().segment > 0 => return Ok(true),
@@ -157,7 +161,8 @@ pub(crate) fn open(
     remove_temporary_files(directory)?;
     let numbers = list_segments(directory)?;
     let (newest, unused) = load_newest(directory, store_id, &numbers, &watermark)?;
-    // Checked before the other segments are read: its records say which of them are needed.
+    // Check this before reading the other segments, because its records determine which of them are
+    // needed.
     let strays = newest.check_end(watermark.watermark())?;
     let oldest = newest.oldest_needed()?;
     let last = newest.segment.number;
@@ -180,8 +185,8 @@ pub(crate) fn open(
     };
     let is_unpadded = !newest.is_padded(end, directory.block_bytes());
     let watermark = finish(directory, &replay, &newest, strays, is_unpadded, watermark)?;
-    // The zeros can complete a torn record that ends in zeros. Every later start will read it, so
-    // this one must too. The end only moves forward, so this does not repeat forever.
+    // The zeros can complete a torn record that ends in zeros. Every later startup would read that
+    // record, so this one must too. The end only moves forward, so the recursion terminates.
     if strays > 0 && LoadedSegment::read(directory, store_id, last)?.end() != newest.end() {
         return open(directory, store_id, segment_bytes);
     }
@@ -227,8 +232,8 @@ pub(super) fn missing(directory: &dyn Directory, number: u64, newest: u64) -> Er
     Error::corrupted(&directory.path(&segment::name(number)), what)
 }
 
-/// Loads the newest segment that was ever written to, and returns it with the numbers of the later
-/// files, which were not.
+/// Loads the newest segment that was ever written to. Also returns the numbers of any later files,
+/// which are unused.
 fn load_newest(
     directory: &dyn Directory,
     store_id: u128,
@@ -333,7 +338,8 @@ fn finish(
     file.write_at(start as u64, &zeros)
         .and_then(|()| file.sync())
         .and_then(|()| directory.sync())
-        // After a kill its newer slot may be unsynced, and the other one may be garbage.
+        // After a kill, the watermark's newer slot may be unsynced and the other may be garbage. So
+        // sync it before updating it.
         .and_then(|()| watermark.sync())
         .and_then(|()| {
             watermark.update(|watermark| {

@@ -6,10 +6,11 @@
 //! | `3.spare` | a file of the [disk reserve](super::disk_reserve), to become a segment |
 //! | `….tmp` | a file that is still being filled with zeros |
 //!
-//! A file gets its `.log` name only when all its bytes are allocated and written once, with zeros
-//! or with the records of its earlier life. So writing a record changes nothing but data, and an
-//! fdatasync has no metadata to commit. The head is written and synced alone, before any record. So
-//! a segment without a whole head has no records either, and is used afresh under its number.
+//! A file gets its `.log` name only after all its bytes have been allocated and written once,
+//! either with zeros or with records from its previous use. So writing a record changes only data,
+//! and an fdatasync has no file metadata to commit. The head is written and synced on its own,
+//! before any other record. So a segment without an intact head has no records, and can be reused
+//! under its number.
 
 use std::io;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::error::{Error, UnknownVersion};
 pub(crate) const SEGMENT_BYTES_MIN: u32 = 16 << 10;
 /// Largest segment, in bytes: recovery reads one at a time into memory.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 256 << 20;
-/// Longest head, in bytes: everything in it is small.
+/// The maximum size of a head, in bytes. All of its fields are small.
 pub(crate) const HEAD_BYTES_MAX: usize = 2 << 10;
 
 pub(super) const MAGIC: [u8; 8] = *b"TICKLOG\0";
@@ -39,13 +40,13 @@ pub(crate) struct Segment {
     /// Its size.
     pub(crate) bytes: u32,
     pub(crate) file: Arc<dyn DiskFile>,
-    /// The key of its records.
+    /// The key for the hashes of its records.
     pub(crate) salt: Salt,
 }
 
 impl Segment {
-    /// Makes a segment without a head from a file whose content is not needed any more. Draws the
-    /// salt, so everything in the file is older than it.
+    /// Turns a file whose content is no longer needed into a segment without a head. The salt is
+    /// new, so nothing that is already in the file can pass as one of its records.
     pub(crate) fn unused(number: u64, bytes: u32, file: Arc<dyn DiskFile>) -> io::Result<Segment> {
         Ok(Segment {
             number,
@@ -65,7 +66,7 @@ pub(crate) struct Head {
     pub(crate) number: u64,
     /// The size of the segment.
     pub(crate) bytes: u32,
-    /// The key of its records.
+    /// The key for the hashes of its records.
     pub(crate) salt: Salt,
     /// The state of the log before the segment's first operation.
     pub(crate) state: WalState,
@@ -106,7 +107,8 @@ impl Head {
         bytes
     }
 
-    /// Reads the head of segment `number` at the beginning of `bytes`; `None` if it is not whole.
+    /// Reads the head of segment `number` from the start of `bytes`. Returns `None` if it is not
+    /// intact.
     pub(crate) fn read(bytes: &[u8], number: u64) -> Result<Option<HeadRecord>, UnknownVersion> {
         let bytes = &bytes[..bytes.len().min(HEAD_BYTES_MAX)];
         let Some(record) = record::read(bytes, &Salt::HEAD).filter(record::Record::is_head) else {
@@ -146,14 +148,14 @@ pub(crate) fn entry_bytes_max(segment_bytes: u32, block_bytes: usize) -> usize {
     segment_bytes as usize - padded_head_bytes_max(block_bytes) - HEADER_BYTES - 16
 }
 
-/// Returns the most bytes before the first operation of a segment: the blocks of its head, and the
-/// rest of a cut padding record, which is at most a header.
+/// Returns the maximum offset of a segment's first operation: the blocks of its head, plus the rest
+/// of a cut padding record, which is at most a header.
 pub(crate) fn padded_head_bytes_max(block_bytes: usize) -> usize {
     HEAD_BYTES_MAX.next_multiple_of(block_bytes) + HEADER_BYTES
 }
 
-/// Makes a file of zeros and gives it its name when it is whole. Blocks. Calls `go_on` after each
-/// part, and stops with `None` if that returns false.
+/// Creates a file of zeros, and gives it its name once it is complete. Blocks. Calls `go_on` after
+/// each chunk, and returns `None` if that returns false.
 pub(crate) fn create_file(
     directory: &dyn Directory,
     name: &str,
@@ -166,8 +168,8 @@ pub(crate) fn create_file(
         if !write_zeros(&*file, 0..bytes.into(), go_on)? {
             return Ok(None);
         }
-        // All of it is durable before it has its name, else a power cut could leave a segment that
-        // is too short and looks damaged.
+        // Sync before renaming. Otherwise a power cut could leave a segment that is too short, and
+        // looks corrupt.
         file.sync()?;
         directory.rename(&temporary, name)?;
         directory.sync()?;
@@ -175,8 +177,8 @@ pub(crate) fn create_file(
     };
     let made = fill();
     if !matches!(made, Ok(Some(_))) {
-        // On a full disk half a file would take the last room. If it cannot be removed now, the
-        // next start removes it.
+        // On a full disk, a partial file would use up the remaining space. If it cannot be removed
+        // now, the next startup removes it.
         let _ = directory.remove(&temporary);
     }
     made.map_err(|error| Error::io("prepare", &directory.path(name), error))

@@ -1,8 +1,8 @@
-//! Prepares the next segment and recycles old ones, in a thread of its own.
+//! Prepares the next segment and recycles old ones, on a background thread.
 //!
-//! Zero-filling a segment takes longer than many appends, and a directory sync longer than one. So
-//! neither is done while an append waits for its acknowledgement. The log takes the live segments
-//! on disk, one more that is prepared ahead, and the files of the [disk
+//! Filling a segment with zeros takes longer than many appends, and even a directory sync takes
+//! longer than one. So both are done ahead of time, not while an append is waiting. On disk the log
+//! consists of the live segments, one prepared segment, and the files of the [disk
 //! reserve](super::disk_reserve).
 
 use std::collections::VecDeque;
@@ -29,8 +29,8 @@ const READ_PERIOD: Duration = Duration::from_millis(20);
 pub(crate) struct SegmentPool {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
-    /// The spare files of a simulation. It has no thread, so files are prepared and recycled when
-    /// the writer asks for that.
+    /// The spare files in a simulation. It has no background thread, so files are prepared and
+    /// recycled when the writer asks.
     spares: Option<Mutex<SpareFiles>>,
 }
 
@@ -43,16 +43,16 @@ struct Shared {
     reserve: Arc<DiskReserve>,
 }
 
-/// The requests of the writer, and the answer.
+/// The writer's requests to the thread, and the thread's response.
 #[derive(Debug, Default)]
 struct Requests {
-    /// The number of the segment to prepare; stays until that is done.
+    /// The number of the segment to prepare. It stays set until the segment is ready.
     wanted: Option<u64>,
     /// The prepared segment, or the reason why there is none.
     ready: Option<Result<Segment, Error>>,
     /// Segments that are not needed any more.
     released: VecDeque<Arc<Segment>>,
-    /// The thread is to end.
+    /// Tells the thread to stop.
     closed: bool,
     /// The thread has ended.
     ended: bool,
@@ -113,7 +113,7 @@ impl SegmentPool {
         Arc::clone(&self.shared.reserve)
     }
 
-    /// Makes a file that the reserve lacks, as the thread would. Only a simulation calls this.
+    /// Creates one missing file for the reserve, as the thread would. Only a simulation calls this.
     pub(crate) fn step(&self) {
         if let Some(spares) = &self.spares {
             let mut spares = spares.lock().unwrap_or_else(PoisonError::into_inner);
@@ -130,8 +130,8 @@ impl SegmentPool {
         }
     }
 
-    /// Waits for the prepared segment and takes it. If the preparation has failed, tries it once
-    /// more: a disk that was full may have room again.
+    /// Waits for the prepared segment and takes it. If preparing it failed, retries once, because a
+    /// full disk may have room again.
     pub(crate) fn take(&self, number: u64) -> Result<Segment, Error> {
         if let Some(spares) = &self.spares {
             return self.shared.prepare_now(number, spares);
@@ -155,10 +155,11 @@ impl SegmentPool {
         }
     }
 
-    /// Recycles segments that are not needed any more. It must be durable already that they are
-    /// not.
+    /// Recycles segments that are no longer needed. The purge that freed them must already be
+    /// durable.
     pub(crate) fn release(&self, segments: impl IntoIterator<Item = Arc<Segment>>) {
-        // The writer calls this after every sync, nearly always with none: that wakes no thread.
+        // The writer calls this after every sync, nearly always with no segments, and then no
+        // thread is woken.
         for segment in segments {
             self.shared.lock().released.push_back(segment);
             self.shared.changed.notify_all();
@@ -205,21 +206,20 @@ impl Shared {
         requests.ready.take()
     }
 
-    /// Tells the reserve how many files it has.
+    /// Updates the reserve's count of spare files.
     fn count(&self, spares: &SpareFiles) {
         self.reserve.set_spares(spares.iter().flatten().count());
     }
 
     fn run(&self, mut spares: SpareFiles) {
         let mut next_check = Instant::now();
-        // Purged segments that are still being read: their records must stay as they are.
+        // Purged segments that are still being read, and so must not be reused yet.
         let mut in_use = Vec::new();
         let mut requests = self.lock();
         while !requests.closed {
             let has_spare = spares.iter().any(Option::is_some);
-            // The next segment takes its file before purged ones come back. Otherwise one of them
-            // would find no place in the reserve and be removed, and a full disk has no room for
-            // another.
+            // Prepare the next segment before recycling purged ones. Otherwise a purged file might
+            // find the reserve full and be deleted, and a full disk has no room for a new one.
             let is_next_made =
                 requests.ready.is_some() || (requests.wanted.is_some() && !has_spare);
             if is_next_made && let Some(segment) = requests.released.pop_front() {
@@ -256,7 +256,7 @@ impl Shared {
                 next_check = Instant::now() + READ_PERIOD;
             } else {
                 drop(requests);
-                // After a success it tries again at once: more files may be missing.
+                // After a success, continue at once, because more files may be missing.
                 if !self.fill_reserve(&mut spares) {
                     next_check = Instant::now() + FILL_PERIOD;
                 }
@@ -302,7 +302,8 @@ impl Shared {
         };
         let name = segment::spare_name(place);
         let made = if free < u64::from(self.segment_bytes) {
-            // Does not even try: meanwhile other programs would run out of room on this disk.
+            // Do not even try, because the attempt would take the last space from other programs on
+            // this disk.
             let full = io::ErrorKind::StorageFull.into();
             Err(Error::io("prepare", &self.directory.path(&name), full))
         } else {
@@ -313,8 +314,9 @@ impl Shared {
         spares[place].is_some()
     }
 
-    /// Returns the callback for each part of a file that is being filled. It syncs each part: one
-    /// large sync at the end would delay the syncs of the log. It stops when the store closes.
+    /// Returns the callback that runs after each chunk of a new file. It syncs the chunk, because
+    /// one large sync at the end would delay the log's own syncs. It stops the work if the store is
+    /// closing.
     fn go_on(&self) -> impl FnMut(&dyn DiskFile) -> io::Result<bool> {
         |file| {
             file.sync()?;
@@ -347,12 +349,12 @@ impl Shared {
         segment.transpose().map_err(failed)
     }
 
-    /// Puts the file of a segment into the reserve, or removes it if no place is free. An error
-    /// does no harm: the next start of the store finds the file and tries again.
+    /// Moves a segment's file into the reserve, or deletes it if the reserve is full. An error is
+    /// harmless, because the next startup finds the file and tries again.
     fn recycle(&self, segment: Segment, spares: &mut SpareFiles) {
         let name = segment::name(segment.number);
         let place = spares.iter().position(Option::is_none);
-        // The file is asked, because damage may have changed its length.
+        // Check the file's real length, which corruption may have changed.
         let fits = segment.file.length().ok() == Some(self.segment_bytes.into());
         let done = match place {
             Some(place) if fits => {

@@ -1,22 +1,22 @@
-//! The watermark: how far the log and the metadata are durable, in a small file beside the log.
+//! The watermark: a small file that records how far the log and the metadata are durable.
 //!
-//! A damaged tail of acknowledged records looks exactly like the torn tail of a write that was
-//! never synced, unless something else says how far the sync had come. Each record says so about
-//! the write before its own. About the last write only this file does. It is written after each
-//! sync, *before* the callbacks, so it covers everything that was acknowledged before a crash of
-//! the process.
+//! A corrupt tail of acknowledged records looks exactly like the torn tail of a write that was
+//! never synced. To distinguish them, recovery needs to know how far the log had been synced. Each
+//! record stores that for the write before its own, but only this file stores it for the last
+//! write. The file is updated after each sync and *before* the callbacks, so after a process crash
+//! it covers everything that was acknowledged.
 //!
-//! It is not synced each time, which would double the cost of an append. So after a power cut it
-//! may be old. It is never too new, because it is written only about bytes that are durable
-//! already. The `synced` fields of the records then prove everything but the last write. The
-//! watermark *is* synced where an old one would not do: when a new segment begins (otherwise a
-//! newest segment that is missing looks as if it had never been made) and when the
-//! [metadata](crate::metadata) changes.
+//! The file is not synced on each update, because that would double the cost of an append. So after
+//! a power cut it may be stale. It is never ahead of the log, because it only ever describes bytes
+//! that are already durable. The records' `synced` fields still prove everything except the last
+//! write. The watermark *is* synced in the two cases where a stale one is not enough: when the
+//! [metadata](crate::metadata) changes, and when a new segment starts. Without the latter, a
+//! missing last segment would look as if it had never been created.
 //!
-//! The file has two checksummed slots in different disk blocks. A power cut may leave garbage in
-//! each block that is not synced, so the writes stay in one slot until a sync has covered the last
-//! of them, and only then move to the other. One slot is therefore always whole. A slot has no
-//! version: each start writes it anew, so its version is that of the directory.
+//! The file has two checksummed slots, in different disk blocks. A power cut may leave garbage in
+//! any block that has unsynced writes. So updates stay in one slot until a sync has covered the
+//! last of them, and only then move to the other slot. One slot is therefore always intact. A slot
+//! has no version of its own, because every startup rewrites it.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,7 +36,7 @@ const SLOT_BYTES: usize = 36;
 pub(crate) struct Watermark {
     /// The segment that was written to.
     pub(crate) segment: u64,
-    /// Everything before this offset of it is durable, and all earlier segments.
+    /// Everything before this offset in that segment is durable, as are all earlier segments.
     pub(crate) offset: u64,
     /// The durable generation of the metadata.
     pub(crate) generation: u64,
@@ -46,15 +46,16 @@ pub(crate) struct Watermark {
 #[derive(Debug)]
 pub(crate) struct WatermarkFile {
     file: Arc<dyn DiskFile>,
-    /// Grows with each write; its remainder by two is the slot. The greater count is newer.
+    /// Increases with each write, so the slot with the greater count is newer. Even counts go into
+    /// the first slot, and odd ones into the second.
     count: u64,
-    /// The last write is known to be durable.
+    /// True if the last write is known to be durable.
     is_synced: bool,
     watermark: Watermark,
 }
 
 impl WatermarkFile {
-    /// Makes the file; the caller syncs the directory.
+    /// Creates the file. The caller must sync the directory.
     pub(crate) fn create(directory: &dyn Directory) -> io::Result<WatermarkFile> {
         let file = directory.create(NAME)?;
         file.write_at(0, &[0; FILE_BYTES])?;
@@ -83,7 +84,8 @@ impl WatermarkFile {
                 Ok(()) => newest = newest.max(read_slot(&slot)),
                 // A file that is too short lacks this slot; the other one may be there.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
-                // A slot that could not be read may be whole, and the newer one.
+                // A slot that cannot be read may be intact, and the newer one, so it must not be
+                // skipped.
                 Err(error) => return Err(Error::io("read", &path, error)),
             }
         }
@@ -108,6 +110,7 @@ impl WatermarkFile {
     pub(crate) fn update(&mut self, change: impl FnOnce(&mut Watermark)) -> io::Result<()> {
         let mut watermark = self.watermark;
         change(&mut watermark);
+        // Move to the other slot only once this one is durable. Adding 2 stays in the same slot.
         let count = self.count + if self.is_synced { 1 } else { 2 };
         let mut slot = [0; SLOT_BYTES];
         slot[..8].copy_from_slice(&count.to_le_bytes());
@@ -121,7 +124,7 @@ impl WatermarkFile {
         Ok(())
     }
 
-    /// Has the next reads of the file come from the disk.
+    /// Evicts the file from the page cache, so that the next read comes from the disk.
     pub(crate) fn drop_cache(&self) -> io::Result<()> {
         self.file.drop_cache()
     }
@@ -133,7 +136,8 @@ impl WatermarkFile {
         Ok(())
     }
 
-    /// The same without holding the lock, because appends write to the file and must not wait.
+    /// Like `sync`, but without holding the lock during the sync, because appends update the file
+    /// and must not wait.
     pub(crate) fn sync_shared(shared: &Mutex<WatermarkFile>) -> io::Result<()> {
         let lock = || shared.lock().unwrap_or_else(PoisonError::into_inner);
         let before = lock();
@@ -141,12 +145,13 @@ impl WatermarkFile {
         drop(before);
         file.sync()?;
         let mut after = lock();
+        // An update during the sync may not be durable.
         after.is_synced |= after.count == count;
         Ok(())
     }
 }
 
-/// Reads the count and the watermark in a slot; `None` if the slot is not whole.
+/// Reads the count and the watermark from a slot. Returns `None` if the slot is not intact.
 fn read_slot(slot: &[u8; SLOT_BYTES]) -> Option<(u64, Watermark)> {
     let number = |at: usize| {
         slot[at..]

@@ -1,8 +1,13 @@
-//! The one writer: takes a batch from the queue, writes it at once, syncs once, and completes it.
+//! The log's only writer. It takes a batch from the queue, makes it durable with one write and one
+//! sync, and completes its requests.
 //!
-//! Votes and entries go through the same queue, so none overtakes another. While one sync runs, the
-//! next batch gathers. A request is completed only when its bytes are durable *and* the watermark
-//! covers them. Each write is [padded](super::padding), so none touches a block of an earlier one.
+//! Votes and entries share one queue, so neither can overtake the other. The next batch collects
+//! while a sync is in progress. A request is completed only when its bytes are durable *and* the
+//! watermark covers them.
+//!
+//! Each write is [padded](super::padding) to a block boundary, so it never touches a block of an
+//! earlier write. If the last padding record does not fit into the block, it is *cut*, and the next
+//! write starts with the rest of it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -39,17 +44,17 @@ pub struct LogMetrics {
     pub bytes: Counter,
 }
 
-/// The positions of the live entries, and the segments that they are in. The writer shares them
+/// The positions of the live entries, and the segments that contain them. The writer shares these
 /// with readers.
 #[derive(Debug)]
 pub(crate) struct LiveSegments {
     pub(crate) index: Index,
     pub(crate) segments: BTreeMap<u64, Arc<Segment>>,
-    /// No record is added to this segment or an earlier one: it is damaged.
+    /// No more records are added to this segment or to earlier ones, because it is corrupt.
     pub(crate) abandoned: u64,
 }
 
-/// The state of writing.
+/// The writer's state.
 pub(crate) struct Writer {
     pub(crate) directory: Arc<dyn Directory>,
     pub(crate) store_id: u128,
@@ -62,13 +67,13 @@ pub(crate) struct Writer {
     /// The segment that is written to.
     pub(crate) segment: Arc<Segment>,
     pub(crate) blocks: BlockWriter,
-    /// Everything before this offset of it is durable.
+    /// Everything before this offset in `segment` is durable.
     pub(crate) synced: u32,
-    /// The next record's number.
+    /// The sequence number of the next record.
     pub(crate) sequence: u64,
     /// Records that are to be written at `synced`.
     pub(crate) buffer: Vec<u8>,
-    /// Segments that are not needed once the buffer is durable.
+    /// Segments that can be recycled once the buffer is durable.
     pub(crate) released: Vec<Arc<Segment>>,
     pub(crate) metrics: Arc<LogMetrics>,
 }
@@ -76,10 +81,11 @@ pub(crate) struct Writer {
 impl Writer {
     /// Runs the log's thread until the queue is closed and empty, or a write fails.
     pub(crate) fn run(mut self) {
-        // Even after a panic no caller may wait for ever, or believe that the store still works.
+        // Even after a panic, no caller may wait forever or assume that the store still works.
         let _fail_on_panic = FailOnPanic(Arc::clone(&self.queue));
         self.pool.prepare(self.segment.number + 1);
         loop {
+            // A closed queue gets one more write, for the committed log id.
             let is_last = !self.queue.wait_for_requests();
             if !self.write_batch() || is_last {
                 return;
@@ -87,14 +93,14 @@ impl Writer {
         }
     }
 
-    /// Stands for a turn of the log's threads in a simulation. Returns false if a write failed.
+    /// Does one turn of the log's threads, in a simulation. Returns false if a write failed.
     pub(crate) fn step(&mut self) -> bool {
         self.pool.step();
         !self.queue.has_requests() || self.write_batch()
     }
 
-    /// Writes the next batch, if there is one. Returns false if it could not be written. No further
-    /// one may be then.
+    /// Writes the next batch, if there is one. Returns false if that failed, after which nothing
+    /// more may be written.
     fn write_batch(&mut self) -> bool {
         let Some((batch, committed)) = self.queue.next_batch() else {
             return true;
@@ -113,14 +119,15 @@ impl Writer {
         for op in batch.iter().flat_map(|request| &request.ops) {
             self.add(op)?;
         }
+        // This goes last, so that it never precedes the entries that it covers.
         if let Some(id) = committed {
             self.add(&Op::Committed(id))?;
         }
         self.flush()
     }
 
-    /// Puts an operation into the buffer; begins the next segment first if this one is full or
-    /// abandoned.
+    /// Adds an operation to the buffer. If the current segment is full or abandoned, starts the
+    /// next one first.
     fn add(&mut self, op: &Op) -> Result<(), Error> {
         let live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
         let is_abandoned = self.segment.number <= live.abandoned;
@@ -129,6 +136,7 @@ impl Writer {
         if is_abandoned
             || self.offset() + cut_bytes + op.record_bytes() > self.segment.bytes as usize
         {
+            // Recovery takes a segment's head as proof that everything before it is durable.
             self.flush()?;
             let segment = self.pool.take(self.segment.number + 1)?;
             self.begin(segment)?;
@@ -145,6 +153,8 @@ impl Writer {
                 snapshot,
                 ..
             } => {
+                // Only the writer knows which segments hold which entries, so it fills in the
+                // oldest segment that is still needed.
                 let oldest = live.index.oldest_after(*index);
                 Cow::Owned(Op::Purge {
                     index: *index,
@@ -204,7 +214,7 @@ impl Writer {
         )
     }
 
-    /// Notes that the buffer is durable.
+    /// Records that the buffer is durable.
     fn advance(&mut self, end: End) {
         (self.synced, self.sequence) = (end.offset, end.sequence);
         self.buffer.clear();
@@ -216,9 +226,10 @@ impl Writer {
             return Ok(());
         }
         let (start, end) = (self.next_block(), self.pad());
-        // The previous write had the first part of a cut record.
+        // If the buffer starts with a cut padding record, the previous write already had its first
+        // part.
         let blocks = &self.buffer[start - self.synced as usize..];
-        // A direct write waits for the disk too, so it counts as a part of the sync.
+        // A direct write also waits for the disk, so time it as part of the sync.
         let begun = Instant::now();
         let written = self.blocks.write(start, blocks);
         written.map_err(|error| self.failed("write to", error))?;
@@ -228,19 +239,21 @@ impl Writer {
         self.metrics.syncs.observe(took);
         self.metrics.recent_syncs.observe(took);
         self.advance(end);
+        // Not synced, because that would double the cost of an append. After a power cut the
+        // watermark may be stale, which recovery allows for.
         self.update_watermark()?;
-        // Only now is it durable that these are not needed.
+        // Recycle segments only now that the purge which freed them is durable.
         self.pool.release(self.released.drain(..));
         Ok(())
     }
 
-    /// Moves on to a new segment from a recovered log that ends without padding.
+    /// Moves to a new segment after recovery has found a log that ends without padding.
     ///
-    /// A full disk whose reserve is used up has no file for one, and only a purge, which is a
-    /// record too, brings one back. The block is then padded in place. After a torn write that is
-    /// safe, because no caller has seen the block's records yet and the watermark does not cover
-    /// them. For the log of an earlier release it is one more write of the kind that the release
-    /// made.
+    /// If the disk is full and the reserve is used up, there is no file for a new segment. Only a
+    /// purge could free one, and a purge has to write a record too. So in that case the last block
+    /// is padded in place. After a torn write that is safe, because no caller has seen the block's
+    /// records yet, and the watermark does not cover them. For a log from an earlier release, it is
+    /// no riskier than every write that the release made.
     pub(crate) fn leave_unpadded_block(&mut self) -> Result<(), Error> {
         let error = match self.pool.take(self.segment.number + 1) {
             Ok(segment) => return self.begin(segment),
@@ -248,7 +261,8 @@ impl Writer {
         };
         tracing::warn!(%error, "no file for a new log segment; padding the last block in place");
         let end = self.pad();
-        // Zeros first: padding that is torn must not lead up to a stray record in this block.
+        // Write zeros first. Otherwise torn padding could lead up to a stray record in this block,
+        // and make it look valid.
         for bytes in [&vec![0; self.buffer.len()], &self.buffer] {
             let file = &self.segment.file;
             let done = file
@@ -260,7 +274,7 @@ impl Writer {
         self.update_watermark()
     }
 
-    /// Begins the next segment. Everything before it is durable already.
+    /// Starts the next segment. Everything before it must already be durable.
     fn begin(&mut self, segment: Segment) -> Result<(), Error> {
         let (number, segment) = (segment.number, Arc::new(segment));
         let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
@@ -274,6 +288,8 @@ impl Writer {
         self.buffer
             .extend(head.record(self.version.get(), self.sequence));
         (self.synced, self.sequence) = (0, self.sequence + 1);
+        // Sync the head before any record follows it, so that a segment with a torn head is known
+        // to be empty.
         let end = self.pad();
         let begun = self
             .blocks
@@ -281,7 +297,7 @@ impl Writer {
             .and_then(|()| self.blocks.sync());
         begun.map_err(|error| self.failed("begin", error))?;
         self.advance(end);
-        // Synced too: from here on a directory without this segment is a damaged one.
+        // Sync the watermark too, so that recovery notices if this segment goes missing.
         self.update_watermark()?;
         WatermarkFile::sync_shared(&self.watermark)
             .map_err(|error| self.failed("sync the watermark for", error))?;
@@ -295,7 +311,7 @@ impl Writer {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes in the watermark how far the log is durable.
+    /// Records in the watermark how far the log is durable.
     fn update_watermark(&self) -> Result<(), Error> {
         let (segment, offset) = (self.segment.number, u64::from(self.synced));
         self.watermark()
@@ -309,7 +325,7 @@ impl Writer {
     }
 }
 
-/// Refuses everything in the queue if the thread panics.
+/// Fails all queued requests if the thread panics.
 struct FailOnPanic(Arc<WriteQueue>);
 
 impl Drop for FailOnPanic {

@@ -1,50 +1,52 @@
-//! When this process may serve as leader, and what it may then propose.
+//! Decides when this process may serve as the leader, and replaces a leader that has failed.
 //!
-//! Raft elects one leader for each term. That is not enough to answer clients from: a leader that
-//! was cut off does not know that it was deposed, and one that has just won does not know yet what
-//! is committed. So a process serves in *leader epochs*. An epoch begins when an entry that the
-//! process proposed itself in its term is applied, because then it has applied everything that was
-//! committed before. It ends for good at the first doubt.
+//! Raft elects one leader for each term, but winning an election is not enough to serve clients. A
+//! leader that is cut off does not know that it was deposed, and one that has just won does not yet
+//! know what is committed. So a process serves only during *leader epochs*. An epoch starts when
+//! the process applies an entry that it proposed itself in its term, because by then it has applied
+//! everything that was committed earlier. The epoch ends permanently as soon as leadership is in
+//! doubt.
 //!
-//! | module | answers |
+//! | module | purpose |
 //! |---|---|
-//! | [`monitor`] | what this node sees of the cluster, several times per heartbeat |
-//! | [`proposals`] | what enters the log, and in which order |
-//! | [`catch_up`] | whether this node has applied what the cluster has committed |
-//! | [`standstill`] | whether a member is behind and makes no progress |
-//! | [`failover`] | whether a majority has lost the leader, so that it can be replaced at once |
-//! | [`silence`], [`patience`] | whether the leader's host has gone silent |
-//! | [`first_election`] | how a cluster whose nodes all restarted gets a leader early |
-//! | [`lost_quorum`] | what a leader sends while it has no quorum |
-//! | [`leaderless`] | how a cluster that has no leader after an outage gets one early |
-//! | [`reach`] | whether an outage has ended |
-//! | [`tunnels`] | how a client's request gets to the leader |
+//! | [`monitor`] | checks Raft's state several times per heartbeat |
+//! | [`proposals`] | puts entries into the log, in order |
+//! | [`catch_up`] | checks that this node has applied what the cluster has committed |
+//! | [`standstill`] | finds members that are behind and make no progress |
+//! | [`failover`] | replaces the leader at once if a majority has lost it |
+//! | [`silence`], [`patience`] | detect that the leader's host has gone silent |
+//! | [`first_election`] | elects a leader early after all nodes have restarted |
+//! | [`lost_quorum`] | controls what a leader sends while it has no quorum |
+//! | [`leaderless`] | elects a leader early after an outage |
+//! | [`reach`] | detects the end of an outage |
+//! | [`tunnels`] | carries a client's request to the leader |
 //!
-//! The [`LeadershipRecord`] holds the epochs. Other subjects read it too, so it is in `shared`.
+//! The [`LeadershipRecord`] tracks the epochs. Other parts of the node read it too, so it is in
+//! `shared`.
 //!
-//! # Which faults end an epoch
+//! # What ends an epoch
 //!
-//! - *A leader that was cut off and does not know it.* It cannot grant, because grants are
-//!   committed entries, but it must not speak from its stale state either. So an epoch ends when no
-//!   quorum has acknowledged anything that was sent within an election timeout.
-//! - *A lead that was lost and won again between two looks.* The term tells: an epoch belongs to
-//!   one term, batches are proposed for that term, and Raft refuses them in any other.
-//! - *A process that slept* (SIGSTOP, a starved machine). When it wakes, requests are there before
-//!   the monitor has looked. So each look says until when it may be believed, and the driver asks
-//!   before it answers from what it holds ([`LeadershipRecord::expire`]).
-//! - *A batch of unknown fate.* A proposal that fails ends its epoch, so nothing waits for its
-//!   outcome.
-//! - *A lead that is being transferred.* The followers no longer protect it, and Raft refuses every
-//!   proposal from then on. So the term is given up before the transfer is requested
-//!   ([`LeadershipRecord::give_up`]), and no epoch begins in it again. A proposal that Raft refuses
-//!   for this reason has the same effect, whichever node requested the transfer.
+//! - *The leader is cut off, and does not know it.* It cannot grant, because a grant needs a
+//!   commit, but it must not reply from its stale state either. So an epoch ends when no quorum has
+//!   acknowledged any message that was sent within the last election timeout.
+//! - *Leadership is lost and regained between two checks.* The term reveals this. An epoch belongs
+//!   to one term, its batches are proposed for that term, and Raft refuses them in any other.
+//! - *The process was paused* (SIGSTOP, an overloaded machine). When it resumes, requests may be
+//!   handled before the monitor runs. So each of the monitor's checks is valid only until a
+//!   deadline, which the driver tests before it handles requests ([`LeadershipRecord::expire`]).
+//! - *A proposal fails,* so its outcome is unknown. Ending the epoch ensures that nothing keeps
+//!   waiting for it.
+//! - *Leadership is being transferred.* The followers no longer protect the leader from elections,
+//!   and Raft refuses all further proposals. So the node gives up the term before it requests the
+//!   transfer ([`LeadershipRecord::give_up`]), and starts no other epoch in it. A proposal that
+//!   Raft refuses because of a transfer has the same effect, whichever node requested the transfer.
 //!
-//! # Why a batch of an ended epoch is not mistaken for one of the next
+//! # Why batches of different epochs cannot be confused
 //!
-//! Batches and the [`Activate`](crate::entry::EntryContent::Activate) entries go to the log through
-//! one queue and one task. That task drops a batch whose epoch is over, and an `Activate` enters
-//! the queue only after the epoch before it has ended. So in the log every batch stands between its
-//! own `Activate` and the next one.
+//! Batches and [`Activate`](crate::entry::EntryContent::Activate) entries reach the log through one
+//! queue and one task. That task drops any batch whose epoch has ended, and an `Activate` is queued
+//! only after the previous epoch has ended. So in the log, every batch lies between its own
+//! `Activate` and the next one.
 //!
 //! [`LeadershipRecord`]: super::shared::leadership_record::LeadershipRecord
 //! [`LeadershipRecord::expire`]: super::shared::leadership_record::LeadershipRecord::expire
@@ -82,7 +84,8 @@ use super::shared::tasks::Tasks;
 use crate::state_machine::{Progress, StateMachine};
 use crate::transport::{LeaderStreamEnded, PeerNetwork, PeerServer};
 
-/// Looks at the state of Raft per heartbeat when nothing seems to change.
+/// How many times per heartbeat interval the monitor checks Raft's state, if nothing wakes it
+/// sooner.
 const LOOKS_PER_HEARTBEAT: u64 = 4;
 
 /// The inputs of the leadership tasks, besides the context.

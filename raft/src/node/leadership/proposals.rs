@@ -1,13 +1,15 @@
-//! The one way into the log.
+//! The only path by which this process proposes batches and activations to Raft.
 //!
-//! Batches and activations pass through one bounded queue and one task, in order, each for the term
-//! that it was made for; [`leadership`](super) says why the order matters. Raft answers each
-//! proposal when it is applied or lost. Outcomes do not travel this way (the feed carries them, in
-//! log order); only failures matter here, and each ends its epoch. While Raft transfers the lead it
-//! refuses everything, so that failure gives the whole term up.
+//! Proposals pass through one bounded queue and one task, in order, and each is valid only in the
+//! term for which it was made. [`leadership`](super) explains why the order matters.
+//!
+//! Raft responds to each proposal when it has been applied or lost. Only the failures matter here,
+//! because outcomes reach the coordinator through the feed. A failure ends the proposal's epoch.
+//! During a leadership transfer Raft refuses all proposals, so that failure gives up the whole
+//! term.
 //!
 //! A proposal waits here while the log has no room for it ([`DiskReserve::has_room`]). To the
-//! coordinator that is a slow disk.
+//! coordinator, that looks like a slow disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,11 +33,11 @@ use crate::node::shared::leadership_record::LeadershipRecord;
 use crate::state_machine::RaftHandle;
 use crate::type_config::{Payload, TypeConfig};
 
-/// Most proposals that wait for the task. The coordinator has a handful of batches in flight, so a
-/// full queue means that Raft stands still.
+/// The capacity of the queue. The coordinator has only a few batches in flight, so a full queue
+/// means that Raft is stuck.
 const QUEUE_MAX: usize = 256;
 
-/// Time between two looks at a log that has no room.
+/// How often a log without room is checked again.
 const ROOM_PERIOD: Duration = Duration::from_millis(10);
 
 /// An entry to propose, and the epoch that it belongs to.
@@ -73,23 +75,23 @@ pub(crate) struct ProposalMetrics {
     pub(crate) applied: Counter,
     /// Handed to Raft and lost.
     pub(crate) lost: Counter,
-    /// Refused by Raft, or dropped because their epoch was over.
+    /// Refused by Raft, or dropped because their epoch had ended.
     pub(crate) refused: Counter,
 }
 
 impl ProposalMetrics {
-    /// Returns the number of queued entries that are no longer pending, whatever became of them.
+    /// Returns the number of queued entries that are no longer pending, whatever their result.
     pub(crate) fn finished(&self) -> u64 {
         self.applied.get() + self.lost.get() + self.refused.get()
     }
 }
 
-/// The end of an entry that was handed to Raft.
+/// The result of an entry that was handed to Raft.
 enum ProposalEnd {
     Applied,
-    /// It is not applied here, and may be elsewhere.
+    /// The entry was not applied here, but may still be committed by another leader.
     Lost,
-    /// Raft transfers the lead, and proposes nothing more in this term.
+    /// Raft is transferring leadership, and accepts no more proposals in this term.
     LeadTransferred,
 }
 
@@ -130,12 +132,12 @@ pub(crate) fn proposals(
 }
 
 impl Proposals {
-    /// Proposes `batch` if `epoch` is not over.
+    /// Proposes `batch`, unless `epoch` has ended.
     pub(crate) fn batch(&self, epoch: LeaderEpoch, batch: Batch) {
         if self.leadership.term_of(epoch).is_none() {
             return;
         }
-        // Encoded here, on the caller's thread: the thread of Raft has enough to do.
+        // Encode on the caller's thread, to keep that work off Raft's thread.
         let payload = EntryContent::Batch(batch).encode(self.written.get());
         if payload.0.len() > BATCH_BYTES_MAX {
             tracing::error!(
@@ -160,8 +162,7 @@ impl Proposals {
         self.push(Proposal { epoch, payload });
     }
 
-    /// Proposes that all nodes write in this format version from then on. Dropped if no epoch is
-    /// current.
+    /// Proposes that all nodes switch to this format version. Does nothing outside a leader epoch.
     pub(crate) fn format_version(&self, version: u8) {
         if let Some(epoch) = self.leadership.current() {
             let payload = EntryContent::FormatVersion(version).encode(self.written.get());
@@ -173,6 +174,7 @@ impl Proposals {
         let epoch = proposal.epoch;
         match self.queue.try_send(proposal) {
             Ok(()) => self.metrics.queued.add_one(),
+            // The coordinator would wait forever for a dropped batch, so end its epoch.
             Err(_) => self.leadership.revoke(epoch),
         }
     }
@@ -182,7 +184,7 @@ impl Proposer {
     /// Hands proposals to Raft until every [`Proposals`] is gone.
     pub(crate) async fn run(mut self, raft: RaftHandle, reserve: Arc<DiskReserve>) {
         let mut pending = FuturesUnordered::new();
-        // The next proposal, and the bytes of it and of the pending ones.
+        // The proposal that is waiting for room, and the total size of it and all pending ones.
         let (mut next, mut bytes) = (None::<Proposal>, 0);
         loop {
             if let Some(Proposal { epoch, payload }) = next.take_if(|_| reserve.has_room(bytes)) {
@@ -212,15 +214,16 @@ impl Proposer {
         }
     }
 
-    /// Hands one entry to Raft. Returns its term and its future end; `None` if it was refused.
+    /// Hands one entry to Raft. Returns its term and a future for its result, or `None` if it was
+    /// refused.
     async fn hand_over(
         &self,
         raft: &RaftHandle,
         epoch: LeaderEpoch,
         payload: Payload,
     ) -> Option<(u64, impl Future<Output = ProposalEnd> + use<>)> {
-        // Looked up here and not when it was queued: what was queued for an epoch that ended
-        // meanwhile must not come behind the next activation.
+        // Check the epoch now, not when the entry was queued. An entry whose epoch has ended since
+        // must not enter the log after the next activation.
         let term = self.leadership.term_of(epoch)?;
         let (responder, done) = ProgressResponder::complete_only();
         let write = raft.write(payload).with_leader(term).responder(responder);

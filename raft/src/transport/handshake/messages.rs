@@ -24,7 +24,8 @@ pub(crate) enum ConnectionKind {
     Raft,
     /// Snapshots, one at a time.
     Snapshot,
-    /// Messages of the nodes' owners. From format version 2: an older build cannot decode it.
+    /// HTTP requests that are relayed to the leader. Builds before format version 2 cannot decode
+    /// this kind.
     Tunnel,
 }
 
@@ -93,8 +94,9 @@ pub(super) struct Challenge {
 }
 
 impl Challenge {
-    /// Answers a `Hello`, or refuses it if there is no common version. All other reasons to refuse
-    /// say something about this node, so they wait until the dialer has proved the secret.
+    /// Answers a `Hello`, or refuses it if there is no common version. Every other reason to refuse
+    /// would reveal something about this node, so those checks wait until the dialer has proved
+    /// that it knows the secret.
     pub(super) fn answer(own: &Identity, hello: &Hello, nonce: Nonce) -> Result<Self, Refusal> {
         let versions = own.versions();
         let version = versions.common(hello.versions).ok_or(Refusal::Version {

@@ -8,21 +8,21 @@
 //!                                             <- Proof(HMAC "acceptor", both)        or Refused
 //! ```
 //!
-//! Each proof names the incarnation of its maker's data. It is an HMAC-SHA-256 under
-//! `CLUSTER_SECRET` over the role of its maker, that incarnation, and the whole `Hello` and
+//! Each proof includes the incarnation of its sender's data. It is an HMAC-SHA-256 under
+//! `CLUSTER_SECRET` over the sender's role, that incarnation, and the whole `Hello` and
 //! `Challenge`. (This is the protocol SKID3 with more fields: *Handbook of Applied Cryptography*,
-//! section 10.3.2, <https://cacr.uwaterloo.ca/hac/>.) Faults answered:
+//! section 10.3.2, <https://cacr.uwaterloo.ca/hac/>.) Handles:
 //!
-//! - *A peer without the secret.* Neither side goes on before the other has proved the secret. The
-//!   acceptor proves last, so a port scanner learns two random ids and nothing that depends on the
-//!   secret.
+//! - *A peer without the secret.* Neither side continues until the other has proved that it knows
+//!   the secret. The acceptor proves last, so a port scanner learns two random ids and nothing that
+//!   depends on the secret.
 //! - *Replay.* Each side contributes a fresh 256-bit nonce, so a recorded proof is valid in no
 //!   other handshake.
-//! - *Reflection.* The role is part of the proof, so a proof sent back to its maker is not the one
-//!   that it waits for.
+//! - *Reflection.* The role is part of the proof, so a proof that is sent back to its author is not
+//!   valid.
 //! - *Another node at an old address.* A dialer that expects a particular node names its id, and
-//!   any other node refuses. A node that lost its disk has a new id, so openraft never takes it for
-//!   the one that acknowledged entries.
+//!   any other node refuses. A node that lost its disk has a new id, so openraft never mistakes it
+//!   for the one that acknowledged entries.
 //! - *An old copy of a node's data.* A node that knows a newer incarnation of the other one refuses
 //!   it; see [`incarnation`](crate::incarnation).
 //! - *Another cluster.* Cluster ids are compared in every handshake. A node without one may only
@@ -30,29 +30,31 @@
 //!
 //! # Versions
 //!
-//! In `Hello` and `Challenge` both nodes name the [format version](crate::format_version) that they
-//! write and the greatest that they read. If one writes what the other does not read, the acceptor
-//! refuses with a message that names both. Else all that follows the `Challenge` is in the greatest
-//! version that both read. `Hello`, `Challenge` and `Refused` keep their encoding in all versions,
-//! so every peer understands this. The versions are part of the proofs, so an attacker on the path
-//! cannot force an older one.
+//! In `Hello` and `Challenge`, each node states the [format version](crate::format_version) that it
+//! writes, and the highest that it reads. If one writes a version that the other cannot read, the
+//! acceptor refuses with a message that names both. Otherwise everything after the `Challenge` uses
+//! the highest version that both read. `Hello`, `Challenge` and `Refused` have the same encoding in
+//! all versions, so every peer understands them. The versions are covered by the proofs, so an
+//! attacker on the path cannot force an older one.
 //!
-//! A proof has its version in its first byte ([`Proof::decode`]); a newer one can say more. The
-//! messages behind the handshake are the same in all versions so far. A build that changes one of
-//! them needs the agreed version beside the connection, where messages are encoded and decoded.
+//! A proof's first byte is its version ([`Proof::decode`]), so a later version can add fields. The
+//! messages after the handshake are the same in all versions so far. A build that changes one of
+//! them must store the agreed version with the connection, for the code that encodes and decodes
+//! them.
 //!
-//! # What follows
+//! # After the handshake
 //!
 //! Both sides derive the keys for all later frames from the secret, the `Hello` and the `Challenge`
 //! ([`proof::seal`]). So an attacker *on the path* who lets the handshake pass can't change or add
 //! anything afterwards ([`seal`](super::seal)).
 //!
-//! # A new secret
+//! # Rotating the secret
 //!
-//! The secret is changed while the cluster runs, node after node. In that time nodes know two;
-//! those that have the older file yet know one of them. An acceptor takes a proof under any that it
-//! knows and goes on with that one. A dialer tries the oldest first, which is the one that all
-//! nodes know until the first node has dropped it, and another one when it is refused.
+//! The secret is changed on one node after another, while the cluster runs. During the rotation a
+//! node knows both secrets, or only one if it has another version of the file. An acceptor accepts
+//! a proof under any secret that it knows, and continues with that one. A dialer tries the oldest
+//! first, because all nodes know that one until the first node drops it. If it is refused, it tries
+//! the next.
 //!
 //! # What this does not protect
 //!
@@ -85,11 +87,11 @@ pub(crate) struct AuthenticatedDialer {
     pub(crate) cluster_id: Option<u128>,
 }
 
-/// Runs the dialer's side, under one of the secrets that it knows. With `expected_node_id`, any
-/// other node at that address is an error.
+/// Runs the dialer's side with one secret. With `expected_node_id`, any other node at that address
+/// is an error.
 ///
-/// Has no timeout of its own, nor has [`accept`]: the callers bound the whole of it, so that a peer
-/// which sends a byte now and then gains nothing.
+/// Neither this function nor [`accept`] has a timeout. The callers limit the whole handshake, so a
+/// peer cannot prolong it by sending one byte at a time.
 pub(crate) async fn dial(
     connection: &mut Connection,
     own: &Identity,
@@ -159,8 +161,8 @@ pub(crate) async fn accept(
     })
 }
 
-/// Refuses a connection without a handshake. Reads the dialer's first message before: else closing
-/// would reset the connection, and the dialer might never see the reason.
+/// Refuses a connection without a handshake. It first reads the dialer's `Hello`, because closing
+/// with unread data would reset the connection, and the dialer might never see the reason.
 pub(crate) async fn turn_away(connection: &mut Connection, refusal: Refusal) -> Result<(), Error> {
     connection.expect_frame().await?;
     send(connection, &AcceptorAnswer::<()>::Refused(refusal)).await

@@ -26,7 +26,7 @@ pub(super) enum Role {
     Acceptor,
 }
 
-/// Shows that its maker knows the secret, for one handshake and one role.
+/// Shows that its sender knows the secret. It is valid for one handshake and one role.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Proof {
     pub(super) incarnation: Incarnation,
@@ -63,8 +63,8 @@ impl Proof {
         }
     }
 
-    /// Returns true if a node that knows `secret` made this proof. Takes the same time for all
-    /// proofs, so that the time says nothing about the right one.
+    /// Returns true if a node that knows `secret` made this proof. The comparison takes constant
+    /// time, so its timing reveals nothing about the correct proof.
     pub(super) fn is_valid(
         &self,
         secret: &[u8],
@@ -107,7 +107,8 @@ pub(super) fn bind(secret: &[u8], exporter: Option<[u8; 32]>) -> Vec<u8> {
 /// are part of the keys, so no two connections have the same.
 pub(super) fn seal(secret: &[u8], role: Role, hello: &Hello, challenge: &Challenge) -> Seal {
     let key = |sender: Role| -> [u8; KEY_BYTES] {
-        // As long as the labels of the proofs and different from them, so that no proof is a key.
+        // These labels have the same length as those of the proofs but differ from them, so a proof
+        // never equals a key.
         let label: &[u8; 24] = match sender {
             Role::Dialer => b"ticketing frames: dialer",
             Role::Acceptor => b"ticketing frames: accept",
@@ -134,8 +135,7 @@ fn mac(
         Role::Acceptor => b"ticketing peer: acceptor",
     };
     let mut mac = keyed(secret, label);
-    // The encoding of all three can be read back in only one way, so no two handshakes give the
-    // same bytes.
+    // The encoding of these three is unambiguous, so no two handshakes produce the same bytes.
     let proved = (hello, challenge, incarnation);
     mac.update(&codec::encode(&proved).expect("plain data always encodes"));
     mac

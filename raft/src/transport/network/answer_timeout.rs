@@ -1,9 +1,10 @@
 //! How long an append stream waits for the next answer.
 //!
-//! A timeout means sending everything again, so a follower with a slow disk must get the time that
-//! it needs. But a connection that has been through a partition must be replaced soon: TCP may take
-//! many seconds to retransmit on it. Heartbeats tell the two apart, because they have a connection
-//! of their own and do not wait for the disk.
+//! After a timeout everything is sent again, so a follower with a slow disk must get enough time.
+//! But a connection that has been through a partition must be replaced quickly, because TCP may
+//! take many seconds to retransmit on it. Heartbeats distinguish the two cases: they have their own
+//! connection, and do not wait for the disk. So the timeout is extended while the follower replies
+//! to heartbeats.
 
 use std::time::Duration;
 
@@ -20,9 +21,9 @@ const APPEND_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The time limits for one answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AnswerTimeout {
-    /// The limit while the follower answers nothing else either.
+    /// The timeout while the follower replies on no other connection either.
     silent: Duration,
-    /// The limit in any case.
+    /// The timeout even if the follower replies on other connections.
     max: Duration,
 }
 
@@ -42,8 +43,8 @@ impl AnswerTimeout {
         Self { silent, max }
     }
 
-    /// Returns the deadline for an answer that is awaited `since` then, from a follower whose
-    /// newest answer on any connection came at `heard`.
+    /// Returns the deadline for a reply that has been awaited from the time `since`. `heard` is the
+    /// time of the follower's latest acknowledgement on any connection.
     pub(super) fn deadline(self, since: Instant, heard: Option<Instant>) -> Instant {
         let alive = heard.map_or(since, |heard| heard.max(since));
         (alive + self.silent).min(since + self.max)

@@ -1,20 +1,23 @@
-//! The leader's side of an append stream: many requests in flight, answers in order.
+//! The leader's side of an append stream, which has many requests in flight and gets their replies
+//! in order.
 //!
-//! The stream has no task of its own; openraft's replication task polls it. A poll takes the
-//! requests that are there, encodes them one behind the other, writes once, and returns the answers
-//! as they come. Faults answered:
+//! The stream has no task of its own, and is polled by openraft's replication task. Each poll
+//! encodes all available requests, writes them together, and returns the next reply if one has
+//! arrived. Handles:
 //!
-//! - *A peer that stops answering.* Each answer must come within a timeout after the one before it
-//!   (or after its request), else the stream ends with an error. A connection for heartbeats is
-//!   closed when that has happened a few times in a row (see [`PooledConnection`]). One for entries
-//!   is closed at once, because TCP may not retransmit on it until long after a partition.
-//! - *A connection that ends*, inside a frame or between two: an error, never an orderly end, so
-//!   that openraft does not take unanswered requests for sent.
-//! - *A follower that lost entries which it acknowledged*: an error, see [`ReplicationProgress`].
-//! - *A follower that lags behind the entries that the log keeps*: the stream ends with an error
-//!   before it sends entries that are to be purged.
-//! - *Lingering.* The stream ends in the same poll in which its input has ended and the last answer
-//!   was returned, so heartbeats and a change of leader wait for nothing.
+//! - *A peer that stops replying.* Each reply must arrive within a timeout after the previous one,
+//!   or after its request. Otherwise the stream ends with an error. A heartbeat connection is
+//!   closed after a few such timeouts in a row (see [`PooledConnection`]). A connection for entries
+//!   is closed at once, because TCP may not retransmit on it until long after a partition has
+//!   healed.
+//! - *A connection that closes*, inside a frame or between two. That is always an error, so that
+//!   openraft does not assume that unanswered requests were delivered.
+//! - *A follower that has lost entries that it acknowledged.* That is an error too; see
+//!   [`ReplicationProgress`].
+//! - *A follower that needs entries that are about to be purged.* The stream ends with an error
+//!   instead of sending them.
+//! - *A stream that lingers.* The stream ends as soon as its input has ended and its last reply has
+//!   been returned, so it delays neither heartbeats nor a change of leader.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -36,10 +39,10 @@ use crate::transport::messages::{self, MessageKind};
 use crate::transport::raft_messages::AppendAnswer;
 use crate::type_config::{LogId, TypeConfig};
 
-/// Most requests in flight on one stream.
+/// The maximum number of requests in flight on one stream.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// Bytes queued for writing at which no further request is taken.
+/// The stream takes no more requests while this many bytes are waiting to be written.
 const QUEUED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// One append stream. Implements [`Stream`] over the follower's answers.
@@ -53,7 +56,7 @@ pub(super) struct AppendStream<'c, S> {
     requests: Option<S>,
     in_flight: VecDeque<InFlightAppend>,
     answer_timeout: AnswerTimeout,
-    /// Since when the next answer is awaited.
+    /// When the wait for the next reply started.
     waiting_since: Instant,
     timer: LazyTimer,
     /// True for replication, false for heartbeats.
@@ -62,7 +65,8 @@ pub(super) struct AppendStream<'c, S> {
     metrics: &'c PeerMetrics,
 }
 
-/// A request that is sent and not answered yet. The answer does not repeat which entries it is for.
+/// A request that is waiting for its reply. The reply does not say which entries it is for, so they
+/// are kept here.
 struct InFlightAppend {
     sent: Instant,
     term: u64,
@@ -101,14 +105,14 @@ where
         }
     }
 
-    /// Marks a stream of replication. It delays a purge even if its requests have no entries, as is
-    /// the case while the next entry is corrupt.
+    /// Marks the stream as one for replication. Such a stream delays a purge even if its requests
+    /// have no entries, which happens while the next entry is corrupt.
     pub(super) fn reading_log(mut self, reads_log: bool) -> Self {
         self.reads_log = reads_log;
         self
     }
 
-    /// Queues the requests that are there, as long as there is room for them.
+    /// Queues the available requests, as long as there is room for them.
     fn queue_requests(
         &mut self,
         connection: &mut PooledConnection,
@@ -122,10 +126,13 @@ where
                 Poll::Pending => return Ok(()),
                 Poll::Ready(None) => self.requests = None,
                 Poll::Ready(Some(request)) => {
+                    // A leader without a quorum must not keep its followers from voting.
                     if self.progress.is_quiet(request.vote.leader_id.term) {
                         return Err(Error::Quiet);
                     }
                     let first = request.prev_log_id.next_index();
+                    // openraft cannot purge entries that a stream is sending. Ending the stream
+                    // lets it purge them, and send a snapshot instead.
                     if self.reads_log && !self.progress.is_sent(first) {
                         return Err(Error::LagsBehindLog);
                     }
@@ -166,8 +173,8 @@ where
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<AppendResult<TypeConfig>>, Error>> {
         self.queue_requests(connection, cx)?;
-        // Writing does not hold back reading: else both sides could wait for ever for the other to
-        // read.
+        // Read even if the write is blocked. Otherwise each side could wait forever for the other
+        // to read.
         let _ = connection.connection.poll_flush(cx)?;
         if self.in_flight.is_empty() && self.requests.is_none() {
             return Poll::Ready(Ok(None));
@@ -175,6 +182,7 @@ where
         while let Poll::Ready(frame) = connection.connection.poll_frame(cx)? {
             let frame = frame.ok_or_else(|| Error::unexpected_end("between two answers"))?;
             self.waiting_since = Instant::now();
+            // Skip the late replies to requests of an earlier stream on this connection.
             if connection.abandoned > 0 {
                 connection.abandoned -= 1;
                 continue;
@@ -209,6 +217,8 @@ where
                 Ok(request.last)
             }
             AppendAnswer::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+            // The follower lacks an entry that it acknowledged, so its log has gone back. openraft
+            // would retry such a conflict endlessly.
             AppendAnswer::Conflict if request.is_prev_acknowledged => {
                 self.progress.report_lost_entries(self.follower);
                 return Err(Error::EntriesLost);
@@ -217,7 +227,7 @@ where
                 let prev = request
                     .prev
                     .ok_or(Error::Malformed("a conflict before the first entry"))?;
-                // The answer has no room for openraft's hint, so the leader bisects the log.
+                // The reply has no field for openraft's hint, so the leader bisects the log.
                 Err(AppendError::Conflict {
                     log_id: prev,
                     hint: None,
@@ -250,7 +260,7 @@ where
                 this.connection = Some(connection);
                 Poll::Ready(Some(Ok(Ok(matching))))
             }
-            // The end, or an answer after which openraft wants no more of this stream.
+            // The stream has ended, or openraft will drop it after this reply.
             Poll::Ready(Ok(last)) => {
                 this.return_connection(connection);
                 Poll::Ready(last.map(Ok))
@@ -260,7 +270,8 @@ where
                     this.metrics.calls_failed.add_one();
                 }
                 let is_kept = match error {
-                    // The connection itself counts how many heartbeats were late.
+                    // Keep a heartbeat connection. It is closed once too many heartbeats in a row
+                    // are late.
                     Error::Timeout(_) => !this.reads_log,
                     Error::LagsBehindLog | Error::Quiet => true,
                     _ => false,
@@ -275,7 +286,7 @@ where
 }
 
 impl<S> AppendStream<'_, S> {
-    /// Gives the connection back. Requests that are in flight are abandoned.
+    /// Returns the connection for reuse, and abandons the requests in flight.
     fn return_connection(&mut self, mut connection: PooledConnection) {
         connection.abandoned += self.in_flight.len();
         self.in_flight.clear();

@@ -1,15 +1,16 @@
-//! Leaves out append requests that only carry the commit index, where the next one carries it too.
+//! Drops append requests that carry only the commit index, if another request follows soon.
 //!
-//! openraft sends two requests for each batch: its entry, and then the news that it is committed.
-//! The second costs a follower half as much as the first, and no client waits for it. So it is held
-//! back for [`COMMIT_DELAY`], and dropped if another request comes in that time.
+//! openraft sends two requests for each batch: one with its entry, and one to announce that it is
+//! committed. The second costs a follower half as much as the first, and no client waits for it. So
+//! it is held back for [`COMMIT_DELAY`], and dropped if another request comes in that time.
 //!
 //! # Why it is safe
 //!
-//! To Raft a dropped request is a lost message. Each request has the newest commit index, and the
-//! dropped one had no entries, so the next one follows the last that was sent. No answer is made
-//! up: openraft matches answers by the log id that they name, not by their count. A follower
-//! applies an entry up to the delay later, which makes a lease that much longer after a failover.
+//! To Raft, a dropped request is just a lost message. Every request carries the latest commit
+//! index, and the dropped one had no entries, so the next request continues where the last one
+//! ended. No reply has to be faked, because openraft matches replies by log id, not by counting
+//! them. A follower may apply an entry later by up to the delay, which lengthens a lease by that
+//! much after a failover.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -54,6 +55,8 @@ impl<S: Stream<Item = Request> + Unpin> Stream for CommitDelay<S> {
             let (held, due) = self.held.take().unzip();
             match next {
                 Some(request) if request.entries.is_empty() => {
+                    // Keep the first deadline, so that a series of such requests cannot postpone
+                    // it.
                     let due = due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY);
                     self.held = Some((request, due));
                 }

@@ -1,30 +1,32 @@
-//! Idle connections to peers, kept for the next user.
+//! A pool of idle connections to peers.
 //!
-//! openraft creates a new network object for every election, and new ones for replication and
-//! heartbeats whenever the membership or the leader changes. The objects leave their connection
-//! here and take one from here, so that an election need not dial.
+//! openraft creates a new client for every election, and new ones for replication and heartbeats
+//! whenever the membership or the leader changes. Clients take their connection from this pool and
+//! return it afterwards, so an election usually need not dial.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use crate::transport::connection::Connection;
 
-/// Most idle connections to one peer: one for replication, one for heartbeats, one for votes.
+/// The maximum number of idle connections to one peer: one each for replication, heartbeats and
+/// votes.
 const IDLE_PER_PEER_MAX: usize = 3;
 
-/// Most peers with idle connections; a cluster has a handful.
+/// The maximum number of peers with idle connections. A cluster has only a handful.
 const PEERS_MAX: usize = 64;
 
-/// Abandoned requests after which a connection counts as dead: so many heartbeats in a row have
-/// timed out. A slow disk delays a few of them, and dialling again each time would only add to its
-/// load.
+/// A connection counts as dead once this many requests on it have been abandoned, for example after
+/// this many heartbeat timeouts in a row. A slow peer can miss a few, and redialling each time
+/// would only add to its load.
 const ABANDONED_MAX: usize = 3;
 
 /// An authenticated connection that may be used again, on which requests are answered in order.
 #[derive(Debug)]
 pub(crate) struct PooledConnection {
     pub(crate) connection: Connection,
-    /// Requests that timed out and are not answered yet. Their answers come first and are skipped.
+    /// The number of abandoned requests whose replies are still to come. Those replies arrive
+    /// first, and are skipped.
     pub(crate) abandoned: usize,
 }
 
@@ -39,6 +41,8 @@ impl PooledConnection {
     /// Returns true if the next request may be sent on this connection.
     pub(crate) fn is_usable(&self) -> bool {
         if self.abandoned == 0 {
+            // With no reply outstanding, anything to read means that the connection is closed or
+            // broken.
             self.connection.is_idle()
         } else {
             self.abandoned < ABANDONED_MAX
@@ -59,7 +63,7 @@ struct PoolState {
 }
 
 impl ConnectionPool {
-    /// Takes a usable connection out, the one last used.
+    /// Removes and returns the most recently used connection that is still usable.
     pub(crate) fn take(&self, node_id: u64, address: &str) -> Option<PooledConnection> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let idle = state.idle.get_mut(&(node_id, address.to_owned()))?;
@@ -80,6 +84,7 @@ impl ConnectionPool {
         if state.is_closed {
             return;
         }
+        // Replaced nodes leave their entries behind. Starting over costs only new dials.
         if state.idle.len() >= PEERS_MAX {
             state.idle.clear();
         }

@@ -1,18 +1,20 @@
 //! The outgoing connections of openraft.
 //!
 //! openraft asks [`PeerNetwork`] for a [`PeerClient`] for each of its tasks; a client sends append
-//! requests as an [`AppendStream`](append_stream::AppendStream). Faults answered:
+//! requests as an [`AppendStream`](append_stream::AppendStream). Handles:
 //!
-//! - *A peer that is down, or another node at its address.* Failed dials are `Unreachable`, so
-//!   openraft waits between attempts: 20 to 100 ms, far shorter than its default of up to a second.
-//! - *A large transfer before a heartbeat.* Heartbeats, replication and snapshots have connections
-//!   of their own.
-//! - *A slow disk taken for a dead peer.* A heartbeat gets openraft's `soft_ttl`. An append gets
-//!   more time while heartbeats show that the peer is alive ([`answer_timeout`]). A vote
-//!   gets [`SLOW_ANSWER_MAX`], because openraft counts it for as long as its election lasts.
-//! - *A follower that lags for long* and so keeps the log from being purged, because openraft is
-//!   about to send it those entries: [`PeerNetwork::stop_sending_up_to`] ends such streams.
-//! - *A leader without a quorum* that keeps its followers from voting: [`PeerNetwork::keep_quiet`].
+//! - *A peer that is down, or a different node at its address.* A failed dial is reported as
+//!   `Unreachable`, so openraft backs off. It waits 20 to 100 ms, far less than its default of up
+//!   to a second.
+//! - *A large transfer that would delay a heartbeat.* Heartbeats, replication and snapshots each
+//!   have their own connection.
+//! - *A slow disk that looks like a dead peer.* A heartbeat times out after openraft's `soft_ttl`.
+//!   An append gets more time while heartbeats show that the peer is alive ([`answer_timeout`]). A
+//!   vote gets [`SLOW_ANSWER_MAX`], because openraft can use it for as long as the election lasts.
+//! - *A lagging follower that keeps the log from being purged,* because openraft is still sending
+//!   it those entries. [`PeerNetwork::stop_sending_up_to`] ends such streams.
+//! - *A leader without a quorum whose heartbeats keep its followers from voting.* See
+//!   [`PeerNetwork::keep_quiet`].
 
 mod answer_timeout;
 mod append_stream;
@@ -47,7 +49,7 @@ pub use peer_client::PeerClient;
 #[derive(Clone, Debug)]
 pub struct PeerNetwork(Arc<SharedState>);
 
-/// Holds back a leader's requests until it is dropped.
+/// A guard that suppresses a leader's requests until it is dropped.
 pub(crate) struct Quiet<'a>(&'a ReplicationProgress);
 
 impl Drop for Quiet<'_> {
@@ -72,14 +74,14 @@ impl PeerNetwork {
         self.0.progress.with_lost_entries()
     }
 
-    /// Sends no log entries up to `index` any more. A stream that is to send some ends with an
-    /// error; openraft then purges them, if it was told to, and sends a snapshot.
+    /// Stops sending log entries up to `index`. A stream that needs one of them ends with an error.
+    /// openraft can then carry out a pending purge, and sends a snapshot instead.
     pub fn stop_sending_up_to(&self, index: u64) {
         self.0.progress.stop_sending_up_to(index);
     }
 
     /// Fails all heartbeats, appends and new snapshots of `term` before they are sent. Their
-    /// connections are still made, and so are ready when the quiet ends.
+    /// connections are still opened, so they are ready when the guard is dropped.
     pub(crate) fn keep_quiet(&self, term: u64) -> Quiet<'_> {
         self.0.progress.set_quiet(Some(term));
         Quiet(&self.0.progress)

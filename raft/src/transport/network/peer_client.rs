@@ -1,17 +1,17 @@
-//! One client of a peer: calls of openraft over one connection.
+//! The client through which one of openraft's tasks calls one peer.
 //!
-//! Each client belongs to one task of openraft (the replication to a peer, the heartbeats to it,
-//! one election's vote). It dials when it first needs a connection, and keeps it. Faults answered:
+//! Each client belongs to one task: the replication to a peer, the heartbeats to it, or the vote
+//! request of one election. It dials when it first needs a connection, and then keeps it. Handles:
 //!
-//! - *A dial longer than a heartbeat.* A call waits for a dial only until its own timeout; the dial
-//!   goes on and the next call uses its connection. Else no connection would ever come about where
-//!   resolving a name takes longer than a heartbeat.
-//! - *A dial longer than an election*, or one that leaves too little time for the answer. Each
-//!   election has clients of its own. Their late connections go to the [`ConnectionPool`], when the
-//!   dial is done or its first answer has timed out, and the next election finds them there. Else
-//!   no node would ever lead where machines are busy or far apart. An older connection that does
-//!   not answer is closed: one from before a partition was healed would only cost time.
-//! - *A pre-vote without an answer* is an error, never a grant.
+//! - *A dial that takes longer than a heartbeat.* A call waits for the dial only until its own
+//!   timeout. The dial continues, and the next call uses its connection. Otherwise no connection
+//!   would ever be made where a name lookup takes longer than a heartbeat.
+//! - *A dial that takes longer than an election*, or leaves too little time for the reply. Each
+//!   election has new clients, so a late connection goes into the [`ConnectionPool`], where the
+//!   next election finds it. Otherwise no leader could be elected on busy or distant machines. An
+//!   older connection that times out is closed instead, because one from before a partition would
+//!   only waste more time.
+//! - *A pre-vote without a reply* is an error, and never counts as granted.
 
 use std::iter;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ pub struct PeerClient {
     dial: Option<RunningDial>,
 }
 
-/// The result of a dial that goes on between calls.
+/// The result of a dial that continues in the background between calls.
 type RunningDial = oneshot::Receiver<Result<Connection, Error>>;
 
 impl PeerClient {
@@ -128,7 +128,7 @@ impl PeerClient {
         time_limit: Duration,
         deadline: Instant,
     ) -> Result<PooledConnection, Error> {
-        // The dial stays in its field while it is waited for: this call may be dropped half-way.
+        // Keep the dial in `self` while waiting, so that it survives if this call is cancelled.
         let dial = self.dial.take().unwrap_or_else(|| self.start_dial());
         let dial = self.dial.insert(dial);
         let Ok(dialled) = timeout_at(deadline, dial).await else {
@@ -151,7 +151,7 @@ impl PeerClient {
         let (result, dial) = oneshot::channel();
         tokio::spawn(boxed(async move {
             let dialled = shared.dialer.dial(&address, kind, Some(node_id)).await;
-            // The client may be gone by now; then the next one gets the connection.
+            // If the client has been dropped meanwhile, leave the connection for the next one.
             if let Err(Ok(connection)) = result.send(dialled)
                 && kind == ConnectionKind::Raft
             {
@@ -170,8 +170,8 @@ impl PeerClient {
         time_limit: Duration,
     ) -> Result<A, RpcError> {
         let deadline = Instant::now() + time_limit;
-        // The connection is not in its field meanwhile, so it is closed if this call is dropped
-        // half-way.
+        // Take the connection out of `self`, so that it is closed if this call is cancelled
+        // halfway.
         let mut taken = self.idle_connection();
         let is_new = taken.is_none();
         let asked = async {
@@ -183,6 +183,7 @@ impl PeerClient {
                 .connection
                 .send(|out| messages::encode(kind, request, out))
                 .await?;
+            // Replies come in order, so first skip those to abandoned requests.
             while taken.abandoned > 0 {
                 taken.connection.expect_frame().await?;
                 taken.abandoned -= 1;
@@ -199,6 +200,8 @@ impl PeerClient {
             }
             Ok(Err(error)) => Err(error),
             Err(_) => {
+                // The dial may have used up most of the time, so keep a new connection. An old one
+                // that times out is probably dead.
                 if let Some(mut connection) = taken.filter(|_| is_new) {
                     connection.abandoned += 1;
                     self.connection = Some(connection);
@@ -319,6 +322,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         let sent = async {
             let mut connection = self.connect(option.soft_ttl()).await?;
             let response = snapshot::send(&mut connection.connection, vote, &snapshot).await?;
+            // The same vote in the reply means that the follower accepted the snapshot.
             if response.vote == vote
                 && let Some(last) = snapshot.meta.last_log_id
             {

@@ -1,17 +1,17 @@
 //! The progress of replication: which entries each follower has acknowledged to this leader, and
 //! which ones the leader still sends.
 //!
-//! Fault answered: *a follower whose log went back.* openraft takes for granted that this never
-//! happens: it looks for the last common entry only above the one that was acknowledged, does not
-//! find it, and asks again thousands of times a second. So a conflict at an entry that was
-//! acknowledged never reaches openraft. The request fails instead, and failed requests have pauses;
-//! the node excludes that follower ([`incarnation`](crate::incarnation), 6). Every other conflict
-//! halves the range that openraft still looks through, so there is no endless row of them.
+//! Handles: *a follower whose log has gone back.* openraft assumes that this never happens. It
+//! searches for the last common entry only above the acknowledged one, fails to find it, and
+//! retries thousands of times a second. So a conflict at an acknowledged entry is never passed to
+//! openraft. The request fails instead, which makes openraft back off, and the node excludes that
+//! follower ([`incarnation`](crate::incarnation), 6). Any other conflict halves the range that
+//! openraft searches, so those cannot repeat forever.
 //!
-//! Only a conflict at an entry that was acknowledged in the same term, *before* the request was
-//! sent, counts as lost entries. An honest follower never reports one: in one term it replaces
-//! nothing that it got from the leader of that term, and once it has heard of a greater term it
-//! answers with that instead.
+//! A conflict counts as lost entries only if the entry was acknowledged in the same term, and
+//! *before* the request was sent. A healthy follower never reports such a conflict. Within a term
+//! it never replaces entries from that term's leader, and once it knows of a higher term, it
+//! replies with that term instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,7 +31,7 @@ pub(crate) struct ReplicationProgress {
     with_lost_entries: watch::Sender<BTreeSet<u64>>,
     /// The first log entry that is still sent.
     first_sent: AtomicU64,
-    /// The term in which nothing is sent, or 0, which no leader has.
+    /// The term whose requests are suppressed, or 0 for none. No leader has term 0.
     quiet_term: AtomicU64,
 }
 
@@ -103,7 +103,7 @@ impl ReplicationProgress {
         self.with_lost_entries.subscribe()
     }
 
-    /// Ends the sending of entries up to `index`.
+    /// Stops sending entries up to `index`.
     pub(crate) fn stop_sending_up_to(&self, index: u64) {
         let first_sent = index.saturating_add(1);
         self.first_sent.fetch_max(first_sent, Ordering::Relaxed);
@@ -114,7 +114,7 @@ impl ReplicationProgress {
         index >= self.first_sent.load(Ordering::Relaxed)
     }
 
-    /// Stops the sending of everything in `term`, or resumes it.
+    /// Suppresses all requests of `term`. `None` allows them again.
     pub(crate) fn set_quiet(&self, term: Option<u64>) {
         self.quiet_term.store(term.unwrap_or(0), Ordering::Relaxed);
     }

@@ -1,10 +1,12 @@
-//! The append streams that leaders have open to this node right now.
+//! Tracks the append streams that leaders currently have open to this node.
 //!
-//! The node looks here to answer another one's "have you lost the leader, too?", and learns here
-//! that it lost the leader itself. A leader has several connections to a node (replication,
-//! heartbeats); only the end of the last one is reported, so that replacing one of them goes
-//! unnoticed. Both are hints: a leader behind a cut cable keeps its streams until the kernel closes
-//! them, and an end proves nothing about the leader. No safety argument rests on them.
+//! The node uses this to notice that it has lost its leader, and to tell a peer whether it has lost
+//! the leader too. A leader has several connections to a node, for replication and for heartbeats.
+//! Only the end of the last one is reported, so replacing a single connection raises no alarm.
+//!
+//! Both uses are only hints, and safety does not depend on them. A leader behind a cut cable keeps
+//! its streams until the kernel closes them, and a closed stream does not prove that the leader is
+//! gone.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::type_config::Vote;
 
-/// Most reports that wait for the node. More are dropped, since the oldest says the same.
+/// The maximum number of queued reports. Further ones are dropped, which is harmless for a hint.
 const ENDED_QUEUED_MAX: usize = 64;
 
 /// Reports that the last append stream of a leader ended.

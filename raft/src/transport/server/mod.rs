@@ -1,15 +1,16 @@
 //! The incoming connections: accepts them, runs the handshake, and serves each kind.
 //!
-//! Faults answered:
+//! Handles:
 //!
-//! - *Floods of connections.* A connection that has not authenticated lives for at most
-//!   [`HANDSHAKE_TIMEOUT`]. The number of such connections has a bound of its own, so no flood ends
-//!   an authenticated connection of a peer. Nor does it keep a new one of a peer out, which an
-//!   election needs: silent connections are evicted, and members' addresses come first
-//!   ([`admission`](support::admission)). A dialer that gets no slot is told so.
-//! - *No more file descriptors*: see [`accept`](support::accept).
-//! - *Garbage*: the connection is closed, and the log gets at most a line a second about it.
-//! - *Shutdown*: the listener and every socket are closed at once, so that peers notice at once.
+//! - *Floods of connections.* An unauthenticated connection lasts at most [`HANDSHAKE_TIMEOUT`].
+//!   Such connections have their own limit, so a flood never closes a peer's authenticated
+//!   connection. Nor can it keep out a peer's new connection, which an election needs: silent
+//!   connections are evicted, and members' addresses have priority
+//!   ([`admission`](support::admission)). A dialer that gets no slot receives a refusal.
+//! - *Running out of file descriptors.* See [`accept`](support::accept).
+//! - *Garbage.* The connection is closed, and at most one line per second is logged.
+//! - *Shutdown.* The listener and all sockets are closed immediately, so that peers notice without
+//!   delay.
 
 mod leader_streams;
 mod raft_connection;
@@ -51,19 +52,19 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Slots for connections in their handshake that authenticated ones can't take.
 const HANDSHAKES_MIN: usize = 128;
 
-/// How long a handshake keeps its slot although others ask for it. Peers that are up need a few
-/// milliseconds; this allows for busy ones.
+/// How long a connection in its handshake is safe from eviction. A healthy peer needs a few
+/// milliseconds, and the rest allows for busy ones.
 const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
-/// Most connections without a slot that are told so at the same time. More are closed without a
-/// word.
+/// The maximum number of connections that are being sent a `Busy` refusal at one time. Further ones
+/// are closed without it.
 const TURNED_AWAY_MAX: usize = 32;
 
-/// Most authenticated connections. Each peer needs about four.
+/// The maximum number of authenticated connections. Each peer needs about four.
 const AUTHENTICATED_MAX: usize = 192;
 
-/// Time after which a connection is closed on which nothing has arrived. The dialer opens another
-/// one when it needs it.
+/// A connection is closed after receiving nothing for this long. The dialer opens a new one when it
+/// needs to.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Accepts, authenticates and serves peers.
@@ -153,7 +154,7 @@ where
         self.shared.snapshots.progress()
     }
 
-    /// Waits until no connection is accepted any more: after a shutdown, or by a defect.
+    /// Waits until the server stops accepting connections, after a shutdown or because of a bug.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<SM> {
         let mut open = self.open.clone();
         // Nothing is ever sent, so this ends when the sender is dropped.
@@ -201,7 +202,7 @@ where
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
-                // Also when the server is dropped.
+                // This also fires when the server is dropped.
                 _ = stopped.changed() => break,
                 (stream, address) = acceptor.accept() => {
                     self.clone().begin(stream, address, &mut connections);
@@ -243,7 +244,7 @@ where
         let (connection, dialer) = accepted
             .ok_or(Error::Refused(Refusal::Busy))?
             .unwrap_or(Err(Error::Timeout(HANDSHAKE_TIMEOUT)))?;
-        // In a box, so that the task of a connection that never authenticates is small.
+        // Boxed, to keep the task of a connection that never authenticates small.
         Box::pin(self.serve_authenticated(connection, dialer, address)).await
     }
 
@@ -262,6 +263,7 @@ where
         }
         let is_raft_ready = || self.raft.get().is_some() && self.own.takes_part();
         let admit = |node_id| {
+            // With TLS, knowing the secret is not enough to claim any node id.
             if let Some(certificate) = &certificate {
                 let addresses = self.handler.peer_addresses(node_id);
                 let addresses = addresses.ok_or(Refusal::NotReady)?;
@@ -316,6 +318,7 @@ where
                 let (open, closed) = oneshot::channel();
                 self.handler
                     .accept_tunnel(Tunnel::new(connection, Some(open)));
+                // Keep the connection's slot until the tunnel is dropped.
                 let _ = closed.await;
                 Ok(())
             }
@@ -325,7 +328,8 @@ where
         }
     }
 
-    /// Logs why a connection ended. Lost ones are normal; refused ones may need a person.
+    /// Logs why a connection ended. A lost connection is normal, but a refused one may need an
+    /// operator's attention.
     fn log_end(&self, address: SocketAddr, ended: Result<(), Error>) {
         match ended {
             Ok(()) => tracing::debug!(%address, "peer connection closed"),

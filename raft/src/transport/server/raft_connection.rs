@@ -1,19 +1,20 @@
 //! The receiving side of a Raft connection: append streams, votes, transfers of leadership.
 //!
-//! Each connection has one task, and there is no other between the socket and Raft: it reads what
-//! has arrived, hands every request to Raft in order, and writes the answers in order, one write
-//! for all that are ready. Faults answered:
+//! One task serves each connection, with no other task between the socket and Raft. It reads the
+//! requests that have arrived, and passes them to Raft in order. It writes the replies in the same
+//! order, with one write for all that are ready. Handles:
 //!
-//! - *A vote that this node may not give yet*, because it has no log: the request is denied here
-//!   and never reaches Raft.
-//! - *A peer that sends without reading*: requests in progress and bytes to be written are bounded,
-//!   and nothing is read while either bound is reached.
-//! - *Entries that come faster than a full disk is purged* are denied. To the leader that is a lost
-//!   request, which it repeats after a pause. Heartbeats have no entries and are answered.
-//! - *A disk that hangs.* openraft answers heartbeats without waiting for the disk, so that a slow
-//!   one does not cost the leader its quorum. One that hangs must not look healthy, so then the
-//!   answers are held back. Raft still gets the heartbeats, and does not campaign.
-//! - *A peer that is gone without a word*: the connection ends when nothing has come for a while.
+//! - *A vote request to a node that has no log yet.* The request is denied here, and never reaches
+//!   Raft.
+//! - *A peer that sends without reading.* The requests in progress and the unwritten replies are
+//!   both limited, and reading stops at either limit.
+//! - *Entries that arrive faster than a full disk is purged.* They are denied, and the leader
+//!   resends them after a pause. Heartbeats have no entries, so they are still answered.
+//! - *A disk that hangs.* openraft replies to heartbeats without waiting for the disk, so that a
+//!   slow disk does not cost the leader its quorum. But a hung disk must not look healthy, so in
+//!   that case the replies are held back. Raft still receives the heartbeats, and so does not
+//!   campaign.
+//! - *A peer that disappears without closing the connection.* The connection has an idle timeout.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -38,10 +39,10 @@ use crate::transport::promises;
 use crate::transport::raft_messages::{AppendAnswer, Candidacy, TransferAnswer, VoteAnswer};
 use crate::type_config::{TypeConfig, Vote};
 
-/// Requests of one connection that Raft works on at the same time.
+/// The maximum number of one connection's requests that Raft works on at a time.
 const IN_PROGRESS_MAX: usize = 64;
 
-/// Answers that may wait to be written, in bytes, before reading stops.
+/// Reading stops while this many bytes of replies are waiting to be written.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 /// One Raft connection.
@@ -65,7 +66,7 @@ where
     timer: LazyTimer,
 }
 
-/// A request that Raft works on, or has answered before an earlier one.
+/// A request that Raft is working on, or whose reply is waiting for the replies before it.
 enum Request {
     InProgress(BoxFuture<'static, RaftAnswer>),
     Answered(RaftAnswer),
@@ -147,6 +148,7 @@ where
             self.poll_requests(cx);
             let has_answers = self.queue_answers()?;
             let _ = self.connection.poll_flush(cx)?;
+            // Replies free up room for more requests, so read again if there were any.
             if !has_answers {
                 break;
             }
@@ -165,6 +167,8 @@ where
             MessageKind::Append => {
                 let request = decode_append(self.from, &content)?;
                 self.count_leader_stream(request.vote);
+                // Count this connection's earlier requests too, because their entries may not have
+                // reached the log yet.
                 if !request.entries.is_empty() && !self.handler.admits_entries(self.request_bytes) {
                     return Ok(Request::Answered(RaftAnswer::Append(Err(Denial::NoRoom))));
                 }
@@ -214,8 +218,9 @@ where
         }
     }
 
-    /// Polls every request in order. A request is sent to Raft in its first poll or, if Raft's
-    /// queue is full, in a later one. The order is the same each time, so Raft gets them in order.
+    /// Polls every request in order. A request is sent to Raft in its first poll, or in a later one
+    /// if Raft's queue is full. The order is the same each time, so Raft receives the requests in
+    /// order.
     fn poll_requests(&mut self, cx: &mut Context<'_>) {
         for (request, _) in &mut self.requests {
             if let Request::InProgress(call) = request
@@ -226,8 +231,8 @@ where
         }
     }
 
-    /// Queues the answers that are ready and have no earlier one before them. Returns true if there
-    /// were any.
+    /// Queues the replies that are ready, up to the first request that is still in progress.
+    /// Returns true if there were any.
     fn queue_answers(&mut self) -> Result<bool, Error> {
         let mut has_answers = false;
         while let Some((Request::Answered(answer), bytes)) = self.requests.front() {
@@ -254,6 +259,7 @@ where
     let result = result.map_err(|_| Denial::Stopped)?;
     if let Ok(last) = result {
         if is_heartbeat {
+            // A node whose disk hangs must not look healthy to its leader.
             handler.until_disk_works().await;
         }
         promises::entries(&vote, last);
@@ -270,7 +276,7 @@ where
     SM: RaftStateMachine<TypeConfig, SnapshotData = Bytes>,
 {
     let own_vote = raft.with_raft_state(|state| *state.vote_ref()).await;
-    // If the vote changes before Raft gets the request, Raft finds that the two differ.
+    // If this node's vote changes before Raft gets the request, Raft notices the mismatch.
     let request = candidacy.into_request(Some(own_vote.map_err(|_| Denial::Stopped)?));
     let vote = request.vote;
     let response = raft.vote(request).await.map_err(|_| Denial::Stopped)?;
