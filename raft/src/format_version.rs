@@ -1,4 +1,4 @@
-//! How a running cluster goes on to a newer format version.
+//! How a running cluster switches to a newer format version.
 //!
 //! # The fault
 //!

@@ -1,4 +1,4 @@
-//! The data of a stopped node, and how a new cluster begins with it when a majority is lost.
+//! Reads the data of a stopped node, and starts a new cluster from it when a majority is lost.
 //!
 //! - *A survivor knows less than was granted.* An entry is acknowledged to its client before the
 //!   followers hear that it is committed, so the whole log is counted, committed or not. Entries

@@ -1,4 +1,4 @@
-//! The newest truth about leadership, as a node of a cluster sees it.
+//! The current leadership status, as one node sees it.
 
 use engine::LeaderEpoch;
 

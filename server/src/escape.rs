@@ -1,8 +1,8 @@
-//! Makes text safe to show: keys, and all that a server or a peer says.
+//! Escapes untrusted text for display: keys, and anything that comes from a server or a peer.
 //!
-//! Fault answered: *text that steers its reader's terminal*, or that hides or reorders the text
-//! around it. Escaping happens where text leaves the program (the lines of the command line, the
-//! log, the admin endpoint's answers), so a new message can't forget it.
+//! Handles: *text that steers its reader's terminal*, or that hides or reorders the text around it.
+//! Escaping happens where text leaves the program (the lines of the command line, the log, the
+//! admin endpoint's answers), so a new message can't forget it.
 
 use std::io::{self, Write};
 

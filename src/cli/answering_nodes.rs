@@ -1,4 +1,4 @@
-//! The nodes that answer at their admin endpoints, and which of them leads.
+//! Finds the nodes whose admin endpoints respond, and which of them leads.
 //!
 //! Changes are asked of the leader, whichever nodes were named. If it is none of them, one of them
 //! passes the requests on.

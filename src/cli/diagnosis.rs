@@ -1,4 +1,4 @@
-//! Why no server serves, in words that tell what to do.
+//! Explains why no server is available, and what to do about it.
 //!
 //! The client library knows that a connection was not made, and has no use for the reason. A person
 //! has: so after such a failure each address is tried once more, step by step, and the first step

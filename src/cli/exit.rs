@@ -1,4 +1,4 @@
-//! The exit codes, in one place: scripts tell a refusal from a failure by them.
+//! All exit codes. Scripts use them to distinguish a refusal from a failure.
 //!
 //! They follow sysexits where it has a word for it, and shells for what becomes of a command.
 //! The help and the man pages show [`CODES`]; a test compares docs/reference/CLI.md with it.

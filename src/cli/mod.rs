@@ -1,5 +1,5 @@
 //! The command line. The subcommands are grouped by subject in `locks`, `cluster`, `data` and
-//! `tools`, one file for each, and the parts that several groups share stand beside them.
+//! `tools`, with a file or folder for each. The other modules are shared between the groups.
 //!
 //! `command_line` parses and dispatches, and prints the `error` of a subcommand; `exit` has all
 //! exit codes. Subcommands that use locks reach the servers through `connect`, those for operators

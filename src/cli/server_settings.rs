@@ -1,5 +1,5 @@
-//! The settings of a server on the command line and in the environment, for the subcommands that
-//! start a server or speak of its configuration.
+//! A server's settings from the command line and the environment, for the subcommands that start a
+//! server or show its configuration.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use ticketing_server::config::{

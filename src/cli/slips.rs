@@ -1,4 +1,4 @@
-//! Refuses slips in the arguments of `lock` and `once`, before they connect.
+//! Rejects common mistakes in the arguments of `lock` and `once`, before they connect.
 //!
 //! Handles: *a line that the parser accepts, but reads differently from its author.* An unset
 //! variable shifts the words, or a mistyped flag becomes the command. Such a line locks the wrong

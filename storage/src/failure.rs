@@ -1,4 +1,4 @@
-//! The failure that ends a store.
+//! The first failure of a store, after which it accepts no more writes.
 //!
 //! After a failed sync the kernel may drop the dirty pages and report success for the next sync, so
 //! the content of the disk is unknown from then on. The store tries nothing again. It keeps the

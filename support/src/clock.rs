@@ -1,6 +1,6 @@
-//! The monotonic clock that leases are counted with.
+//! The monotonic clock that measures leases.
 //!
-//! Fault answered: wall clocks jump and are slewed. `CLOCK_MONOTONIC` is slewed too (chrony may
+//! Handles: *wall clocks that jump or are slewed.* `CLOCK_MONOTONIC` is slewed too (chrony may
 //! change its rate by several per cent), so servers read `CLOCK_MONOTONIC_RAW`. It stops while the
 //! machine is suspended, which only lengthens a lease.
 

@@ -1,9 +1,9 @@
 //! A limit on the log lines that unauthenticated clients and peers can cause.
 //!
-//! Fault answered: *a flood of log lines.* Without a limit, anyone who can connect could fill the
-//! disk with log lines or bury the one that matters. Each kind of line has a [`LogLimiter`] of its
-//! own, so a flood of one kind does not hide the first line of another. The next line that is
-//! written says how many were dropped.
+//! Handles: *a flood of log lines.* Without a limit, anyone who can connect could fill the disk
+//! with log lines or bury the one that matters. Each kind of line has a [`LogLimiter`] of its own,
+//! so a flood of one kind does not hide the first line of another. The next line that is written
+//! says how many were dropped.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! Counters and histograms: plain numbers that cost next to nothing where they are updated.
+//! Counters and histograms, as plain numbers that are cheap to update.
 //!
 //! They have no names and no output format; the admin endpoint adds both. Bounds are fixed, so the
 //! memory of a metric never depends on the values.

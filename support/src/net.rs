@@ -1,4 +1,4 @@
-//! TCP as tokio has it, or that of a simulation: see [`crate::machine`].
+//! TCP sockets, from tokio or from a simulation; see [`crate::machine`].
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;

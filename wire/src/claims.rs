@@ -1,4 +1,4 @@
-//! The requests under a claim, and watches: bytes to values and back.
+//! Encodes and decodes watches, and the requests that carry a claim.
 
 use crate::claim_types::{Claim, Label, Limit, Version};
 use crate::framing::{Frame, encode};

@@ -1,4 +1,4 @@
-//! A request or reply together with its attributes: bytes to values and back.
+//! Encodes and decodes a request or a reply together with its attributes.
 
 use crate::attributes::Attributes;
 use crate::framing::Decode;

@@ -1,4 +1,4 @@
-//! The replies of all levels: bytes to values and back.
+//! Encodes and decodes the replies of all levels.
 
 use std::sync::Arc;
 

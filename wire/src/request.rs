@@ -1,4 +1,4 @@
-//! The requests of all levels: bytes to values and back.
+//! Encodes and decodes the requests of all levels.
 
 use std::time::Duration;
 

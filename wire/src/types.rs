@@ -1,5 +1,5 @@
-//! The types of the protocol's fields: key, token, owner, lease and wait. They can only be made of
-//! valid values, so no code behind the decoder checks them again.
+//! The types of the protocol's fields: key, token, owner, lease and wait. They can hold only valid
+//! values, so no code after the decoder checks them again.
 
 use std::borrow::Borrow;
 use std::fmt;

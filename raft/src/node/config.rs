@@ -1,4 +1,4 @@
-//! The settings of a node, and those of openraft that follow from them.
+//! The settings of a node, and the openraft settings that are derived from them.
 //!
 //! A log entry is a whole batch, so every openraft threshold that counts entries counts batches: at
 //! full load about 4,000 a second, of about 2 KB each.

@@ -1,4 +1,4 @@
-//! Whole nodes in one process, looked at from inside.
+//! Tests of whole nodes in one process, with access to their internals.
 
 #[path = "../../tests/support/config.rs"]
 mod test_config;

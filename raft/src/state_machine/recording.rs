@@ -1,4 +1,4 @@
-//! Tells the node's history how fresh each batch is.
+//! Tells the node's history how recent each applied batch is.
 
 use std::sync::Arc;
 

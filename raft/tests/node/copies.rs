@@ -1,4 +1,4 @@
-//! A node whose data directory is put back to an old copy.
+//! A node whose data directory is replaced with an old copy.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! A stretch of network before a node's peer port that a test can cut, for all or for some nodes.
+//! A network link in front of a node's peer port, which a test can cut for some or all nodes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! A node as the coordinator beside it uses it.
+//! A node as the server's driver uses it.
 
 use std::net::TcpListener;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The node that may serve, and what becomes of grants.
+//! Which node may serve, and what happens to its grants.
 
 use std::future::poll_fn;
 use std::pin::pin;

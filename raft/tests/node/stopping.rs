@@ -1,4 +1,4 @@
-//! Nodes that must stop, and say why.
+//! Nodes that must stop, and report why.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //!                                                      └────────────────────► node (Raft)
 //! ```
 //!
-//! # Faults answered
+//! # Faults that it handles
 //!
 //! - *Admin requests that slow down the service.* The endpoint has a thread and a runtime of its
 //!   own. It asks the coordinator's task through a short queue, between two rounds, for copies

@@ -3,8 +3,8 @@
 //! The way gives no right. The leader treats the request as one to its own endpoint, with the
 //! client's token and address. The prefix is gone by then, so a request is passed on once at most.
 //!
-//! Fault answered: *a relayed request that inherits the leader's loopback exemption.* The node that
-//! is asked checks that the client could read the same from it ([`permission`]), and the leader
+//! Handles: *a relayed request that inherits the leader's loopback exemption.* The node that is
+//! asked checks that the client could read the same from it ([`permission`]), and the leader
 //! exempts only clients that were on loopback themselves. A client that may read only some keys is
 //! never passed on as one on loopback, so the leader checks its token, and filters the response.
 

@@ -1,4 +1,4 @@
-//! The paths of the endpoint, and the answer on each.
+//! The routes of the admin endpoint, and their handlers.
 
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;

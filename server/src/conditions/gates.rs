@@ -1,4 +1,4 @@
-//! Warnings about the limits at which the coordinator answers `B`.
+//! Warnings about the limits at which the coordinator refuses acquires as busy (`B`).
 
 use engine::coordinator::{BusyByGate, CoordinatorGauges};
 use support::condition::{Condition, Transition};

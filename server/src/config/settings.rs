@@ -1,4 +1,4 @@
-//! The table of settings: everything that is known about one stands in its row.
+//! The table of settings. Each row has everything that is known about one setting.
 //!
 //! The command line, `--help`, the manual's table and the checks of values are made from it.
 

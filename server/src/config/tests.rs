@@ -1,4 +1,4 @@
-//! Whole configurations: what they make of the settings, and how a bad one is refused.
+//! Tests of whole configurations: how settings are interpreted, and how invalid ones are refused.
 
 use super::*;
 

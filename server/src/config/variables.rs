@@ -1,8 +1,8 @@
-//! The environment of a server, searched for variables that look like settings and are none.
+//! Searches the environment for variables that look like settings but are not.
 //!
-//! Fault answered: a misspelt name. A server that takes `CLUSTER_PEER` for nothing starts as
-//! something else than its author wrote down. So every variable that begins like one of this
-//! program must be known.
+//! Handles: *a misspelt name.* A server that ignored `CLUSTER_PEER` would start with a different
+//! configuration than its operator intended. So every variable that starts like one of this
+//! program's must be known.
 //!
 //! Kubernetes tells each pod of the services beside it by such variables
 //! (<https://kubernetes.io/docs/concepts/services-networking/service/#environment-variables>).

@@ -2,10 +2,10 @@
 //!
 //! Rights and prefixes are not checked here. The leader's coordinator does that, as for any client.
 //!
-//! Fault handled: *a web page in a developer's browser*, which can reach a server on loopback that
-//! has no token. The API ignores content types so that `curl -d` works, and a page may post such
-//! bodies to any site. But the browser then sends `Origin`, and after DNS rebinding a foreign
-//! `Host`. A request without a token is refused for either. A page has no token, so the rest pass.
+//! Handles: *a web page in a developer's browser*, which can reach a server on loopback that has no
+//! token. The API ignores content types so that `curl -d` works, and a page may post such bodies to
+//! any site. But the browser then sends `Origin`, and after DNS rebinding a foreign `Host`. A
+//! request without a token is refused for either. A page has no token, so the rest pass.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Recognises the `Host` of a web page that has pointed its own name at this machine (DNS
-//! rebinding). An IP address cannot be rebound, and a request without `Host` is no browser's.
+//! rebinding). An IP address cannot be rebound, and a request without `Host` is not from a browser.
 
 use std::net::IpAddr;
 

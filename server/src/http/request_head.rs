@@ -1,8 +1,7 @@
 //! Waits for the head of a request without taking it out of the socket.
 //!
-//! Fault answered: *connections that send no request, or half of one.* An HTTP connection has
-//! buffers of 16 KiB from its beginning. Here a connection has none until its request can be
-//! answered.
+//! Handles: *connections that send no request, or half of one.* An HTTP connection has buffers of
+//! 16 KiB from its beginning. Here a connection has none until its request can be answered.
 
 use std::io::{self, ErrorKind};
 

@@ -1,7 +1,7 @@
 //! The certificates and private keys in a PEM file.
 //!
-//! Fault answered: *a section that is silently skipped.* The library finds a section only if its
-//! first line begins exactly with `-----BEGIN`. A byte order mark, indentation or two files joined
+//! Handles: *a section that is silently skipped.* The library finds a section only if its first
+//! line begins exactly with `-----BEGIN`. A byte order mark, indentation or two files joined
 //! without a line break hide it. So the sections are found here, and the library decodes each one.
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Recognises text that only stands for a value: in a name, a path or a secret.
+//! Recognises a placeholder that was left in a name, a path or a secret.
 //!
 //! Handles: *a variable that nothing has expanded,* as in an env file or a systemd unit, and *a
 //! secret that was copied from the manual.* As secrets, both are long enough to pass.

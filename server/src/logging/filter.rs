@@ -1,9 +1,9 @@
 //! The filter of the log, from `RUST_LOG`.
 //!
-//! Fault answered: *a value that silently turns the log off.* The library takes every word that is
-//! no level for the name of a module, and then logs that module alone. So the levels of other
-//! logging systems are translated, and a filter that selects nothing of this program is reported
-//! and completed by the default.
+//! Handles: *a value that silently turns the log off.* The library takes every word that is no
+//! level for the name of a module, and then logs that module alone. So the levels of other logging
+//! systems are translated, and a filter that selects nothing of this program is reported and
+//! completed by the default.
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{Directive, LevelFilter};

@@ -1,6 +1,6 @@
-//! A group of files that make one value, such as a certificate with its key.
+//! A group of files that together form one value, such as a certificate and its key.
 //!
-//! Faults answered:
+//! Handles:
 //!
 //! - *A wrong file.* It goes through the checks of a start. If it fails them, the old value stays.
 //!   That is reported once for each content, and tried again at every look: the cause may be the

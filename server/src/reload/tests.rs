@@ -1,4 +1,4 @@
-//! A watched file, look by look.
+//! Tests a watched file, one poll at a time.
 
 use std::fs;
 

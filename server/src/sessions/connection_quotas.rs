@@ -1,9 +1,9 @@
 //! The connections of each identity on this node, and its quota of them (`max_connections`).
 //!
-//! Fault answered: *one identity that takes every connection slot.* A connection is counted from
-//! the end of its handshake, which is when its identity becomes known, until it gives its slot
-//! back. One over the quota is refused as a part of its handshake, so it can be evicted until it is
-//! closed, like the connection of any stranger.
+//! Handles: *one identity that takes every connection slot.* A connection is counted from the end
+//! of its handshake, which is when its identity becomes known, until it gives its slot back. One
+//! over the quota is refused as a part of its handshake, so it can be evicted until it is closed,
+//! like the connection of any stranger.
 //!
 //! Handles: *an identity's waiters that use up its quota*, which its holders need too. Up to
 //! [`SPARE_PER_IDENTITY`] connections above the quota are admitted as spare ones, which serve only

@@ -4,10 +4,9 @@
 //! limit that starts at the accept. A connection holds its slot from the accept until its socket is
 //! closed.
 //!
-//! Fault answered: *clients that never send anything.* They hold slots for [`HANDSHAKE_TIMEOUT`],
-//! and enough of them would keep all others out. So a connection in its handshake can be evicted
-//! when no slot is free, by the rules of [`support::admission`]; one that has authenticated never
-//! is.
+//! Handles: *clients that never send anything.* They hold slots for [`HANDSHAKE_TIMEOUT`], and
+//! enough of them would keep all others out. So a connection in its handshake can be evicted when
+//! no slot is free, by the rules of [`support::admission`]; one that has authenticated never is.
 //!
 //! A connection above a limit gets a [spare slot](super::slots) only while this node has waiters or
 //! watches. Otherwise they are not what fills it, and the connection is refused at once.

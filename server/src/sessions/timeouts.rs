@@ -1,5 +1,5 @@
-//! The time limits of a session, as plain data: the session says what happens, and learns which
-//! limit comes next.
+//! The timeouts of a session. The session reports its events here, and asks which timeout is due
+//! next.
 
 use std::time::Duration;
 

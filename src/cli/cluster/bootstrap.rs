@@ -1,4 +1,4 @@
-//! `ticketing bootstrap`: has empty nodes form a new cluster.
+//! `ticketing bootstrap`: forms a new cluster from empty nodes.
 //!
 //! Each request permits one attempt, and this command repeats it while members are missing. So no
 //! permission stays behind when the command fails or is interrupted.

@@ -1,4 +1,4 @@
-//! `ticketing config`: the configuration that a server would start with, before it does.
+//! `ticketing config`: shows the configuration that a server would start with.
 //!
 //! Both subcommands take the flags of `serve` and read the same environment, so a command line is
 //! tried by writing `config check` for `serve`. They open no port and leave the data directory

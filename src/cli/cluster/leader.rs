@@ -1,4 +1,5 @@
-//! `ticketing leader transfer`: has another node lead, before planned work on the one that does.
+//! `ticketing leader transfer`: transfers leadership to another node, for example before
+//! maintenance.
 
 use clap::{Args, Subcommand};
 use ticketing_server::admin::{Mode, Transferred};

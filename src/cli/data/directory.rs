@@ -1,4 +1,5 @@
-//! `ticketing data`: shows what a stopped node knows, and lifts the verdicts against it.
+//! `ticketing data`: shows what a stopped node has stored, and lifts the verdicts that keep it from
+//! starting.
 
 use std::path::{Path, PathBuf};
 

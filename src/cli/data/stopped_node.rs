@@ -1,4 +1,4 @@
-//! Opens the data directory of a node that does not run.
+//! Opens the data directory of a stopped node.
 
 use std::io;
 use std::path::Path;

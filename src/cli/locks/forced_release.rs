@@ -1,4 +1,4 @@
-//! `ticketing release --force`: frees a lock whose holder is gone, before its lease is over.
+//! `ticketing release --force`: frees a lock whose holder is gone, before its lease has expired.
 //!
 //! The token that was shown is the one that is released. If the lock has another holder by then,
 //! nothing happens. The server logs who asked for it, when, and why.

@@ -1,5 +1,5 @@
-//! Holders in words: the label that a command gives itself, and the lines that tell a waiting
-//! `lock` or `acquire` for whom it waits, or waited in vain.
+//! Describes holders: the label that a command gives itself, and the messages that show which
+//! holders a `lock` or `acquire` is waiting for, or timed out on.
 //!
 //! The lookup runs beside the wait and changes nothing about it. An admin endpoint knows more, so
 //! it is asked first if one is known. Otherwise the client port answers.

@@ -1,4 +1,4 @@
-//! Reports a wait for a lock that is in fact a wait for a server.
+//! Reports when a command is waiting for a server, not for the lock's holder.
 //!
 //! Handles: a command that waits in silence for hours because its address is wrong, or the cluster
 //! has no quorum. A queued acquire gets no reply until it is granted, so it cannot tell. A look-up

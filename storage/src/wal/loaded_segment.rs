@@ -1,4 +1,5 @@
-//! A segment in memory, and the question whether the log may end where its records end.
+//! A segment that has been read into memory, and the check whether the log may end where its
+//! records do.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The times of the newest syncs, which tell a slow disk from one slow sync.
+//! The durations of the latest syncs, which distinguish a slow disk from one slow sync.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

@@ -1,4 +1,5 @@
-//! Takes over the files without records that a start finds: prepared, spare and purged segments.
+//! Reuses the files without live records that are found at startup: prepared, spare and purged
+//! segments.
 
 use std::sync::Arc;
 

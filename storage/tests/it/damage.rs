@@ -1,5 +1,5 @@
-//! Every kind of damage to a data directory. The store opens with all that was acknowledged, or it
-//! refuses in one line that names the file and says how to go on. It never panics.
+//! Every kind of corruption in a data directory. The store either opens with everything that was
+//! acknowledged, or fails with one line that names the file and the remedy. It never panics.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

@@ -1,4 +1,4 @@
-//! The machine under a process: the operating system, or one that a simulation makes up.
+//! The machine that a process runs on: either the operating system, or a simulated one.
 //!
 //! A simulation runs all nodes of a cluster in one thread, with a time, a network and disks of its
 //! own, so that a run can be repeated step by step. Most of a node takes part in that as it is.

@@ -1,4 +1,5 @@
-//! Statements to peers about the disk, in a form that a simulation can check.
+//! The votes and acknowledgements that a node sends, in a form that a simulation can check against
+//! its disk.
 
 /// A statement to a peer that has to hold after a power cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

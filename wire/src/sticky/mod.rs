@@ -1,4 +1,4 @@
-//! The requests about sticky grants and runs: bytes to values and back.
+//! Encodes and decodes the requests for sticky grants and runs.
 
 mod form;
 mod types;

@@ -1,6 +1,6 @@
 //! The rules by which empty nodes agree on one new cluster, without network, disk or clock.
 //!
-//! # Which fault this answers
+//! # Faults that it handles
 //!
 //! *Two initiators.* All disks are empty and the initiator's address leads to two nodes: a virtual
 //! address moved, or a pod was made anew while the old one runs on, cut off. Each gathers one peer

@@ -1,4 +1,4 @@
-//! The answering side of a bootstrap.
+//! Answers the initiator's requests during a bootstrap.
 
 use tokio::time::timeout;
 

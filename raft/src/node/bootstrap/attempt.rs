@@ -1,5 +1,4 @@
-//! The asking side of a bootstrap: looks for a cluster, and makes an attempt if this node is the
-//! initiator.
+//! Looks for an existing cluster, and attempts a bootstrap if this node is the initiator.
 
 use std::collections::BTreeMap;
 

@@ -18,7 +18,7 @@
 //! | [`attempt`] | the side that asks |
 //! | [`answers`] | the side that answers |
 //!
-//! # Which faults this answers
+//! # Faults that it handles
 //!
 //! - *Two nodes bootstrap two clusters.* Only one address is the initiator's: the smallest of
 //!   `CLUSTER_PEERS`, which all nodes must have in the same form (they show it to each other, and

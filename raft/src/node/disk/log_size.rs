@@ -1,8 +1,9 @@
-//! Keeps the log short: when a snapshot is made, and what is purged behind it.
+//! Keeps the log short, by deciding when to take a snapshot and which entries to purge.
 //!
-//! **Which fault this answers.** Entries are batches, and batches grow with the load and with the
-//! time that a sync takes: counted in entries, a log on slow disks takes twenty times the room that
-//! it takes on fast ones. So the log is bounded in bytes as well.
+//! Handles: *a log that grows too large on slow disks.* Each entry is a batch, and batches grow
+//! with the load and with the time that a sync takes. For the same number of entries, a log takes
+//! twenty times as much space on slow disks as on fast ones. So the log is limited in bytes as
+//! well.
 //!
 //! - A snapshot is made when [`SNAPSHOT_LOG_BYTES`] of log are behind the last one (openraft counts
 //!   the entries and may ask earlier).

@@ -1,8 +1,9 @@
-//! Decides whether a node that finds damage at its start may begin again from its peers.
+//! Decides whether a node that finds corrupt data at startup may discard it, and rebuild from its
+//! peers.
 //!
 //! Such a node does not know what it has acknowledged or whom it has voted for, so it must not
 //! speak under its id again. With an empty directory it has a new id, and joins like a node that
-//! lost its disk ([`membership`](crate::node::membership)). Faults answered:
+//! lost its disk ([`membership`](crate::node::membership)). Handles:
 //!
 //! - *Damage on a majority*, or a defect that calls all data damaged. Empty nodes could then
 //!   bootstrap a new cluster and grant tokens again. So a node gives its data up only on the word

@@ -1,4 +1,4 @@
-//! Reads the data directory at a low rate, and repairs what is damaged.
+//! Reads the data directory at a low rate, and repairs any corruption.
 //!
 //! A repair is a snapshot of the lock table, which is in memory, and a purge of the log behind it.
 //! Raft may do both at any time, so the node goes on meanwhile and forgets nothing: entries that

@@ -1,9 +1,9 @@
-//! A leader that can't serve, or serves slowly, transfers leadership to a voter that is better off.
+//! Transfers leadership to a healthier voter when the leader cannot serve, or serves slowly.
 //!
-//! Fault answered: a leader whose heartbeats continue while its clients get nothing. Its followers
+//! Handles: *a leader that keeps sending heartbeats but does not serve its clients.* Its followers
 //! see no reason for an election. So every node measures its own progress
-//! ([`stall`](crate::node::shared::stall)). After three election timeouts without any it has a
-//! notice, is not ready, and declines to become the leader by a transfer.
+//! ([`stall`](crate::node::shared::stall)). After three election timeouts without any, it raises a
+//! notice, reports that it is not ready, and declines leadership transfers.
 //!
 //! - *One slow sync* is no reason: all of the newest ones must be slow here.
 //! - *All disks are slow, hung or full.* The successor must have no such stall, and its syncs must

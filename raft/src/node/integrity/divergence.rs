@@ -1,10 +1,10 @@
 //! Stops a node whose lock table differs from that of the others.
 //!
-//! Fault answered: *the same entries, another table*, by a defect, damaged memory or a forged
-//! snapshot. As a leader such a node grants keys that are held. So each node notes the hash of its
-//! table, gives the others time to apply the same entry, and asks the voters for theirs. Applied
-//! entries are committed, so equal indexes mean equal logs, and a node that lags is never taken for
-//! one that differs.
+//! Handles: *a node that applies the same entries but gets a different table*, because of a bug,
+//! corrupt memory or a forged snapshot. As the leader, it would grant keys that are held. So each
+//! node records the hash of its table, gives the others time to apply the same entry, and asks the
+//! voters for theirs. Applied entries are committed, so equal indexes mean equal logs, and a node
+//! that lags is never mistaken for one that differs.
 //!
 //! A node stops only if a majority of the voters agrees on another hash. Those go on, and are a
 //! quorum. Without such a majority it is not known which node is wrong: all go on, and both sides

@@ -1,8 +1,8 @@
 //! Keeps a restored or recovered node from granting locks beside another cluster.
 //!
-//! Fault answered: `snapshot restore` or `recover` is run on several nodes, or while the old
-//! cluster still has a quorum. Each run begins a cluster of its own. Clients that know all
-//! addresses would get the same key, under the same token, from each of them.
+//! Handles: `snapshot restore` or `recover` is run on several nodes, or while the old cluster still
+//! has a quorum. Each run begins a cluster of its own. Clients that know all addresses would get
+//! the same key, under the same token, from each of them.
 //!
 //! So the node that begins a cluster is elected as usual, but begins no leader epoch until it has
 //! asked the nodes of `CLUSTER_PEERS`. A *rival* is another cluster that has a leader there.

@@ -1,4 +1,4 @@
-//! The findings that keep a node from starting, as an operator inspects and lifts them.
+//! Verdicts: stored findings that keep a node from starting, until an operator lifts them.
 //!
 //! A verdict is stored in the node's data directory, so that a restart can't escape it. Lifting it
 //! changes no lock and no log entry, and the checks that led to it run again after the start.

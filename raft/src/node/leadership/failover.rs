@@ -1,12 +1,12 @@
 //! Replaces a leader that is dead or silent, without waiting for an election timeout.
 //!
-//! When a process dies, its sockets close at once and its port refuses: within a millisecond its
-//! followers can know what the timers would only suspect after a second. This is a hint and no
-//! more. Raft's safety never depends on it: all it does is to give up the lease that this node's
-//! own vote grants the leader, and to ask for an ordinary election with pre-vote. A leader that
+//! When a process dies, its sockets close and its port refuses connections. So its followers can
+//! know within a millisecond what the timers would only suspect after a second or more. This is
+//! only a hint, and Raft's safety never depends on it. The node just drops the lease that its own
+//! vote gives the leader, and requests an ordinary election with pre-vote. A leader that
 //! [`silence`](super::silence) suspects is replaced in the same way.
 //!
-//! # Which faults this answers
+//! # Faults that it handles
 //!
 //! - *One node's connection is cut, the leader is healthy.* Every voter asks the others, live,
 //!   before it gives up its lease; a voter that has an open stream from the leader says no. So it

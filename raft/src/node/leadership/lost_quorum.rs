@@ -1,4 +1,4 @@
-//! Lets the followers elect when their leader has lost its quorum, or its leadership.
+//! Lets the followers elect a new leader when theirs has lost its quorum, or no longer leads.
 //!
 //! Each heartbeat or append renews a follower's lease, during which that follower neither votes nor
 //! campaigns. So a leader that cannot serve can keep the others from electing one that can.

@@ -1,4 +1,4 @@
-//! The task that looks at Raft and keeps the [`LeadershipRecord`] true to it.
+//! The task that polls Raft's state, and keeps the [`LeadershipRecord`] up to date.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! How long a follower lets its leader be silent. Plain data; [`silence`](super::silence) uses it.
+//! Computes how long a follower tolerates a silent leader, for [`silence`](super::silence).
 
 use std::time::Duration;
 

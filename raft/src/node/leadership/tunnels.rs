@@ -1,4 +1,4 @@
-//! Opens and accepts the [tunnels](Tunnel) on which a follower's owner reaches the leader's.
+//! Opens and accepts the [tunnels](Tunnel) on which a follower relays HTTP requests to the leader.
 
 use tokio::sync::mpsc;
 

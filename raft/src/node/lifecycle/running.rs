@@ -1,4 +1,4 @@
-//! A running node on its thread: why it must stop, and how it stops in order.
+//! A running node on its thread: detects why it must stop, and shuts it down in order.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The leader's side of joining: what it does about a node that asks to be a member.
+//! The leader's side of joining: handles a node's request to become a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The one way to change the membership.
+//! Makes membership changes. Every change goes through this module.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The tasks with which each node follows the membership.
+//! The tasks with which each node reacts to membership changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

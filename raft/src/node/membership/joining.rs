@@ -1,4 +1,4 @@
-//! How this node becomes a member of the cluster, and notices that it is none any more.
+//! How this node joins the cluster, and how it notices that it has been removed.
 
 use std::collections::BTreeSet;
 use std::future::pending;

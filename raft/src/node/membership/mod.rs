@@ -13,7 +13,7 @@
 //! every majority of the new ones, and otherwise by joint consensus (section 6 of the paper,
 //! <https://raft.github.io/raft.pdf>). This folder decides *which* change is made, and when.
 //!
-//! # Which faults this answers
+//! # Faults that it handles
 //!
 //! - *A node lost its disk.* It comes back under a new id (the old one has promised votes and
 //!   acknowledged entries that it no longer has) and asks to join. With the address of a voter it

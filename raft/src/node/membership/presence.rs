@@ -1,5 +1,5 @@
-//! Finds out which members run now, by asking them. This needs no clock: each answer is given
-//! after the question.
+//! Finds out which members are running, by asking them. This needs no clock, because a reply always
+//! comes after its request.
 
 use std::collections::BTreeSet;
 

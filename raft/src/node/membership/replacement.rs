@@ -1,5 +1,6 @@
-//! Learners that have the address of a voter: keeps their [limit](ReplacementLimit) up to date and
-//! stored, says what they wait for, and removes them when the voter is back.
+//! Manages learners that have the address of a voter. It updates and stores their
+//! [limit](ReplacementLimit), reports what they are waiting for, and removes them if the voter
+//! returns.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, MutexGuard, PoisonError};

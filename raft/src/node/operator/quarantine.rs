@@ -1,4 +1,4 @@
-//! Tells operators of a quarantine. The [lock table](engine::lock_table) enforces it.
+//! Reports a quarantine to operators. The [lock table](engine::lock_table) enforces it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! The requests of operators: transfer the lead, admit a host, promote a learner, remove a member.
+//! Operators' requests: transfer leadership, admit a host, promote a learner, remove a member.
 //!
-//! Faults answered:
+//! Handles:
 //!
 //! - *A leader that speaks on while its lead is transferred.* The successor is elected at once,
 //!   because a transfer has the voters give up the leader's lease. So this node gives up its term

@@ -1,4 +1,4 @@
-//! Counting nodes: what makes a majority, and in which order nodes act.
+//! Decides which nodes form a majority, and in which order nodes act.
 //!
 //! Pure functions on node ids. A membership is one set of voters, or two while it is *joint*; a
 //! decision then needs a majority of each of them, because either may be the one that survives.

@@ -1,8 +1,8 @@
-//! The small durable values of a node, written beside the thread of Raft.
+//! A node's small durable values, which are written outside Raft's thread.
 //!
-//! Fault answered: a sync takes milliseconds, on a busy disk a second, and the thread of Raft sends
-//! and answers the heartbeats. A leader that syncs on it is deposed, and a follower stands for
-//! election.
+//! Handles: *a sync that blocks heartbeats.* A sync takes milliseconds, or a second on a busy disk,
+//! and Raft's thread sends and answers the heartbeats. A leader that synced on that thread would be
+//! deposed, and a follower would start an election.
 //!
 //! - *Nothing is acknowledged before it is durable.* [`DurableValues::write`] returns when the disk
 //!   is done, and what depends on the write comes after it.

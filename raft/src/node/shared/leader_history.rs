@@ -1,4 +1,4 @@
-//! The latest leaders that this process came to know, for operators.
+//! The most recent leaders that this process has seen, for operators.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The record of this process's leader epochs: which one may propose, and which are over.
+//! Tracks this process's leader epochs: which one may propose, and which have ended.
 //!
 //! Plain decisions. The tasks that find a reason to end an epoch share the record.
 

@@ -1,4 +1,4 @@
-//! The base of every subject: the state of a running node, and the set of its tasks.
+//! The state of a running node and the set of its tasks, which all other parts of `node` use.
 //!
 //! | module | has |
 //! |---|---|

@@ -1,7 +1,7 @@
-//! How long an empty node waits for the place of the voter with its address. Plain data.
+//! Decides how long an empty node waits before it replaces the voter with its address.
 //!
-//! Fault answered: *nodes that were started without their volumes.* A replaced id is never admitted
-//! again. If two of three were replaced before the volumes came back, no quorum would be left. So a
+//! Handles: *nodes that were started without their volumes.* A replaced id is never admitted again.
+//! If two of three were replaced before the volumes came back, no quorum would be left. So a
 //! replacement waits, counted from when the empty node joined, and the next one waits for an hour.
 //!
 //! Any node may be the next leader, so each one watches the membership itself. It stores *that*

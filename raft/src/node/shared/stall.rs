@@ -1,4 +1,4 @@
-//! Measures for how long a node has had work without finishing any. Plain data.
+//! Measures how long a node has had pending work without finishing any.
 //!
 //! A request passes through a few stages. Whatever blocks one of them (a hung disk, a blocked
 //! thread, a defect), the symptom is the same: work waits, and the count of finished work stands

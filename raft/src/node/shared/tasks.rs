@@ -1,10 +1,10 @@
-//! The tasks that a node can't do without.
+//! Supervises the tasks that a node cannot run without.
 //!
-//! Fault answered: *a leader that leads and serves no request.* The runtime keeps a panic to the
-//! task that it happened in. Raft goes on without our tasks: its heartbeats keep a leader in its
-//! place although nothing proposes any more, or no monitor looks whether it may still serve. So no
-//! such task is spawned and forgotten: all are in one set, and the first end that was not asked for
-//! ends the node with a line that names the task.
+//! Handles: *a leader that keeps leading but serves no requests.* The runtime confines a panic to
+//! its task, and Raft keeps running without our tasks. Its heartbeats would keep a leader in place
+//! although nothing proposes any more, or no monitor checks that it may still serve. So none of
+//! these tasks is detached. They are all in one set, and the first one that ends unexpectedly stops
+//! the node, with a message that names the task.
 //!
 //! openraft spawns tasks of its own, and our state machine, log and network run in them. They can't
 //! be in the set, but they are spawned through [`Runtime`](crate::runtime::Runtime), which notices

@@ -1,4 +1,4 @@
-//! Tells operators of an update that was begun and not finished.
+//! Warns operators of an upgrade that was started but not finished.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! When the cluster goes on to a newer format version, and how a node notices that it has gone on
-//! without it. [`format_version`](crate::format_version) has the argument.
+//! Decides when the cluster switches to a newer format version, and detects that it has switched
+//! without this node. [`format_version`](crate::format_version) explains why that is safe.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

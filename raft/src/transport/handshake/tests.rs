@@ -1,4 +1,4 @@
-//! The handshake as plain data: the faults that it answers, one by one.
+//! Tests the handshake without sockets, against each fault that it handles.
 
 use std::collections::BTreeSet;
 

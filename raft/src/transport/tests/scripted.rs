@@ -1,4 +1,4 @@
-//! A leader and a follower that do what the test says, each against a real other side.
+//! A scripted leader and a scripted follower, each for testing against a real peer.
 
 use std::time::Duration;
 

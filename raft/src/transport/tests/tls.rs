@@ -1,4 +1,4 @@
-//! Mutual TLS against peers that have only a part of what it takes.
+//! Mutual TLS against peers that have only some of the credentials.
 
 use std::sync::Arc;
 

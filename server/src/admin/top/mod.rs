@@ -1,4 +1,4 @@
-//! The answer of `GET /v1/top`, and the web page that shows it.
+//! The response of `GET /v1/top`, and the web page that shows it.
 //!
 //! The node lays out the tables as text (`panels`), so `ticketing top` and the page show the same
 //! and compute nothing. Rates and latencies are differences to a sample that the endpoint took some

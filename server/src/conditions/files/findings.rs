@@ -1,4 +1,4 @@
-//! Finds and words what is wrong with the members' files. Times are Unix seconds.
+//! Finds and describes problems with the members' files. Times are Unix seconds.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

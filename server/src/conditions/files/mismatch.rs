@@ -1,4 +1,4 @@
-//! Decides whether a certificate that clients may refuse needs a person.
+//! Decides whether a certificate that clients may refuse needs an operator's attention.
 //!
 //! Handles: *a certificate for another host, or only for clients.* The node is ready, and serves
 //! no client once it leads.

@@ -1,4 +1,4 @@
-//! The end of sessions, what becomes of their waiters and grants, and the stop of a server.
+//! How sessions end, what happens to their waiters and grants, and how a server stops.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Watches which node leads, as any client can: a node names the leader to its sessions.
+//! Watches which node leads, as any client can: each node announces the leader to its sessions.
 
 use std::io;
 use std::time::Duration;

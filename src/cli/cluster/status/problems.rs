@@ -1,4 +1,4 @@
-//! Finds everything that needs a person, for `status --check`.
+//! Finds everything that needs an operator's attention, for `status --check`.
 //!
 //! Handles: *a check that passes because it sees too little.* Only the leader knows whether every
 //! member is in contact, so its status is required, whichever nodes were listed. Every notice

@@ -1,4 +1,4 @@
-//! The answers that count for the exit code of `status`, and what it requires of them.
+//! Decides which responses count for the exit code of `status`, and what they must show.
 
 use ticketing_server::admin::{CERTIFICATE_EXPIRED, MemberStatus, NodeStatus, SILENT_MS};
 use ticketing_server::config::ADMIN_PORT_OFFSET;

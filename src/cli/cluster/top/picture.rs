@@ -1,4 +1,4 @@
-//! The answer that `top` shows, and its plain text.
+//! The response that `top` shows, and its rendering as plain text.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ticketing_server::admin::{LEADER_PREFIX, Panel, Top};

@@ -2,10 +2,10 @@
 //! process that becomes the command. Each [`Update`] goes down, and a [`Report`] comes up. Before
 //! that, the supervisor may send the [`Leftovers`] that a slow shutdown waits for.
 //!
-//! Fault answered: a command that keeps running because its supervisor believes in a renewal that
-//! did not happen. The supervisor only acts on the last deadline that it received. A message is
-//! an instant on the machine's clocks and is sent after the server confirmed the renewal, so one
-//! that is late or lost can only end the command early. Neither side blocks.
+//! Handles: a command that keeps running because its supervisor believes in a renewal that did not
+//! happen. The supervisor only acts on the last deadline that it received. A message is an instant
+//! on the machine's clocks and is sent after the server confirmed the renewal, so one that is late
+//! or lost can only end the command early. Neither side blocks.
 //!
 //! Handles: *a TERM to both processes,* as from `pkill`. The kernel merges equal signals that are
 //! pending, so the supervisor could not tell a forwarded one from a stranger's, which it ignores.

@@ -1,4 +1,4 @@
-//! The clock that the end of a lease is counted with, shared by the processes around a command.
+//! The clock for lease deadlines, which all processes around a command share.
 //!
 //! As in the client library two clocks are read, one that goes on while the machine sleeps and one
 //! that no time daemon slews, and the less favourable reading counts: the greater elapsed time, the

@@ -1,10 +1,10 @@
-//! When the command must end, worked out from the flags before anything is asked of a server.
+//! Works out from the flags when the command must be stopped, before any server is contacted.
 //!
-//! Fault answered: a command that still works when its lease is over and another holds the lock.
-//! The end takes time: the command gets TERM, has [`EndPolicy::kill_after`] to clean up, gets KILL,
-//! and killed processes need some time to be gone ([`KILL_TIME_MAX`]). All of that has to lie
-//! *before* the end of the lease, so it is counted backwards from there. Flags that leave no time
-//! for the work itself are an error; nothing is clamped.
+//! Handles: a command that still works when its lease is over and another holds the lock. The end
+//! takes time: the command gets TERM, has [`EndPolicy::kill_after`] to clean up, gets KILL, and
+//! killed processes need some time to be gone ([`KILL_TIME_MAX`]). All of that has to lie *before*
+//! the end of the lease, so it is counted backwards from there. Flags that leave no time for the
+//! work itself are an error; nothing is clamped.
 
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! The last step before the command: this process becomes it by `exec`, so that no shell and no
 //! other process stands between the command and its supervisor.
 //!
-//! Fault answered: a command that starts although its lock is lost, because the machine slept or
-//! was busy since the grant. So the lease is checked right before the `exec`: more must be left
-//! than the end of the command takes. And the kernel is asked to kill this process when its parent,
-//! the supervisor, is gone; the `exec` keeps that, except for a program with privileges of its own,
+//! Handles: a command that starts although its lock is lost, because the machine slept or was busy
+//! since the grant. So the lease is checked right before the `exec`: more must be left than the end
+//! of the command takes. And the kernel is asked to kill this process when its parent, the
+//! supervisor, is gone; the `exec` keeps that, except for a program with privileges of its own,
 //! like sudo.
 //!
 //! A command may itself exit with 126 or 127. So this process tells the supervisor whether it has

@@ -1,9 +1,9 @@
 //! Recognises a `lock` that runs under another one on the same key.
 //!
-//! Fault answered: a script that calls itself, and waits for a lock that is released only when it
-//! has ended. Each `lock` lists its keys in the environment of its command. An entry counts only if
-//! its process is still in the same session: `lock` does not wait for a daemon that inherited it.
-//! The variable is no interface for scripts, so its format may change.
+//! Handles: a script that calls itself, and waits for a lock that is released only when it has
+//! ended. Each `lock` lists its keys in the environment of its command. An entry counts only if its
+//! process is still in the same session: `lock` does not wait for a daemon that inherited it. The
+//! variable is no interface for scripts, so its format may change.
 
 use client::Key;
 use rustix::process::getpid;

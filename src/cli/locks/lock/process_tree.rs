@@ -1,8 +1,8 @@
 //! The process tree of one command: signalled together, and waited for to the last process.
 //!
-//! Fault answered: a process of the command that is still at work after the lock was given to
-//! another client. A process group is not enough: `timeout` and shells with job control make groups
-//! of their own. So this process is the *reaper of its descendants* (`PR_SET_CHILD_SUBREAPER`, see
+//! Handles: a process of the command that is still at work after the lock was given to another
+//! client. A process group is not enough: `timeout` and shells with job control make groups of
+//! their own. So this process is the *reaper of its descendants* (`PR_SET_CHILD_SUBREAPER`, see
 //! <https://man7.org/linux/man-pages/man2/prctl.2.html>): a descendant that loses its parent
 //! becomes our child, however it was started, so that none can end unseen. That all have ended is
 //! not read from a table but known from the kernel: no child is left to wait for.

@@ -1,12 +1,12 @@
 //! The process between `ticketing lock` and its command. It ends the command in time and does
 //! nothing else.
 //!
-//! Faults answered: `ticketing lock` is killed (`kill -9`, the OOM killer), stopped (Ctrl-Z, a
-//! debugger), or stuck in its network, while the command works on. The end of the command must not
-//! depend on any of that. So a process of its own sees to it, which knows the end of the lease and
-//! needs no network. A renewal moves that end only if it is [announced](super::channel) in
-//! time. The supervisor is the command's parent, and the reaper of all processes that the command
-//! starts ([`process_tree`](super::process_tree)).
+//! Handles: `ticketing lock` is killed (`kill -9`, the OOM killer), stopped (Ctrl-Z, a debugger),
+//! or stuck in its network, while the command works on. The end of the command must not depend on
+//! any of that. So a process of its own sees to it, which knows the end of the lease and needs no
+//! network. A renewal moves that end only if it is [announced](super::channel) in time. The
+//! supervisor is the command's parent, and the reaper of all processes that the command starts
+//! ([`process_tree`](super::process_tree)).
 //!
 //! - The kernel signals it when its own parent is gone (`PR_SET_PDEATHSIG`); it then kills
 //!   everything.

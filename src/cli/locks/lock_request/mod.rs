@@ -1,10 +1,10 @@
 //! How `lock` and `acquire` wait for a lock.
 //!
-//! Fault answered: scripts that act on "others hold the lock" where no server could say so. With no
-//! quorum nothing is known of the lock, and a job that is skipped because another host runs it must
-//! not be skipped by all. So only the answer of a server that leads ends in exit code 75.
-//! That answer is waited for, up to 1.5 s after the wait. If the leader crashes the request is
-//! repeated on the next one, and a busy server is retried until the wait has expired.
+//! Handles: scripts that act on "others hold the lock" where no server could say so. With no quorum
+//! nothing is known of the lock, and a job that is skipped because another host runs it must not be
+//! skipped by all. So only the answer of a server that leads ends in exit code 75. That answer is
+//! waited for, up to 1.5 s after the wait. If the leader crashes the request is repeated on the
+//! next one, and a busy server is retried until the wait has expired.
 
 #[cfg(target_os = "linux")]
 mod dry_run;

@@ -1,4 +1,4 @@
-//! Runs the command of a run that has begun, and tells the cluster how it ended.
+//! Runs the command of a run that has begun, and reports its outcome to the cluster.
 //!
 //! Handles: a command that ends during an outage. Its finish is sent until a leader answers, or a
 //! signal ends that. The cluster refuses a finish whose grant has ended, so a late one is safe.

@@ -1,4 +1,4 @@
-//! A log on a disk without any room: it goes on in the files that it has.
+//! A log on a full disk, which continues in the files that it has.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Confirms with the other nodes that this one's data directory is no old copy, and answers them.
-//! The argument is in [`incarnation`](crate::incarnation).
+//! Confirms with the other nodes that this node's data directory is not an old copy, and answers
+//! the same question for them. [`incarnation`](crate::incarnation) explains why that works.
 //!
 //! One task works in rounds ([`rounds`]). A round shows all that this node knows to all others at
 //! once; each of them verifies a new incarnation at this node's address, stores it ([`store`]) and
