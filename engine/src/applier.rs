@@ -106,8 +106,9 @@ impl Applier {
         batch: &Batch,
     ) -> (Applied, Option<LeaderEpoch>) {
         let applied = self.table.apply_in(version, batch);
-        // Also if the stamp only equals the previous one. A later leader may have used it again,
-        // and counting from its first use would run ahead of that leader's grants.
+        // Restart the count even if the stamp equals the previous one. A later leader may have used
+        // that stamp again, and counting from its first use would run ahead of that leader's
+        // grants.
         if batch.stamp == self.table.now() {
             self.moved_at = now;
         }

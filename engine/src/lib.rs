@@ -19,7 +19,8 @@
 //! # Terms
 //!
 //! A *key* is the name of a lock. A client that acquires it holds a *grant*, until it *releases*
-//! the grant or the grant's *lease* expires. An acquire that has to queue is a *waiter*.
+//! the grant or the grant's *lease* expires. An acquire that has to queue is a *waiter*. Waiters
+//! are served in order of arrival, except that urgent ones go first.
 //!
 //! Each grant has a *token*, the next number from one counter for all keys. Tokens matter because a
 //! lease alone is not safe: a process can be paused until its lease has expired, and then continue
@@ -129,8 +130,9 @@
 //! | moved (`M`), or no leader here (`E`) | none of the session's unanswered acquires was proposed, and none will be |
 //! | no reply, and the connection is closed | an acquire was proposed, and the next leader may still commit it |
 //!
-//! The one exception is a *watch*, which reports the holders of a key without a commit, and may be
-//! out of date.
+//! Some replies need no commit, and may be out of date, but none of them promises a lock. A *watch*
+//! reports the holders of a key, and is only advisory. An acquire may also be refused at once, for
+//! example because its own holder name seems to have the key.
 //!
 //! A coordinator serves for one [`LeaderEpoch`]: one process leading in one term. The epoch begins
 //! when the process applies an entry that it proposed itself ([`Activation`]), because by then it
@@ -152,7 +154,7 @@
 //! An acquire also has a *limit*, the number of holders that it accepts. A limit of 1 is an
 //! exclusive lock, and a higher one makes a semaphore or a read lock. A key has room for a waiter
 //! if the number of holders, including the waiter, is within the limit of every one of them. Each
-//! holder gets a *slot*, the lowest number that no other holder of the key has.
+//! holder gets a *slot*, the lowest number that was free when it got the key.
 //!
 //! # Sticky grants and runs
 //!
@@ -168,9 +170,9 @@
 //!
 //! # Limits
 //!
-//! Everything that a client can cause to grow has a limit, at which requests are refused as busy.
-//! An acquire is counted from its arrival until its reply, so later arrivals cannot take the room
-//! that it was admitted to.
+//! Everything that a client can cause to grow has a limit. An acquire that meets one is refused as
+//! busy. An acquire is counted from its arrival until its reply, so later acquires cannot take the
+//! room that it was admitted to.
 //!
 //! The limits on acquires in flight, on waiters and on active keys have hysteresis: refusals begin
 //! at 90 % and continue until use is below 75 %. Steady refusals are easier to handle than a

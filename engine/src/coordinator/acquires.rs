@@ -253,7 +253,8 @@ impl Serving {
         let (charge, is_counted) = (Charge::of(waiter), self.replaces_permit(waiter));
         self.quotas
             .check(identity, &waiter.key, charge, is_counted)?;
-        // A try on a busy key may use none of the quota above, so tries have a limit of their own.
+        // A try on a busy key is no waiter, and need not add a key, so the check above does not
+        // bound tries. They have a limit of their own.
         if waiter.counted_as == CountedAs::InFlight && !is_due {
             self.quotas.check_try(identity)?;
         }

@@ -8,8 +8,9 @@
 //! An acquire takes all its places when it arrives, and keeps them until it is answered. If it took
 //! them only when the lock table had answered, later requests could take them first. Then either
 //! the earlier acquire would be refused, or a burst would exceed the limit. So these limits refuse
-//! an acquire on arrival or not at all. The exception is a retry whose grant ends while it waits to
-//! replace it, which is admitted a second time.
+//! an acquire on arrival or not at all. The exception is a retry that waits to replace a grant or
+//! an earlier attempt. If there turns out to be nothing to replace, the retry must be admitted
+//! again.
 //!
 //! | limit | counts | until |
 //! |---|---|---|

@@ -82,7 +82,7 @@ impl ClusterClock {
 
     /// Moves the limit forward, because the batch with the stamp `applied` has committed.
     pub(super) fn committed(&mut self, now: u64, applied: Stamp, runner_end: Option<Stamp>) {
-        // First, or time would jump forward when the limit is raised.
+        // Drop the excess before raising the limit, or time would jump forward.
         self.leave_out_excess(now);
         let step = Stamp(applied.0.saturating_add(COMMIT_STEP_NANOS));
         self.limit = limit(step, runner_end);

@@ -31,8 +31,8 @@ pub enum Event {
         request: Envelope<Request>,
     },
     /// The wall clock, in milliseconds since 1970. Send it before each step of a run, whose command
-    /// carries it into the log. It orders runs and reveals callers with a wrong clock, but never
-    /// affects a lease.
+    /// carries it into the log. It dates the run, and reveals ticks in the future and callers with
+    /// a wrong clock. It never affects a lease.
     WallClock(u64),
     /// The reply to an [`Effect::Name`].
     Named(SessionId, Envelope<Reply>),

@@ -128,7 +128,7 @@ impl Serving {
             session.releases -= 1;
             step.reply(id, reply);
         }
-        // Also if the session has closed, or the lane would lose the place for good.
+        // Return the place even if the session has closed. Otherwise the lane would shrink.
         step.effects.push(Effect::ReleaseSettled);
         step.finish_if_done(id);
     }
@@ -156,7 +156,8 @@ impl Serving {
             return false;
         };
         // An unsettled grant may become sticky first, and lose its claim. A withdrawal would then
-        // end nothing, so no waiter may be proposed behind it. A release by token still would.
+        // end nothing, so no waiter may be proposed behind it. A release by token ends the grant
+        // either way.
         if held.unsettled == 0 || matches!(request.kind, RequestKind::Release { .. }) {
             held.release = held.release.max(progress);
         }

@@ -56,7 +56,8 @@ pub struct CoordinatorMetrics {
     pub silent: u64,
     /// Grants that a higher attempt of their claim replaced.
     pub replaced: u64,
-    /// Acquires with a claim that were refused for a cause that level 1 reports as busy.
+    /// Acquires with a claim that were refused, except as repeated, superseded, silent or held by
+    /// their own name.
     pub claims_busy: u64,
     /// Acquires that met a limit while a gate was closed, by gate.
     pub busy: BusyByGate,

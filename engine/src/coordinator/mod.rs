@@ -14,12 +14,14 @@
 //! - **No grant, release or timeout comes from the mirror alone.** A leader may have been deposed
 //!   without knowing it. So grants, renewals and releases are answered only from an applied batch,
 //!   and a timeout only after a batch that was proposed after the acquire arrived (see `waiters`).
-//!   A deposed leader cannot commit such a batch. Only watches, which are advisory, report holders
-//!   straight from the mirror.
-//! - **An immediate reply is only about this process.** `B` reports one of its own limits. `M` and
-//!   `E` promise that none of the session's unanswered acquires was proposed here, or will be. The
-//!   address in `L` and `M` is only a hint, and the node there answers for itself. The status, the
-//!   metrics and the numbers of waiters are this process's view.
+//!   A deposed leader cannot commit such a batch. Watches, which are advisory, report holders
+//!   straight from the mirror. So does the refusal of an acquire whose own name holds the key,
+//!   after which the client asks the table (see `sticky`).
+//! - **Busy replies and redirects are only about this process.** `B` reports one of its own limits,
+//!   such as the active keys that it has admitted. `M` and `E` promise that none of the session's
+//!   unanswered acquires was proposed here, or will be. The address in `L` and `M` is only a hint,
+//!   and the node there answers for itself. The status, the metrics and the numbers of waiters are
+//!   this process's view.
 //! - **Every request is answered once.** An acquire stays in its key's queue from its arrival until
 //!   its reply. A session that has closed gets no reply, and the coordinator releases any grant
 //!   that is still made for it.
@@ -182,7 +184,7 @@ impl Coordinator {
             if let Event::Tick = event {
                 serving.watch_bytes = 0;
             }
-            // Before the event, which could otherwise give the key to a waiter that has timed out.
+            // End expired waits first, or the event could give a key to one of those waiters.
             serving.end_waits(&mut step);
             serving.answer_watches(&mut step);
         }
@@ -403,8 +405,8 @@ impl Coordinator {
         self.announce(effects);
     }
 
-    /// Handles a new status. The leader is announced before any request is refused, so that the
-    /// client knows where to retry.
+    /// Handles a new status. The new leader is stored before the epoch is ended, so that the
+    /// refusals can redirect clients to it.
     fn status(&mut self, status: Status, effects: &mut Vec<Effect>) {
         self.disk_low = status.disk_low;
         self.leader.leadership = status.leadership;
@@ -417,7 +419,8 @@ impl Coordinator {
         }
     }
 
-    /// Ends the current epoch, if there is one, and refuses every unanswered request.
+    /// Ends the current epoch, if there is one. Closes the sessions that have a proposed acquire,
+    /// and refuses the unanswered requests of all others.
     ///
     /// A request in the lane, such as a release, may already be proposed, and may still commit.
     /// Refusing it is safe all the same, because the client can repeat it.

@@ -15,8 +15,9 @@
 //!   sticky, and a caller that is still alive starts over. The bar is lost in a failover.
 //!
 //! Each reply is decided after the request's command has been applied, when the mirror is exact. So
-//! a deposed leader decides nothing, and a grant that changed meanwhile is seen as it is. A request
-//! that must change nothing still needs a commit, and proposes a release of token 0.
+//! a deposed leader decides nothing, and the reply takes account of any change to the grant since
+//! the request arrived. A request that must change nothing still needs a commit, and proposes a
+//! release of token 0.
 
 use wire::{Cause, HolderName, Key, Reply};
 
@@ -130,8 +131,9 @@ impl Serving {
             // is refused for the quarantine.
             return Some(Cause::Ended);
         }
-        // The grant that this call has just acquired has the right limit. Its hold began a moment
-        // ago, so the check below would refuse every lease that equals the maximum hold.
+        // The grant that this call has just acquired has the right limit. Its hold began after the
+        // call did, so the maximum hold covers the lease as the caller counts it. The check below
+        // counts from now, and would refuse every lease that equals the maximum.
         if demand.short == Some(held.grant.token) {
             return None;
         }

@@ -91,8 +91,8 @@ impl Serving {
             for (request, outcome) in batch.requests.into_iter().zip(applied.outcomes) {
                 self.decided(request, outcome, (applied.now, batch.taken_at), step);
             }
-            // After the outcomes, so that the timeouts are judged by the holders that this batch
-            // left.
+            // Confirm timeouts after the outcomes, so that a try is judged against the holders as
+            // of this batch.
             self.confirm(batch.next_waiter, step);
         }
         // The commit shows that the cluster works, so a runner's lease may continue to run out.
@@ -211,8 +211,8 @@ impl Serving {
                 }
                 let refusal = request.slow_clock_refusal(&outcome);
                 let refusal = refusal.map(|refusal| refusal.reply(request.owner, &key));
-                // Also after a refusal for a slow clock, because this undoes the marks and the
-                // quota charge that the request made when it arrived.
+                // Call `sticky_decided` even if the refusal replaces its reply, because it undoes
+                // the mark and the quota charge that the request made on arrival.
                 let reply = self.sticky_decided(key, &request, outcome, stamp, step);
                 let reply = refusal.unwrap_or(reply);
                 return self.leave_lane(request.session, reply, step);

@@ -5,9 +5,10 @@
 //! the identity's first acquire of it until the identity has neither a grant nor an acquire for it.
 //! So the quota cannot be exceeded by a burst, or by waiters that are granted later.
 //!
-//! A *try*, an acquire without a wait, may count as neither a waiter nor another key. Yet it is an
-//! acquire in flight until its timeout is confirmed, and a flood of tries would close that gate for
-//! all identities. So they have a limit too: [`Quotas::check_try`].
+//! A *try*, an acquire without a wait, is no waiter, and adds no key if its identity already holds
+//! or awaits that key. Yet it is an acquire in flight until its timeout is confirmed, and a flood
+//! of tries would close that gate for all identities. So they have a limit too:
+//! [`Quotas::check_try`].
 //!
 //! The counts are kept by the identity's name, so they survive a change of its quota. A grant from
 //! an earlier epoch counts for the identity that the log names, since it may be renewed for ever.

@@ -49,8 +49,8 @@ impl Serving {
             return Ok(());
         };
         match self.grant_of_name(&waiter.key, holder, waiter.applicant.identity()) {
-            // `HeldByName` would make the client try its name's grant, which is refused in a
-            // quarantine and sends it back here, in a loop.
+            // After `HeldByName`, the client would try to extend its name's grant. In a quarantine
+            // that is refused, so the client would return here in a loop.
             Some(_) if self.clock.at(now) < self.quarantine_end => Err(Cause::Quarantine),
             Some(_) => Err(Cause::HeldByName),
             None if self.sticky.places >= PLACES_MAX => Err(Cause::StickyLimit),
@@ -300,14 +300,14 @@ impl Serving {
                 };
                 (request.refusal(cause), None)
             }
-            // The command was `no_change`. An acquire starts over, unless an objection replaces
-            // this reply below. A look-up always gets its reply there.
+            // The command was `no_change`. `Ended` makes an acquire start over. The code below
+            // replaces this reply for a look-up, and for an acquire that has an objection.
             Outcome::NotCurrent { .. } => (request.refusal(Cause::Ended), None),
             outcome => unreachable!("{outcome:?} is no outcome of {request:?}"),
         };
         self.metrics.claims_released += u64::from(released.is_some());
-        // Even if nothing was released, because this also serves the queue, where a retry may have
-        // waited for this outcome.
+        // Call `end_grant` even if nothing was released. It also serves the queue, where a retry
+        // may have waited for this outcome.
         self.end_grant(&key, released, step);
         let reply = match &request.purpose {
             Purpose::Plain | Purpose::Step(_) | Purpose::ClockCheck(_) => reply,

@@ -1,8 +1,8 @@
 //! The lock table's input and output: the commands in the log, and their outcomes.
 //!
-//! A log entry must decode and replay exactly as it was first applied, so a released command never
-//! changes. A new field needs a new variant, in a new format version. That is why there are two
-//! commands for an acquire, and three for a step of a run:
+//! A log entry must decode and replay exactly as it was first applied, so a command never changes
+//! once it has shipped. A new field needs a new variant, in a new format version. That is why there
+//! are two commands for an acquire, and three for a step of a run:
 //!
 //! | format version | adds |
 //! |---|---|
@@ -358,7 +358,7 @@ impl Lock {
     }
 
     /// Returns the outcome and attempts, if it is a record. For a record from before format version
-    /// 4, they are derived from its label.
+    /// 4, the outcome is read from its label, and there is one attempt.
     pub(super) fn recorded(&self) -> Option<Recorded> {
         let record = self.sticky().filter(|sticky| sticky.is_record())?;
         Some(record.recorded.unwrap_or_else(|| Recorded {

@@ -35,7 +35,7 @@ impl Fingerprint {
         quarantine_end: Stamp,
         active_keys_max: Option<u32>,
     ) -> u64 {
-        // `1 << 32` is no `u32`, so "no cap" hashes differently from every cap.
+        // `1 << 32` does not fit in a `u32`, so "no cap" hashes differently from every cap.
         let cap = active_keys_max.map_or(1 << 32, u64::from);
         [now.0, tokens_granted, quarantine_end.0, cap]
             .into_iter()

@@ -102,7 +102,7 @@ impl JobTable {
         }
         if job.is_evictable() {
             self.evictable.insert((job.latest.since, job.key.clone()));
-            // Only before format version 5, where an evictable job is enough to end the notice.
+            // Before format version 5, an evictable job is enough to end the notice.
             self.without_room.take_if(|_| !self.is_ordered);
         }
         self.hash = self.hash.wrapping_add(job_hash(&job));

@@ -109,9 +109,9 @@ impl LockTable {
         Some(self.job(key)?.order.as_ref()?.misfit(step)?.to_owned())
     }
 
-    /// Returns a time such that a caller whose clock is before it may be repeating a run whose
-    /// record has expired. `None` if there is no such risk. The coordinator's `slow_clock` has the
-    /// rules.
+    /// Returns the threshold for a slow clock. A caller whose clock is before this time may be
+    /// repeating a run whose record has expired. `None` if there is no such risk. The coordinator's
+    /// `slow_clock` has the rules.
     pub(super) fn slow_before(&self, run: &RunCommand, step: &OrderedStep) -> Option<WallTime> {
         let job = self.job(&run.job)?;
         let (own, newest) = (step.tick?, job.order.as_ref()?.newest_tick(step)?);
@@ -240,7 +240,8 @@ impl LockTable {
 
     /// Updates the job's entry for a caller that skips its run because of `record`.
     pub(super) fn note_skip(&mut self, run: &RunCommand, step: &OrderedStep, record: &Lock) {
-        // The record is older than format version 4, or the entry was removed or found no room.
+        // A job can have a record but no entry: the record is older than format version 4, or the
+        // entry was removed or found no room.
         let Some(old) = self.job(&run.job) else {
             return self.store(self.job_of_record(run, step, record));
         };
@@ -253,8 +254,9 @@ impl LockTable {
                 false
             }
             Some(order) => {
-                // A caller that sends no tick computes the due time from its own clock. So a late
-                // duplicate could postpone it, and hide that the job is overdue.
+                // A caller that has a schedule but sends no tick computes the due time from its own
+                // clock. So its late duplicate could postpone the due time, and hide that the job
+                // is overdue.
                 order.is_newest(run.id()) && (step.has_due_of_its_tick() || job.due.is_none())
             }
         };
@@ -298,8 +300,8 @@ impl LockTable {
             order.latest = position;
         }
         job.begin(position, step);
-        // A record that only shows a begin is no success and no reported failure. It is listed as
-        // interrupted, since the entry has no runner's token.
+        // If the record shows only a begin, the run has no result to note. The job is then listed
+        // as interrupted, since the entry has no runner's token.
         if outcome != RunOutcome::Started {
             let reason = (outcome != RunOutcome::Ok).then(|| RunExtras::NONE.reason(label));
             job.end(
@@ -326,7 +328,7 @@ impl LockTable {
 }
 
 impl Job {
-    /// Sets the due time from a begin, unless the job has a newer run.
+    /// Notes a begin in the job's order, and sets the due time if the run counts as the newest.
     fn begin(&mut self, position: Position, step: &OrderedStep) {
         let order = self.order.as_mut();
         if order.is_none_or(|order| order.note_begin(position, step)) {

@@ -102,8 +102,8 @@ pub const STAMP_MAX: Stamp = Stamp(u64::MAX - LEASE_SECONDS_MAX as u64 * 1_000_0
 /// The cap on active keys of a new cluster, and of single mode.
 pub const ACTIVE_KEYS_MAX: u32 = 65_536;
 
-/// The greatest [`TokenFloor`] that operators may ask for. It is half the range of a signed 64-bit
-/// column, which leaves the other half for new tokens.
+/// The greatest [`TokenFloor`] that operators may ask for. It is half the positive range of a
+/// signed 64-bit column, which leaves the other half for new tokens.
 pub const TOKEN_FLOOR_MAX: u64 = 1 << 62;
 
 /// The replicated state: every grant, the token counter and the clock.
@@ -193,7 +193,7 @@ impl LockTable {
         if dated {
             self.now = self.now.max(batch.stamp);
         }
-        // Before the commands, so that a late renewal cannot revive an expired grant.
+        // Expire leases first, so that a late renewal cannot revive an expired grant.
         let ended = self.end_due();
         self.endings.clear();
         let outcomes = batch

@@ -10,7 +10,7 @@
 //! | A skip sets the due time only if it was computed from the run's tick | a duplicate of an old task does not clear `overdue` |
 //! | A run never moves the due time or the last success to an earlier tick | an incremental job does not repeat old work |
 //! | A failure shows until that run or a newer one succeeds | a late retry does not hide tonight's failure |
-//! | On a scheduled job, a run with an id that the caller chose counts as the oldest, unless it is the newest run's id | a backfill does not move the job's state |
+//! | On a scheduled job, a run with an id that the caller chose counts as the oldest, unless it is the newest run's id | a backfill moves neither the due time nor the last success |
 //! | A tick far ahead of the leader's clock leaves the due time and the last success unchanged, and counts as a failure | a wrong clock cannot silence a job for a year |
 //!
 //! If the leader's clock was as wrong as the caller's, such a tick has been stored. It is ignored
@@ -201,8 +201,8 @@ impl Order {
 
     /// Returns the position of a run that begins, or that a caller skips.
     pub(super) fn position(&self, step: &OrderedStep, is_scheduled: bool) -> Position {
-        // A caller with a schedule or period sends a due time, and one of level 3 removes it. So
-        // `Keep` means that the caller chose the id.
+        // A caller with a schedule or a period sends `Set`, and a caller of level 3 sends `Remove`.
+        // So `Keep` means that the caller chose the id.
         let has_own_id = step.tick.is_none() && step.details.due == DueChange::Keep;
         if has_own_id && is_scheduled && !self.is_newest(step.id) {
             return Position::Backfill;

@@ -13,9 +13,9 @@
 //! | 4 | the slots, the fields of records, and the jobs; there may be more tenures |
 //! | 5 | the order of each job |
 //!
-//! A snapshot is made in two steps. Taking an [`Image`] is quick, because it shares the table's
-//! data by reference counts, and happens between two entries. Encoding the image takes longer, but
-//! does not need the table.
+//! A snapshot is made in two steps. An [`Image`] is taken between two entries. That visits every
+//! grant, but shares its strings by reference counts instead of copying them. Encoding the image
+//! takes longer, but does not need the table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

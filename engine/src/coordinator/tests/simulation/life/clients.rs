@@ -158,7 +158,7 @@ impl Life {
         if let Ok(Request::Watch(watch)) = request.as_ref().map(|it| &it.message) {
             rest += &format!(" after={}", watch.after.0);
         }
-        // End the waits that have expired before the request is handled.
+        // Before the request is handled, end the waits that have expired.
         self.handle(Event::Tick);
         self.world
             .record(|| format!("{name} s{} {rest} late={}", session.0, time(late)));
