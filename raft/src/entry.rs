@@ -1,8 +1,8 @@
 //! The content of a log entry.
 //!
-//! An entry is encoded once, by the process that proposes it; log, network and `apply` share those
-//! bytes. They carry a format version: a node that meets an entry of an unknown version stops with
-//! a clear line, because a replica that skips an entry has diverged.
+//! An entry is encoded once, by the process that proposes it. The log, the network and the state
+//! machine then share those bytes. They include a format version. A node that finds an unknown
+//! version stops with a clear error, because a replica that skipped an entry would diverge.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -28,8 +28,7 @@ pub enum EntryContent {
         origin: u64,
         /// The epoch that begins.
         epoch: LeaderEpoch,
-        /// The cap on active keys that the proposing build has. The first one in the log counts
-        /// for good.
+        /// The proposing build's limit on active keys. Only the first one in the log takes effect.
         active_keys_max: u32,
         /// The floor that the proposing node was started with.
         token_floor: TokenFloor,
@@ -44,7 +43,7 @@ impl EntryContent {
     ///
     /// # Panics
     ///
-    /// If that version does not have all its commands. Older builds would stop at such an entry.
+    /// If that version lacks one of the entry's commands. Older builds would stop at such an entry.
     pub fn encode(&self, version: u8) -> Payload {
         assert!(self.is_in(version), "a command before its format switch");
         Payload(Bytes::from(FORMAT.encode(version, self)))

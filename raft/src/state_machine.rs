@@ -131,7 +131,7 @@ impl StateMachine {
             version_fed: VERSION_MIN,
             recording: None,
         };
-        // The switch to this version may be in the snapshot, and so never be applied again.
+        // Tell the coordinator at once if the data directory already uses a newer version.
         if let Some(level) = machine.new_level() {
             machine.feed.try_send(level).expect("the feed is empty");
         }

@@ -2,11 +2,11 @@
 
 use engine::LeaderEpoch;
 
-/// The leader, and which epochs of this process are over.
+/// The current leader, and which of this process's epochs have ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// The leader. `None`: unknown, also to a leader that has not heard from a quorum within an
-    /// election timeout.
+    /// The leader, or `None` if it is unknown. A leader that has not heard from a quorum within an
+    /// election timeout also reports `None`.
     pub leader: Option<Leader>,
     /// True while this node believes that it leads, serving or not.
     pub leading: bool,

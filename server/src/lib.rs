@@ -1,8 +1,8 @@
 //! A running node: everything between the clients' sockets and the lock engine.
 //!
-//! The [`engine`] crate decides who gets a lock, but it does no I/O and reads no clock. This crate
-//! gives it connections, time and configuration. It has no command line. [`start`] assembles a node
-//! from its parts and stops them in order, so it is a good place to begin reading.
+//! The [`engine`] crate decides which client gets a lock, but it does no I/O and reads no clock.
+//! This crate gives it connections, time and configuration. It has no command line. [`start`]
+//! assembles a node from its parts and stops them in order, so it is a good place to begin reading.
 //!
 //! # The path of a request
 //!
@@ -34,8 +34,8 @@
 //!   its replies are unsent, and is closed if its socket stays blocked. Everything that a client
 //!   can make the server store has a limit.
 //! - **Holders keep working under overload.** Renewals and releases have their own queue, the
-//!   *lane*, and a few spare connections above the limit. So a crowd of waiters cannot make a
-//!   holder lose its lock.
+//!   *lane*, and spare connections above the limit. So a crowd of waiters cannot make a holder lose
+//!   its lock.
 //! - **Closing a connection does not release its locks,** because the holder may still be working.
 //!   The server drops the session's waiters, and releases only those grants that certainly never
 //!   reached the client.

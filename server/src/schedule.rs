@@ -172,7 +172,8 @@ impl Schedule {
             tick = next;
             next = after(&tick)?;
         }
-        // Keep the record for two intervals, so that it outlasts every call for this tick.
+        // Keep the record for two intervals, well beyond the time in which calls belong to this
+        // tick.
         let two_ticks = after(&next)?.duration_since(&tick).unsigned_abs();
         Ok(ScheduledRun {
             tick: tick.timestamp(),

@@ -1,9 +1,8 @@
 //! The file operations that the store needs, as two traits.
 //!
-//! A power cut loses unsynced sectors one by one, leaves garbage in the blocks that were being
-//! written, and undoes renames, and a sync can fail. Tests must try this thousands of times a
-//! minute, so they replace [`OsDirectory`], which only calls the operating system, by a simulated
-//! disk.
+//! A power cut can lose any unsynced sector, leave garbage in the blocks that were being written,
+//! and undo renames. A sync can also fail. Tests must try these faults thousands of times a minute,
+//! so they replace [`OsDirectory`], which just calls the operating system, with a simulated disk.
 
 #[cfg(any(test, feature = "simulation"))]
 pub(crate) mod simulated;
@@ -19,13 +18,13 @@ use std::sync::Arc;
 /// Bytes that are read or written at a time where a file is long.
 pub(crate) const PART_BYTES: usize = 1 << 20;
 
-/// The unit of direct writes, and of what an interrupted write may destroy. It is a multiple of the
-/// sector size of nearly every disk.
+/// The unit of direct writes, and the unit that an interrupted write may destroy. It is a multiple
+/// of the sector size of nearly every disk.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
 /// A directory of files.
 pub(crate) trait Directory: Debug + Send + Sync {
-    /// Returns the path of a file, for messages; that of the directory for an empty name.
+    /// Returns the path of a file, for messages. An empty name gives the directory's own path.
     fn path(&self, name: &str) -> PathBuf;
     /// Returns the size of the disk's blocks, a divisor of [`BLOCK_BYTES`].
     fn block_bytes(&self) -> usize {
@@ -62,18 +61,19 @@ pub(crate) trait DiskFile: Debug + Send + Sync {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Makes all earlier writes durable.
     fn sync(&self) -> io::Result<()>;
-    /// Gives blocks of the disk to the first `bytes` bytes, so that writing there needs no room.
-    /// What is in them stays. Does nothing where the file system cannot do so, or has no room: XFS
-    /// wants some even for bytes that have their blocks.
+    /// Allocates disk blocks for the first `bytes` bytes, so that later writes there need no free
+    /// space. Their content is unchanged. Does nothing if the file system does not support this, or
+    /// is full: XFS needs free space even for bytes that already have their blocks.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
     /// Drops synced bytes from the page cache, so that the next reads come from the disk. Does
     /// nothing where the system cannot do so.
     fn drop_cache(&self) -> io::Result<()>;
 }
 
-/// Opens a file, or makes it, and appends zeros until it has `bytes` bytes. Syncs what it changed.
+/// Opens or creates a file, and appends zeros until it has `bytes` bytes. Syncs any zeros that it
+/// added.
 ///
-/// The length alone does not show that the blocks are there: the system may write the end of a file
+/// It allocates the blocks even if the file is long enough. The system may write the end of a file
 /// first, and a power cut then leaves a hole before it.
 pub(crate) fn open_preallocated(
     directory: &dyn Directory,

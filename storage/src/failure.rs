@@ -1,9 +1,9 @@
 //! The first failure of a store, after which it accepts no more writes.
 //!
-//! After a failed sync the kernel may drop the dirty pages and report success for the next sync, so
-//! the content of the disk is unknown from then on. The store tries nothing again. It keeps the
-//! first failure and refuses every later call with it, and the process must stop. At the next
-//! start, recovery finds out what is on the disk.
+//! After a failed sync, the kernel may drop the dirty pages and then report success for the next
+//! sync. So the content of the disk is unknown from then on, and the store retries nothing. It
+//! keeps the first failure and returns it from every later call, and the process must stop. At the
+//! next startup, recovery finds out what is on the disk.
 
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
-//! Small utilities that several crates share. None of them knows anything about locks.
+//! Small utilities that several crates share.
 //!
 //! The modules in this first table do no I/O and read no clock, so the deterministic `engine` crate
 //! can use them:
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`codec`] | the binary encoding of everything that is stored or sent to peers, with a size limit on every decode |
+//! | [`codec`] | the binary encoding of log entries, stored values and peer messages, with a size limit on every decode |
 //! | [`format_version`] | the single version number of those formats |
 //! | [`metrics`] | counters and histograms, as plain values without a registry |
 //! | [`condition`] | tracks a lasting problem, so that it is logged once when it starts and once when it ends |

@@ -13,8 +13,8 @@
 //! fixed size, a body such as the key, and a newline. The client sends each [`Request`] with
 //! [`encode_request`], and the server reads it with [`decode_request`]. [`encode_reply`] and
 //! [`decode_reply`] do the same for a [`Reply`]. A client can have many requests in flight, and the
-//! replies may come in a different order. So a request carries an id, its [`Owner`], which the
-//! reply repeats.
+//! replies may come in a different order. So most requests carry an id, the [`Owner`], which the
+//! reply repeats. A release of level 1 is matched by its token instead.
 //!
 //! # Decoding untrusted bytes
 //!

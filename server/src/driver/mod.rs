@@ -293,7 +293,8 @@ impl<C: Consensus> Driver<C> {
             self.handle(now, Event::Tick);
         }
         self.propose();
-        // Record the waits before the clients learn of their grants, and so can release them.
+        // Record the waits before waking the sessions. Once a client knows of its grant it can
+        // release it, and the history needs the wait by then.
         match &self.history {
             Some(history) if !self.waits.is_empty() => history.waited(now, &mut self.waits),
             _ => self.waits.clear(),

@@ -2,8 +2,9 @@
 //! or retire a job.
 //!
 //! Queries have a short queue of their own. So busy sessions cannot delay them, and a caller that
-//! sends too many delays only other queries. The driver answers one per round, and leaves listings
-//! of the lock table to the consensus. Any answer also shows that the driver is running.
+//! sends too many delays only other queries. The driver answers one per round, in a time that does
+//! not depend on the number of sessions, waiters or locks. Listings of the lock table are left to
+//! the consensus. Any answer also shows that the driver is running.
 
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
 use engine::lock_table::{Census, JobListing, Listing, Lock, Summary};

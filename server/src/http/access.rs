@@ -3,9 +3,10 @@
 //! Rights and prefixes are not checked here. The leader's coordinator does that, as for any client.
 //!
 //! Handles: *a web page in a developer's browser*, which can reach a server on loopback that has no
-//! token. The API ignores content types so that `curl -d` works, and a page may post such bodies to
-//! any site. But the browser then sends `Origin`, and after DNS rebinding a foreign `Host`. A
-//! request without a token is refused for either. A page has no token, so the rest pass.
+//! token. The API ignores content types so that `curl -d` works, and any page may post such a body
+//! to any site. But the browser then sends an `Origin`, or, after DNS rebinding, an unknown `Host`.
+//! So a request without a token is refused if it has either. Requests with a token need no such
+//! check, because a page does not know the token.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,15 +30,15 @@ pub(super) struct Access {
     hosts: Vec<String>,
 }
 
-/// The slot of one connection, and the token that it has proven.
+/// The slot of one connection, and the token with which it has authenticated.
 pub(super) struct Admission {
     client: SocketAddr,
     slot: ClientSlot,
     proven: Option<Proven>,
 }
 
-/// The token of a connection's last request. A lookup hashes every known token, so it is only
-/// repeated for another token or after a reload.
+/// The token of a connection's last request. A lookup hashes every known token, so it is repeated
+/// only for a different token or after a reload.
 struct Proven {
     caller: Arc<Caller>,
     identities: Arc<Identities>,
@@ -69,7 +70,7 @@ impl Admission {
     }
 }
 
-/// Returns the error for a request that finds `MAX_CONNECTIONS` reached.
+/// Returns the error for a request that arrives when `MAX_CONNECTIONS` is reached.
 pub(super) fn node_is_full() -> Problem {
     Code::Limit.because("this node has too many connections")
 }
@@ -79,8 +80,9 @@ impl Access {
         Self { server, hosts }
     }
 
-    /// Returns the caller of a request. From the first one on, its connection cannot be evicted.
-    /// Only a request that `is_for_holders` passes above a connection limit.
+    /// Authenticates a request, and returns its caller. After the first success, the connection can
+    /// no longer be evicted. Above a connection limit, a request is accepted only if
+    /// `is_for_holders` is true.
     pub(super) fn check(
         &self,
         admission: &mut Admission,
@@ -94,7 +96,8 @@ impl Access {
         let proven = match before {
             Some(before) if Arc::ptr_eq(&before.identities, &identities) => before,
             before => {
-                // As on the client port, a lower quota closes no connection.
+                // Keep the connection counted: as on the client port, lowering a quota closes no
+                // connection.
                 let counted = before.and_then(|before| before.counted);
                 self.prove(admission.client, token, identities, counted, is_for_holders)?
             }
@@ -157,7 +160,7 @@ impl Access {
     }
 }
 
-/// Returns the bearer token; the empty one without an `Authorization` field.
+/// Returns the bearer token, which is empty if there is no `Authorization` field.
 fn bearer_token(headers: &HeaderMap) -> Result<&[u8], Problem> {
     let field = headers
         .get(AUTHORIZATION)

@@ -1,14 +1,15 @@
-//! HTTP/1.1 on one connection: the bounds on a request, the time limits and the end.
+//! Serves HTTP/1.1 on one connection, with limits on the size of a request and on its time.
 //!
-//! A connection is in one of three [phases](Phase). hyper's own timer cannot tell a slow sender
-//! from an idle connection and closes without a response, so the time limits are kept here.
+//! A connection is in one of three [phases](Phase), each with its own deadline. The timeouts are
+//! enforced here, because hyper's timer cannot distinguish a slow sender from an idle connection,
+//! and closes without a response.
 //!
-//! hyper keeps reading while a request is served, and drops the request's future when the caller
-//! closes the connection. A connection without a valid token, or above a connection limit, gets one
-//! response.
+//! hyper keeps reading while a request is served, and drops the request's future if the caller
+//! disconnects. A connection that has no valid token, or is above a connection limit, is closed
+//! after one response.
 //!
-//! While an acquire is unanswered, the kernel [probes](Probes) the caller's host. The node cannot
-//! know whether another node has queued it, so every acquire that takes long is treated as queued.
+//! While an acquire is unanswered, the kernel [probes](Probes) the caller's host. This node cannot
+//! know whether the leader has queued the acquire, so it treats every slow one as queued.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -38,11 +39,12 @@ use super::routes::Route;
 use super::shared::Shared;
 use crate::sessions::{CHECK_PERIOD, ClientSlots, FIRST_CHECK, Probes, Socket, discard};
 
-/// The time for a request to arrive: from its first byte, or for the first one from the accept.
+/// The time in which a request must arrive, counted from its first byte. For a connection's first
+/// request it counts from the accept.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time to read a response and begin the next request. Load balancers commonly close idle
-/// connections after 60 s, and should be the ones to do it.
+/// The time in which the caller must read a response and start its next request. Load balancers
+/// commonly close idle connections after 60 s, and they should be the ones to close first.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// The time for the last bytes of a connection to be written.
@@ -51,16 +53,17 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Room for the longest key and label with every character escaped.
 const BODY_BYTES_MAX: usize = 4096;
 
-/// Room for a whole stack trace as the `reason`, because a refused finish repeats the job.
+/// Room for a whole stack trace as the `reason`, because a refused finish would make the job run
+/// again.
 const FINISH_BYTES_MAX: usize = 65_536;
 
-/// The thing that a connection waits for, with its deadline.
+/// The event that a connection is waiting for, with its deadline.
 #[derive(Clone, Copy)]
 enum Phase {
     /// The rest of a request.
     Receiving(Instant),
-    /// The outcome of a request, which the gateway bounds. An acquire has the time of its next
-    /// probe instead of a deadline.
+    /// The outcome of a request. This has no deadline, because the gateway has its own. For an
+    /// acquire, the value is the time of the next probe.
     Serving(Option<Instant>),
     /// The first byte of the next request.
     Idle(Instant),
@@ -110,7 +113,7 @@ pub(super) async fn serve(
     let last = connection.exchange(&shared).await;
     let stream = connection.state().stream.take();
     let mut stream = stream.expect("it is taken only here");
-    // Otherwise a stop would wait for this caller.
+    // Drop this now, or a server that is stopping would wait for this caller.
     drop(shared);
     if connection.state().admission.is_spare() {
         return slots.turn_away(stream, last);
@@ -125,19 +128,20 @@ pub(super) async fn serve(
 }
 
 impl Connection {
-    /// Answers requests. Returns what is still to be written to the stream.
+    /// Serves requests until the connection should close. Returns any final response that the
+    /// caller of this function must still write.
     async fn exchange(&self, shared: &Shared) -> String {
         let service = service_fn(|request| Box::pin(self.respond(request, shared)));
         let mut http = http1::Builder::new()
             .max_buf_size(HEAD_BYTES_MAX)
             .max_headers(HEAD_FIELDS_MAX)
-            // Otherwise each connection would copy the body, which many may share.
+            // Otherwise each connection would copy the body, which many connections may share.
             .writev(true)
             .serve_connection(TokioIo::new(Watched(self.clone())), service);
         let (mut timer, mut stop) = (LazyTimer::new(), shared.stop.clone());
         let mut stopped = pin!(stop.changed());
-        // Endless input uses up the task's budget, and without one tokio reports neither a timer
-        // nor the stop.
+        // A caller that sends without pause uses up the task's tokio budget. Without budget,
+        // neither the timer nor the stop signal would fire.
         let mut limits = pin!(unconstrained(poll_fn(|cx| {
             let phase = self.state().phase;
             match phase {
@@ -157,7 +161,7 @@ impl Connection {
             }
         })));
         let is_too_slow = poll_fn(|cx| match http.poll_without_shutdown(cx) {
-            // An error concerns this caller only. hyper has answered it if that was possible.
+            // An error affects only this caller, and hyper has already responded if it could.
             Poll::Ready(_) => Poll::Ready(false),
             Poll::Pending => limits.as_mut().poll(cx),
         });
@@ -175,18 +179,21 @@ impl Connection {
         request: Request<Incoming>,
         shared: &Shared,
     ) -> Result<Response<Full<Bytes>>, Infallible> {
-        // A pipelined request was read while the one before it was served.
+        // Start the timeout here too, because a pipelined request was read while the previous one
+        // was being served.
         self.note_input();
         let route = Route::of_path(request.uri().path());
         let outcome = self.answer(route, request, shared).await;
         let code = outcome.as_ref().err().map(|problem| problem.code);
-        // The checks of a proxy would hide the callers' own responses.
+        // Do not count a proxy's health checks, which would drown out the callers' responses.
         if route != Some(Route::Ready) {
             shared.metrics.count(code);
         }
         let mut response = response(outcome, route);
         let mut state = self.state();
         state.probe(false);
+        // After an unread body, the start of the next request is unknown. And a connection without
+        // a valid token, or on a spare slot, must not keep its slot.
         let has_read_all = matches!(state.phase, Phase::Serving(_));
         let may_stay = state.admission.is_proven() && !state.admission.is_spare();
         if !has_read_all || !may_stay || shared.stop.has_changed().is_err() {
@@ -212,8 +219,8 @@ impl Connection {
         let checked = access.check(&mut self.state().admission, &head.headers, is_for_holders);
         let caller = match checked {
             Err(problem) if problem.code == Code::Limit => {
-                // In a crowd the connection may be closed at once. Unread input would turn that
-                // into a reset, which can destroy the response.
+                // Read the body first. Under load the connection may be closed at once, and unread
+                // input would turn that into a reset, which can destroy the response.
                 let _ = read(body, route).await;
                 return Err(problem);
             }
@@ -226,7 +233,7 @@ impl Connection {
         route.serve(shared, &caller, &head.uri, &body).await
     }
 
-    /// Starts the time limit of a request, unless one is in progress.
+    /// Starts the timeout for a new request, if the connection was idle.
     fn note_input(&self) {
         let mut state = self.state();
         if let Phase::Idle(_) = state.phase {
@@ -256,7 +263,7 @@ async fn read(body: Incoming, route: Route) -> Result<Bytes, Problem> {
 }
 
 fn response(outcome: Result<Bytes, Problem>, route: Option<Route>) -> Response<Full<Bytes>> {
-    // An answer holds for one moment, and may contain a handle.
+    // A response is valid only at this moment, and may contain a handle, which is a secret.
     let response = Response::builder().header(header::CACHE_CONTROL, "no-store");
     let (response, content_type, body) = match outcome {
         Ok(body) => (response, "application/json", body),
@@ -278,7 +285,8 @@ fn response(outcome: Result<Bytes, Problem>, route: Option<Route>) -> Response<F
         .expect("the header fields are constants")
 }
 
-/// Returns a whole response that ends a connection, for a request that hyper has not read.
+/// Returns a complete response that also closes the connection, for a request that hyper has not
+/// read.
 pub(super) fn last_response(problem: Problem, metrics: &HttpMetrics) -> String {
     let (code, body) = (problem.code, problem.to_json());
     metrics.count(Some(code));
@@ -290,7 +298,7 @@ pub(super) fn last_response(problem: Problem, metrics: &HttpMetrics) -> String {
     )
 }
 
-/// The stream of a connection, which notes when bytes arrive.
+/// A connection's stream, wrapped so that arriving bytes start the request timeout.
 struct Watched(Connection);
 
 impl AsyncRead for Watched {

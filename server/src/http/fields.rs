@@ -1,8 +1,9 @@
 //! The fields of a JSON body or a query. Every error names its field and never quotes the value,
 //! which may be a secret.
 //!
-//! Templates, shells and generated clients write `null` for a field that is not set, and quote
-//! numbers. Windows adds a byte order mark, or writes UTF-16. All of these are read.
+//! Templates, shells and generated clients write `null` for a field that is not set, and put
+//! numbers in quotes. Windows tools add a byte order mark, or write UTF-16. All of these are
+//! accepted.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -19,10 +20,10 @@ use crate::input::duration::{self, Unit};
 use crate::input::key::{Literal, check_name};
 use crate::input::text;
 
-/// Most characters of an unknown field's name that an error repeats.
+/// The maximum number of characters of an unknown field's name that an error quotes.
 const NAME_CHARS_MAX: usize = 24;
 
-/// The lease of a request that names none.
+/// The lease of a request that specifies none.
 const LEASE_SECONDS_DEFAULT: u8 = 30;
 
 /// The fields of one request.
@@ -31,7 +32,7 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    /// Reads a JSON object that has no other fields than `known`.
+    /// Parses a JSON object, and refuses any field that is not in `known`.
     pub(super) fn of_body(body: &[u8], known: &[&str]) -> Result<Self, Problem> {
         // Plain UTF-8 is the usual case, and needs no copy.
         let value = serde_json::from_slice(body).or_else(|_| {
@@ -45,9 +46,9 @@ impl Fields {
         }
     }
 
-    /// Like [`of_body`](Self::of_body), for a request in which only ASCII matters. It also takes
-    /// what scripts make of an error's message: raw newlines, another encoding, or half of a
-    /// surrogate pair.
+    /// Like [`of_body`](Self::of_body), for a request in which only ASCII matters. It also accepts
+    /// the invalid JSON that scripts produce when they paste in an error message: raw newlines,
+    /// another encoding, or half of a surrogate pair.
     pub(super) fn of_ascii_body(body: &[u8], known: &[&str]) -> Result<Self, Problem> {
         Self::of_body(body, known).or_else(|problem| {
             let ascii = body.iter().map(|&byte| match byte {
@@ -63,7 +64,7 @@ impl Fields {
         })
     }
 
-    /// Reads a query that has no other parameters than `known`.
+    /// Parses a query, and refuses any parameter that is not in `known`.
     pub(super) fn of_query(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
         let pairs = Query::<Vec<(String, String)>>::try_from_uri(uri);
         let Query(pairs) = pairs.map_err(|_| bad("the query is malformed"))?;
@@ -275,7 +276,7 @@ pub(super) fn refuse_query(uri: &Uri) -> Result<(), Problem> {
     let Some(first) = parameters.find(|parameter| !parameter.is_empty()) else {
         return Ok(());
     };
-    // Without a name it may be a value, such as a handle.
+    // Do not quote a parameter without `=`, because it may be a secret value, such as a handle.
     Err(match first.split_once('=') {
         Some((name, _)) => bad(format_args!(
             "this path takes no query, but got {:?} in one",
@@ -302,7 +303,7 @@ pub(super) fn parse_claim(text: &str) -> Result<Claim, &'static str> {
     Claim::try_from(number.to_be_bytes())
 }
 
-/// Returns a claim for a request that brings none.
+/// Returns a random claim, for a request that has none.
 pub(super) fn draw_claim() -> Result<Claim, Problem> {
     let mut bytes = [0; CLAIM_BYTES];
     let drawn = getrandom::fill(&mut bytes)

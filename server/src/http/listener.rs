@@ -1,9 +1,9 @@
 //! Accepts HTTP connections and runs their TLS handshakes.
 //!
-//! They take the slots of the client port, so `MAX_CONNECTIONS` bounds both together. Until its
-//! first request with a valid token a connection can be evicted, by the rules of
-//! [`support::admission`]. A full node still reads a request on a spare slot, serves it if it is a
-//! renewal or a release, and otherwise answers 429.
+//! HTTP connections share the slots of the client port, so `MAX_CONNECTIONS` limits both together.
+//! A connection can be evicted until its first request with a valid token, by the rules of
+//! [`support::admission`]. A full node still reads one request on a spare slot. It serves a
+//! renewal, a release or a finish, and responds to an acquire with 429.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -39,7 +39,7 @@ pub(super) async fn accept_all(
             _ => server.metrics().record(client, ClientFailure::TurnedAway),
         }
         let Some((slot, eviction)) = admitted else {
-            // A TLS handshake would need a slot.
+            // With TLS, close without a response, because the handshake would need a slot.
             let last = match tls {
                 None => connection::last_response(node_is_full(), &shared.metrics),
                 Some(_) => String::new(),
@@ -61,7 +61,7 @@ pub(super) async fn accept_all(
                 };
                 if let Some(stream) = opened {
                     let admission = Admission::new(client, slot);
-                    // In a box, so that the task of a silent stranger is small.
+                    // Boxed, to keep the task of a connection that never sends a request small.
                     let slots = server.slots();
                     Box::pin(connection::serve(
                         stream, admission, deadline, shared, slots,
@@ -73,7 +73,8 @@ pub(super) async fn accept_all(
                 server.metrics().record(client, ClientFailure::Evicted);
             }
         }));
-        // Lets the task read a request that has arrived, before the next connection can evict it.
+        // Let the new task read a request that has already arrived, before the next connection can
+        // evict it.
         yield_now().await;
     }
 }

@@ -208,7 +208,8 @@ impl<T: ClientStream> Session<T> {
             return None;
         };
         let flushed = served.unwrap_or(false);
-        // Shut down first, so that a grant that is reported as undelivered cannot still be sent.
+        // Shut down first. Otherwise a grant could still be sent after it has been reported as
+        // undelivered.
         shut_down(&mut self.stream, flushed).await;
         let written = self.write_buffer.into_undelivered::<T>();
         let undelivered = written.chain(grants(self.outbox.close())).collect();

@@ -12,7 +12,7 @@ use super::probes::{CHECK_PERIOD, FIRST_CHECK};
 /// server does not read.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the socket may take no byte while there are too many unsent replies.
+/// How long the socket may accept no bytes while too many replies are unsent.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long requests are still answered after the input has ended.
@@ -21,35 +21,34 @@ const ANSWERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the last replies may take to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long they may take when the answers took too long already.
+/// The same, after the wait for outstanding replies has already timed out.
 const LATE_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A time limit of a session.
+/// The timeouts of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionTimeout {
-    /// An incomplete frame must be complete.
+    /// A frame has started but is still incomplete.
     Frame,
-    /// The socket must take a byte.
+    /// The socket accepts no bytes.
     Stall,
-    /// All requests must be answered, since the input has ended.
+    /// The input has ended, and some requests are still unanswered.
     Answers,
-    /// The last replies must be written.
+    /// The last replies are still unwritten.
     Flush,
     /// A client with queued acquires has sent nothing for another period.
     Quiet,
-    /// A session on a spare slot must make room.
+    /// A session on a spare slot has used up its time.
     Spare,
 }
 
-/// The time limits that a session is under.
+/// The timeouts that currently apply to a session.
 #[derive(Debug, Default)]
 pub(super) struct Timeouts {
     /// The limit of the incomplete frame.
     pub(super) frame: FrameTimer,
     /// The silence of a client with queued acquires.
     pub(super) silence: SilenceTimer,
-    /// Since when the socket has taken no byte though it was offered some, and how many it had
-    /// taken then.
+    /// When the socket stopped accepting bytes, and how many it had accepted by then.
     stalled: Option<(Instant, u64)>,
     answers_until: Option<Instant>,
     flush_until: Option<Instant>,
@@ -57,7 +56,7 @@ pub(super) struct Timeouts {
 }
 
 impl Timeouts {
-    /// Notes an attempt to write after which the socket has taken `bytes_taken` bytes in all.
+    /// Records an attempt to write. `bytes_taken` is the total that the socket has accepted.
     pub(super) fn written(&mut self, bytes_taken: u64, flushed: bool) {
         self.stalled = match self.stalled {
             _ if flushed => None,
@@ -66,32 +65,34 @@ impl Timeouts {
         };
     }
 
-    /// Limits the input of a session on a spare slot, unless its limit is nearer already.
+    /// Makes a session on a spare slot stop reading within `time`, unless its deadline is already
+    /// sooner.
     pub(super) fn end_spare_within(&mut self, time: Duration) {
         let until = Instant::now() + time;
         self.spare_until = Some(self.spare_until.map_or(until, |before| before.min(until)));
     }
 
-    /// Limits the answers: the input has ended.
+    /// Starts the timeout for outstanding replies, because the input has ended.
     pub(super) fn input_ended(&mut self) {
         self.frame.stop();
         self.spare_until = None;
         self.answers_until = Some(Instant::now() + ANSWERS_TIMEOUT);
     }
 
-    /// Limits the flush, unless it is limited already: no more replies will come.
+    /// Starts the timeout for the flush, unless it is already running. No more replies will come.
     pub(super) fn answered(&mut self) {
         let answers_until = self.answers_until;
         self.flush_until
             .get_or_insert_with(|| answers_until.unwrap_or_else(|| Instant::now() + FLUSH_TIMEOUT));
     }
 
-    /// Limits the flush of the answers that there are: the others took too long.
+    /// Allows a short time to flush the replies that exist, after the wait for the others has timed
+    /// out.
     pub(super) fn answers_given_up(&mut self) {
         self.flush_until = Some(Instant::now() + LATE_FLUSH_TIMEOUT);
     }
 
-    /// Returns the next limit and when it is reached. A stalled socket counts only while there are
+    /// Returns the next timeout and its deadline. A stalled socket counts only while there are
     /// `too_many_unsent` replies.
     pub(super) fn next(&self, too_many_unsent: bool) -> Option<(Instant, SessionTimeout)> {
         let stalled = self.stalled.filter(|_| too_many_unsent);
@@ -110,8 +111,8 @@ impl Timeouts {
     }
 }
 
-/// Measures for how long a frame has been incomplete. It stands still while the server does not
-/// read: a client can't finish its frame then.
+/// Measures how long a frame has been incomplete. It pauses while the server is not reading,
+/// because the client cannot finish the frame then.
 #[derive(Debug, Default)]
 pub(super) struct FrameTimer {
     /// The time that the frame has left, counted from `since` if that is set; `None` between
@@ -160,7 +161,7 @@ impl FrameTimer {
         };
     }
 
-    /// Returns when the frame's time is over, if the timer runs.
+    /// Returns the frame's deadline, if the timer is running.
     fn deadline(&self) -> Option<Instant> {
         Some(self.since? + self.left?)
     }

@@ -3,11 +3,11 @@
 //! # Grants that did not reach the client
 //!
 //! When a session ends, the server releases the grants that it could not write. That is safe only
-//! if the client can't have read them, so in doubt a grant counts as read. On a plain socket a
-//! reply may have reached the client when the socket took its last byte. With TLS, a client can't
-//! read a record before it has the record's last byte, and one write is one record
-//! ([`ACCEPTED_BYTES_MAX`]). So all replies of a write reach the client when it is flushed, and
-//! none before. For this to stay true, the session closes the raw socket
+//! if the client cannot have read them, so when in doubt, a grant counts as delivered. On a plain
+//! socket, a reply may have reached the client once the socket has accepted its last byte. With
+//! TLS, a client cannot read a record until it has the record's last byte, and each write is one
+//! record ([`ACCEPTED_BYTES_MAX`]). So no reply of a write reaches the client before the write is
+//! flushed. To keep that true, the session shuts down the raw socket
 //! ([`shut_down`](super::stream::shut_down)) before it asks for the undelivered grants.
 
 use std::io;
@@ -22,7 +22,7 @@ use wire::{Envelope, Holders, Key, Reply, Token, encode_holders_head};
 use super::stream::{ACCEPTED_BYTES_MAX, ClientStream};
 use crate::driver::SHORT_REPLY_BYTES_MAX;
 
-/// Most replies in one write.
+/// The maximum number of replies in one write.
 pub(super) const REPLIES_PER_WRITE_MAX: usize = 64;
 
 // A longer reply has a write of its own.
@@ -38,8 +38,8 @@ pub(super) struct WriteBuffer {
     replies: usize,
     /// The grants among them, each with the end of its frame in `bytes`.
     grants: Vec<(usize, Key, Token)>,
-    /// A long list, which is written from its shared frames, and how many of them were copied to
-    /// `bytes`. Copying one piece at a time also keeps the buffer of a TLS stream small.
+    /// A long list of holders, and how many bytes of its shared frames have been copied to `bytes`.
+    /// Copying one piece at a time also keeps a TLS stream's buffer small.
     list: Option<(Arc<Holders>, usize)>,
     /// A long list was flushed, and the driver was not told yet.
     has_written_list: bool,
@@ -119,14 +119,14 @@ impl WriteBuffer {
         Poll::Ready(Ok(()))
     }
 
-    /// Counts all accepted bytes as read by the client: the stream failed, and may have written
-    /// them by itself.
+    /// Counts all accepted bytes as delivered, because the stream may have written them when it
+    /// failed.
     pub(super) fn assume_accepted_reached(&mut self) {
         self.grants.retain(|(end, ..)| *end > self.accepted);
     }
 
-    /// Returns the grants that surely did not reach the client. They never will, since the socket
-    /// is closed.
+    /// Returns the grants that certainly did not reach the client. They never will, because the
+    /// socket is closed.
     pub(super) fn into_undelivered<T: ClientStream>(self) -> impl Iterator<Item = (Key, Token)> {
         let reached = if T::REACHES_WHEN_FLUSHED {
             0

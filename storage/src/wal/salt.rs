@@ -1,60 +1,61 @@
-//! The secret of a segment, which keeps bytes that a client or a peer chose from passing as
-//! records.
+//! The salt: a secret for each segment, which keeps bytes chosen by a client or a peer from passing
+//! as records.
 //!
-//! **The fault.** Recovery reads a segment until it finds bytes that are no record, and searches
-//! the bytes after them for records that prove a loss. Those bytes are mostly the keys of clients,
-//! from an earlier life of the file. A client that knows the format and counts along can make a key
-//! of the bytes of a record that is still to come. If the log ends just there, recovery would
-//! believe that record, or refuse to start because of the loss that it "proves". It would do so on
-//! every node, as all of them have the same entries.
+//! **The attack.** Recovery reads a segment until it finds bytes that are not a record, and then
+//! searches the rest for records that would prove a loss. In a recycled file, the rest consists
+//! mostly of clients' keys from the file's previous use. A client that knows the format and can
+//! predict sequence numbers could choose a key that looks like a future record. If the log ended
+//! just there, recovery would accept that record, or refuse to start because of the loss that it
+//! "proves". That would happen on every node, because all of them have the same entries.
 //!
-//! **The answer.** Each segment has a salt: 128 random bits, drawn when the segment is made from a
-//! new or a used file, and durable in its head before the first record. The salt is the key of the
-//! hash in every record of the segment (SipHash-2-4, a pseudorandom function:
-//! <https://www.aumasson.jp/siphash/siphash.pdf>). Bytes whose author does not know the salt pass
-//! as a record with a probability of 2^-64. The salt never leaves the node: it is in no message, no
-//! log line and no metric.
+//! **The defence.** Each segment has a salt of 128 random bits. It is generated when a new or
+//! recycled file becomes a segment, and is durable in the head before the first record is written.
+//! The salt is the key of the hash in each of the segment's records (SipHash-2-4, a pseudorandom
+//! function: <https://www.aumasson.jp/siphash/siphash.pdf>). Without the salt, forged bytes pass as
+//! a record with a probability of 2^-64. The salt never leaves the node: it appears in no message,
+//! log line or metric.
 //!
-//! **Where recovery reads bytes that others chose**, and why they do no harm there:
+//! **Recovery reads untrusted bytes in these places,** and they are harmless in each:
 //!
-//! - *After the end of the records*, in the newest segment, a prepared one and a spare one: the
-//!   bytes are of an earlier life of the file, written before the salt was drawn.
-//! - *Inside records of this life.* A power cut can take the beginning of a record and leave its
-//!   payload, in which the search finds keys. Their clients did not know the salt.
-//! - *In a torn record*, whose end is of the earlier life. That end would have to fit the hash of a
-//!   beginning that was not known when it was written. (With a CRC it could: which end fits in the
-//!   place of another does not depend on the beginning.)
-//! - *In the head*, which holds the salt and is therefore hashed with a key that everyone knows.
-//!   Only the log writes at the beginning of a file: zeros, synced before the file has the name of
-//!   a segment, then head after head. A head has the number of its segment, so an earlier one is
-//!   not taken for the next. The bytes after the beginning of a torn head do no harm either, as in
-//!   any torn record: the salt is in the beginning.
-//! - *In the lengths of forged headers.* Hashing as many bytes as each header says would keep a
-//!   start busy for hours. So every header has the first bytes of the salt as they are, and
-//!   recovery compares them first.
+//! - *After the last record*, in the newest segment, a prepared one or a spare file. These bytes
+//!   were written before the salt was generated.
+//! - *Inside the segment's own records.* A power cut can lose the start of a record and keep its
+//!   payload, so the search finds clients' keys. Those clients did not know the salt.
+//! - *In a torn record* whose end is left over from the file's previous use. That end would have to
+//!   match the hash of a start that was unknown when it was written. (With a CRC it could, because
+//!   whether one end can replace another does not depend on the start.)
+//! - *In the head*, which contains the salt, and so is hashed with a fixed key that everyone knows.
+//!   Only the log writes at the start of a file: first zeros, which are synced before the file is
+//!   named as a segment, and then one head after another. A head contains its segment's number, so
+//!   an old head cannot pass for a new one. The end of a torn head is harmless too, as in any torn
+//!   record, because the salt is in its start.
+//! - *In the length fields of forged headers.* Hashing as many bytes as each header claims could
+//!   delay startup by hours. So every header contains the first bytes of the salt in the clear, and
+//!   recovery compares those first.
 //!
-//! **A cut between the salt and the first record.** The head is synced before the first record is
-//! written. Without a whole head the segment has no records and is used afresh, with another salt.
-//! With one it is the newest segment, and none of the bytes after the head fit its salt. A damaged
-//! salt is a damaged head: its hash does not fit. The watermark is synced with the head, before
-//! there are records, so such a segment is reported as damaged and not taken for an empty one.
+//! **A power cut before the first record.** The head is synced before the first record is written.
+//! A segment without an intact head therefore has no records, and is reused with a new salt. With
+//! an intact head it is the newest segment, and none of the bytes after the head match its salt. If
+//! the salt is corrupted later, the head's hash no longer matches. The watermark is synced together
+//! with the head, so such a segment is reported as corrupt, and not mistaken for an empty one.
 //!
-//! **The other files of a data directory** need no salt, because recovery searches nothing in them.
-//! It reads each from the beginning, up to a length that is known from elsewhere:
+//! **The other files in a data directory** need no salt, because recovery does not search them. It
+//! reads each from the start, up to a length that it knows from elsewhere:
 //!
-//! - *The watermark* holds numbers of the log, in two places of fixed size.
-//! - *The [metadata](crate::metadata)* with the copy of the vote holds ids, addresses of members
-//!   and log ids; clients choose none of them. A torn write is in the file that is not current.
-//! - *A [snapshot](crate::snapshots)* holds keys of clients. It is synced and read back before the
-//!   metadata names it, with its length and checksum. Its file is not read before that, and not
-//!   written after.
+//! - *The watermark* contains only our own counters, in two slots of fixed size.
+//! - *The [metadata](crate::metadata)*, with the copy of the vote, contains ids, members' addresses
+//!   and log ids. Clients choose none of them, and a torn write affects only the file that is not
+//!   current.
+//! - *A [snapshot](crate::snapshots)* contains clients' keys. It is synced and read back before the
+//!   metadata refers to it, with its length and checksum. Recovery does not read its file before
+//!   that, and nothing writes to it while it is current.
 
 use std::io;
 
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher24;
 
-/// Bytes of the salt that every record has as they are.
+/// The number of bytes of the salt that every record contains in the clear.
 pub(crate) const SALT_PREFIX_BYTES: usize = 4;
 
 /// A segment's salt.
@@ -77,7 +78,7 @@ impl Salt {
         SipHasher24::new_with_key(&self.0).hash(bytes)
     }
 
-    /// Returns the first bytes, which show without hashing that other bytes are no record.
+    /// Returns the salt's first bytes, with which most non-records can be rejected without hashing.
     pub(crate) fn prefix(&self) -> [u8; SALT_PREFIX_BYTES] {
         *self.0.first_chunk().expect("the salt is longer")
     }

@@ -239,8 +239,8 @@ impl Writer {
         self.metrics.syncs.observe(took);
         self.metrics.recent_syncs.observe(took);
         self.advance(end);
-        // Not synced, because that would double the cost of an append. After a power cut the
-        // watermark may be stale, which recovery allows for.
+        // The watermark is written but not synced, because a sync would double the cost of an
+        // append. After a power cut the watermark may be stale, which recovery allows for.
         self.update_watermark()?;
         // Recycle segments only now that the purge which freed them is durable.
         self.pool.release(self.released.drain(..));

@@ -1,6 +1,7 @@
 //! Tracks this process's leader epochs: which one may propose, and which have ended.
 //!
-//! Plain decisions. The tasks that find a reason to end an epoch share the record.
+//! It does no I/O. The monitor updates it, and any task that finds a reason to end an epoch can do
+//! so.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,7 +13,8 @@ use tokio::sync::{Notify, watch};
 use super::leader_history::{LeaderChange, LeaderHistory};
 use crate::status::{Leader, Status};
 
-/// The target in the released versions. `RUST_LOG=raft::node::leadership` must keep selecting it.
+/// The log target that earlier releases used. `RUST_LOG=raft::node::leadership` must keep selecting
+/// it.
 const LOG_TARGET: &str = "raft::node::leadership::record";
 
 /// The cluster at one moment, as this node sees it.
@@ -22,11 +24,12 @@ pub(crate) struct ClusterView {
     pub(crate) term: u64,
     /// True while Raft has this node as leader of `term`.
     pub(crate) leading: bool,
-    /// Until when this node may be believed to lead, in monotonic nanoseconds. `None` if it does
-    /// not lead, or if no quorum has acknowledged what was sent within an election timeout.
+    /// The time until which this node may assume that it leads, in monotonic nanoseconds. `None` if
+    /// it does not lead, or if no quorum has acknowledged a message sent within the last election
+    /// timeout.
     pub(crate) leads_until: Option<u64>,
-    /// The leader, if it was heard from within an election timeout: this node while `leads_until`
-    /// is there, or another one.
+    /// The leader, if it was heard from within an election timeout. It is this node only while
+    /// `leads_until` is set.
     pub(crate) leader: Option<Leader>,
     /// True if this node has applied what that leader says is committed.
     pub(crate) caught_up: bool,
@@ -43,7 +46,7 @@ pub(crate) struct TermEpoch {
 
 /// The leader epochs of this process.
 ///
-/// Every change is published in the same step, under the lock, so that the status never goes back.
+/// Every change is published while the lock is held, so the status never goes backwards.
 #[derive(Debug, Default)]
 pub(crate) struct LeadershipRecord {
     inner: Mutex<Inner>,
@@ -58,14 +61,14 @@ struct Inner {
     newest: LeaderEpoch,
     /// The epoch that may propose.
     current: Option<TermEpoch>,
-    /// Until when the current epoch may be believed to be one.
+    /// The time at which the current epoch expires, unless a newer view extends it.
     leads_until: u64,
     /// No epoch begins in this term or an earlier one.
     given_up: u64,
     stopping: bool,
     /// No epoch begins while this is true.
     is_held: bool,
-    /// The term that this node leads, and since when it knows.
+    /// The term in which this node leads, and when it learned that.
     led: Option<(u64, TokioInstant)>,
     /// From the newest view.
     caught_up: bool,
@@ -81,7 +84,7 @@ impl LeadershipRecord {
         self.status.subscribe()
     }
 
-    /// Returns the term in which `epoch` may propose; `None` once it is over.
+    /// Returns the term in which `epoch` may propose, or `None` once it has ended.
     pub(crate) fn term_of(&self, epoch: LeaderEpoch) -> Option<u64> {
         let current = self.lock().current;
         current
@@ -94,8 +97,8 @@ impl LeadershipRecord {
         self.lock().current.map(|current| current.epoch)
     }
 
-    /// Takes a new view: ends the current epoch if the view gives a reason, begins one if it may,
-    /// and publishes both. Returns the epoch that begins.
+    /// Applies a new view. It ends the current epoch if the view requires that, starts a new one if
+    /// possible, and publishes the result. Returns the epoch that has started, if any.
     pub(crate) fn observe(&self, view: &ClusterView) -> Option<TermEpoch> {
         let mut inner = self.lock();
         inner.observe_leader(view);
@@ -128,12 +131,12 @@ impl LeadershipRecord {
         begun
     }
 
-    /// True if this node had caught up with its leader at the newest look.
+    /// Returns true if this node had caught up with its leader at the monitor's last check.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.lock().caught_up
     }
 
-    /// The number of times that this node came to know another leader, since it started.
+    /// Returns the number of leader changes that this node has seen since it started.
     pub(crate) fn leader_changes(&self) -> u64 {
         self.lock().leader_changes
     }
@@ -158,8 +161,8 @@ impl LeadershipRecord {
         }
     }
 
-    /// Ends the epoch of `term` and lets none begin in it any more. Dropping the returned value
-    /// takes that back, unless it was [kept](GivenUpTerm::keep).
+    /// Ends the epoch of `term`, and prevents new ones in that term. Dropping the returned guard
+    /// allows them again, unless it was [kept](GivenUpTerm::keep).
     pub(crate) fn give_up(&self, term: u64) -> GivenUpTerm<'_> {
         let mut inner = self.lock();
         let before = inner.given_up;
@@ -182,14 +185,14 @@ impl LeadershipRecord {
         }
     }
 
-    /// Ends the current epoch and lets none begin any more.
+    /// Ends the current epoch, and permanently prevents new ones.
     pub(crate) fn stop(&self) {
         let mut inner = self.lock();
         inner.stopping = true;
         self.end_current(&mut inner);
     }
 
-    /// Ends the current epoch and lets none begin while `is_held`.
+    /// While `is_held` is true, ends the current epoch and prevents new ones.
     pub(crate) fn hold(&self, is_held: bool) {
         let mut inner = self.lock();
         inner.is_held = is_held;
@@ -254,7 +257,7 @@ impl Inner {
         }
     }
 
-    /// The newest epoch that is over: every one that was begun is, but for the current one.
+    /// Returns the newest epoch that has ended. All epochs except the current one have.
     fn revoked(&self) -> LeaderEpoch {
         match self.current {
             Some(current) => LeaderEpoch(current.epoch.0 - 1),
@@ -272,7 +275,8 @@ pub(crate) struct GivenUpTerm<'a> {
 }
 
 impl GivenUpTerm<'_> {
-    /// Gives the term up for good: Raft was told, and proposes nothing more in it.
+    /// Makes this permanent, because Raft has started the transfer and accepts no more proposals in
+    /// the term.
     pub(crate) fn keep(mut self) {
         self.before = None;
     }

@@ -1,4 +1,5 @@
-//! The follower's end: one link to the current leader, opened when a request needs it.
+//! The follower's end of the relay: one link to the current leader, which is opened when a request
+//! needs it.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -17,18 +18,19 @@ use wire::{Envelope, Reply, Request, Watch};
 use super::messages::{self, Answer, Caller, ToLeader};
 use super::polls::SharedPolls;
 
-/// Most messages that wait for the tunnel: two for each of the most connections and withdrawals.
+/// The capacity of the queue for the tunnel: two messages for each possible connection and
+/// background withdrawal.
 const QUEUE_MAX: usize = 32_768;
 
-/// The time to open a tunnel, and the time after a failure in which no request tries again.
+/// The timeout for opening a tunnel, and the pause after a failure before any request dials again.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a link is kept after another node has become the leader. The old leader refuses its
-/// waiters in that time, so they move on instead of ending as unknown.
+/// How long a link stays open after another node has become the leader. That gives the old leader
+/// time to refuse its waiters, which can then be retried instead of ending with an unknown outcome.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A node's way to the leader.
+/// A node's connection to the leader.
 pub(in crate::http) struct Follower {
     node: Arc<Node>,
     status: watch::Receiver<Status>,
@@ -63,7 +65,7 @@ impl Follower {
         self.status.borrow().leader.is_some()
     }
 
-    /// Waits for news about the leadership.
+    /// Waits until the leadership status changes.
     pub(in crate::http) async fn status_changed(&self) {
         let mut status = self.status.clone();
         status.mark_unchanged();
@@ -105,7 +107,7 @@ impl Follower {
     }
 }
 
-/// Waits until `status` names another node than `leader`, or the node has stopped.
+/// Waits until `status` names a leader other than `leader`, or this node has stopped.
 async fn replaced(mut status: watch::Receiver<Status>, leader: u64) {
     let is_other = |status: &Status| status.leader.as_ref().is_some_and(|l| l.id != leader);
     let _ = status.wait_for(is_other).await;
@@ -138,6 +140,7 @@ impl Link {
                 sleep(HANDOVER_TIMEOUT).await;
             };
             own.carry(tunnel, &mut queued, replaced).await;
+            // Dropping the senders ends every pending call with an unknown outcome.
             *own.pending() = None;
         }));
         link
@@ -167,7 +170,8 @@ impl Link {
         }
     }
 
-    /// Hands a reply to its call. Returns the message that gives a grant back if that is gone.
+    /// Passes a reply to its call. If the caller has gone and the reply is a grant, returns the
+    /// message that releases it.
     fn deliver(&self, answer: Answer) -> Option<ToLeader> {
         let call = self.pending().as_mut()?.remove(&answer.id);
         let reply = messages::decode_reply(&answer.reply?)?;
@@ -177,7 +181,8 @@ impl Link {
         }
     }
 
-    /// Returns the reply to a watch, which equal watches share; `None` if the tunnel has failed.
+    /// Returns the reply to a watch, or `None` if the tunnel has failed. Identical watches share
+    /// one request.
     pub(in crate::http) async fn watch(&self, caller: &Caller, watch: &Watch) -> Option<Reply> {
         let call = |request: Request| async move {
             Some(self.send(caller, &request.into())?.reply().await?.message)
@@ -185,13 +190,14 @@ impl Link {
         self.polls.watch(call, caller, watch).await
     }
 
-    /// Sends a request. Returns `None` if it was surely not sent.
+    /// Sends a request. Returns `None` if it was certainly not sent.
     pub(in crate::http) fn send(
         &self,
         caller: &Caller,
         request: &Envelope<Request>,
     ) -> Option<Call<'_>> {
-        // The second place is kept for the message with which the call may have to end.
+        // Reserve a second place in the queue, because `Drop` cannot wait for one to cancel the
+        // call.
         let (first, last) = (
             self.queue.try_reserve().ok()?,
             self.queue.try_reserve().ok()?,
@@ -242,6 +248,8 @@ impl Drop for Call<'_> {
         if let Some(pending) = self.link.pending().as_mut() {
             pending.remove(&self.id);
         }
+        // The reply may already have arrived. If it is a grant, no caller will see it, so release
+        // it.
         self.reply.close();
         let message = match self.reply.try_recv() {
             Ok(reply) => give_back(&reply),

@@ -1,4 +1,4 @@
-//! The leader's end: gives each relayed request a session of its own.
+//! The leader's end of the relay, which gives each relayed request its own session.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,7 +16,8 @@ use super::messages::{self, Answer, ToLeader};
 use crate::driver::LocalSessions;
 use crate::identities::Identities;
 
-/// Most requests of one tunnel. A follower's connections and withdrawals are fewer.
+/// The maximum number of unanswered requests in one tunnel. A follower has fewer connections and
+/// withdrawals than this.
 const CALLS_MAX: usize = 16_384;
 
 /// The time to write the last answers when the server stops.
@@ -34,11 +35,12 @@ pub(in crate::http) struct Leader {
 /// The id of a request, and its reply if the outcome is known.
 type Ended = (u64, Option<Envelope<Reply>>);
 
-/// The requests of one tunnel that are not answered.
+/// The unanswered requests of one tunnel.
 #[derive(Default)]
 struct Calls {
     tasks: JoinSet<Ended>,
-    /// Kept apart, so that a renewal's answer does not queue behind long lists of holders.
+    /// Watches are kept separately, so that a renewal's reply does not queue behind long lists of
+    /// holders.
     watches: JoinSet<Ended>,
     /// Removing an entry cancels its request.
     wanted: BTreeMap<u64, oneshot::Sender<Infallible>>,
@@ -49,7 +51,7 @@ impl Calls {
         self.tasks.len() + self.watches.len()
     }
 
-    /// Waits for a request to end, and prefers any other to a watch. `None` if there are none.
+    /// Waits for a request to end, taking watches last. Returns `None` if there are no requests.
     async fn next(&mut self) -> Option<Result<Ended, JoinError>> {
         tokio::select! {
             biased;
@@ -80,6 +82,8 @@ impl Leader {
             tokio::spawn(boxed(async move {
                 let mut calls = Calls::default();
                 leader.carry(tunnel, &mut calls).await;
+                // The tunnel has closed. Cancel its requests, and release the grants of any that
+                // had already succeeded.
                 calls.wanted.clear();
                 while let Some(ended) = calls.next().await {
                     if let Ok((_, Some(reply))) = ended {
@@ -116,7 +120,8 @@ impl Leader {
         timeout(FLUSH_TIMEOUT, tunnel.flush()).await.ok()?.ok()
     }
 
-    /// Returns `None` for a message that no follower sends.
+    /// Handles one message. Returns `None`, which closes the tunnel, if no correct follower would
+    /// send it.
     fn handle(&self, message: ToLeader, calls: &mut Calls) -> Option<()> {
         match message {
             ToLeader::Call { .. } if calls.len() >= CALLS_MAX => return None,
@@ -126,7 +131,8 @@ impl Leader {
                 request,
             } => {
                 let (request, client) = (messages::decode_request(&request)?, caller.proven());
-                // Only the follower's own tokens get here, so this need not take constant time.
+                // The follower has already accepted this token, so the comparison need not take
+                // constant time.
                 let is_known = self.identities.get().tokens().contains(&client.token);
                 let (wanted, cancelled) = oneshot::channel();
                 calls.wanted.insert(id, wanted);

@@ -1,8 +1,9 @@
-//! The messages in a tunnel. They belong to format version 2. Requests and replies inside them are
-//! frames of the client protocol.
+//! The messages in a tunnel, which exist from format version 2 on. The requests and replies inside
+//! them are frames of the client protocol.
 //!
-//! From version 4 they may have attributes, and the slots of a list of holders follow its frames.
-//! Neither exists before the switch, so an earlier release gets the bytes that it knows.
+//! From version 4 on, they may have attributes, and a list of holders is followed by the holders'
+//! slots. Neither is sent before the switch to that version, so an earlier release receives only
+//! bytes that it knows.
 
 use std::net::SocketAddr;
 
@@ -18,7 +19,7 @@ use crate::driver::ProvenClient;
 /// Room for the longest reply, and for the longest token that fits into the head of a request.
 const MESSAGE_BYTES_MAX: usize = REPLY_BYTES_MAX + HOLDERS_MAX as usize * size_of::<u16>() + 1024;
 
-/// The sender of a request, whose token the node that it reached has accepted.
+/// The caller of a request. The node that received the request has accepted this token.
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::http) struct Caller {
     pub(in crate::http) address: SocketAddr,
