@@ -80,6 +80,20 @@ test("a loss in an outage names the outage", async () => {
   }
 });
 
+test("the stalls that the README names, each from just before a renewal until a check", async () => {
+  for (const [leaseMs, ms, loss] of [
+    [30_000, 13_000, undefined],
+    [30_000, 13_400, "expired"],
+    [10_000, 4500, "expired"],
+    [120_000, 50_000, undefined],
+  ] as const) {
+    const { time, ticket } = await held({ leaseMs });
+    time.pass((leaseMs * 2) / 9 - 1);
+    time.freeze(ms);
+    assert.equal(ticket.loss, loss);
+  }
+});
+
 test("a block that expires at level 1 is not told to renew", async () => {
   const { time, ticket } = await held({ leaseMs: 3000 }, 0);
   time.pass(3000);

@@ -107,17 +107,23 @@ export class BaseClient {
   }
 
   /**
-   * Does `work` under the lock `key`, and releases it. Without `leaseMs`, the lock is renewed for as long as the work
-   * runs, unless `renew` is false or the server cannot renew. `leaseMs` without `renew` limits the work.
+   * Acquires the lock `key`, awaits `work`, and releases the lock. The call resolves to the work's value, or is
+   * rejected with the work's error, unless the lock was lost.
    *
-   * If the lock is lost first, `ticket.signal` is aborted, and the work should stop. The call is then
-   * rejected with a {@link LockLostError}, also if the work was done or ended with an `AbortError`.
-   * Otherwise it ends as the work did. A release that fails after work within the lease is no error: the lease ends
-   * the grant. Only this call ends the lock, so `ticket.release` is rejected while the work runs.
+   * The client renews the lock for as long as the work runs, whatever its lease. To limit the work, set `maxHoldMs`.
+   * Only the end of the work releases the lock, so `ticket.release` is rejected. The lock ends with its first lease if
+   * `renew` is false, or if the cluster cannot renew because it has not finished its upgrade.
    *
-   * If the work returns an array of promises, the lock is held until all have settled, and the call fails if one
-   * does. A generator, a lazy iterator, an observable or an unfinished stream is refused with a `RangeError`, and such
-   * a stream is closed. The work must await the programs that it starts, for example with a promisified `execFile`.
+   * If the lock is lost, the client aborts `ticket.signal`, and the work should stop. With the default lease of 30 s,
+   * that happens 20 s after the last renewal that succeeded, which leaves the work 10 s. The call waits for the work to
+   * end. If the work returns, or throws an `AbortError`, the call is then rejected with a {@link LockLostError}. Any
+   * other error of the work is passed on. A release that gets no reply is not an error, because the lease then frees
+   * the key.
+   *
+   * If the work returns an array of promises, the lock is held until all have settled, and the call fails if one of
+   * them does. A generator, a lazy iterator, an observable or an unfinished stream is refused with a `RangeError`, and
+   * such a stream is closed. The work must await the programs that it starts, for example with a promisified
+   * `execFile`.
    */
   async withLock<T>(
     key: string,
@@ -153,15 +159,24 @@ export class BaseClient {
   }
 
   /**
-   * Does `work` at one of the callers for each tick of `schedule`, in each period `perMs`, or for each `id`. The others
-   * wait, take over if the runner dies or loses its lock, and otherwise skip it. The work runs as in {@link withLock},
-   * and `ticket.run` describes its run. A call that skips a failed run is not rejected, so check its `outcome`.
+   * Runs `work` on one of the callers of the job `key`, and has the cluster record that run. There is one run for each
+   * tick of `schedule`, each period `perMs`, or each `id`. A call that finds a record skips the work. A call that finds
+   * another runner waits as a standby: it skips the run once that is recorded, and starts the work from the beginning
+   * if the runner dies. The work runs under a renewed lock, as in {@link withLock}, and `ticket.run` describes its run.
    *
-   * Work that throws is recorded too, unless `retryFailed` is set or the client is closing. `options.signal` aborts
-   * `ticket.signal`. Then nothing is recorded, and if the work returns, the call is rejected as `indeterminate`.
-   * The error `not_recorded` means that the work was done and may run again, as it may if the runner dies just before
-   * the record is written. In an outage, the record is tried for ten minutes, or for the wait if that is longer. An
-   * abort then leaves it 5 s, and {@link close} ten minutes.
+   * A call may be late. With a daily schedule at 01:30, a call at 09:00 runs that night's job if it has no record, and
+   * otherwise skips it without a warning.
+   *
+   * Work that throws is recorded as failed, unless `retryFailed` is set or the client is closing. A later call skips a
+   * failed run and is not rejected, so check its `outcome`.
+   *
+   * Work that loses its lock gets no record, and neither does work that `options.signal` has aborted. The next caller
+   * then repeats the work, as it does after a crash just before the record. If aborted work returns normally, the call
+   * is rejected as `indeterminate`.
+   *
+   * If the work ends during an outage, the client resends the record for ten minutes, or for the call's wait if that is
+   * longer. An abort shortens this to 5 s, and {@link close} to ten minutes. The error `not_recorded` means that the
+   * work was done, but may run again.
    */
   once<T>(key: string, options: OnceOptions, work: (ticket: Ticket) => T | Promise<T>): Promise<OnceOutcome<T>> {
     return once(key, options, work, this.backend, this.time, (ms, signal) => this.pause(ms, signal));
@@ -200,10 +215,15 @@ export class BaseClient {
   }
 
   /**
-   * Waits, without a limit and across failovers, until this caller leads. `label` tells the others who that
-   * is, for example by an address. If the leader dies, the next candidate takes over within the lease,
-   * which is 10 s unless set. Leadership counts as lost `workBudgetMs` before the lease ends: a third of
-   * the lease unless set, and at most half. A leadership is one term, so call this again after its loss.
+   * Waits until this candidate leads the election `key`. The wait has no limit, and continues through failovers.
+   * `label` tells other processes who leads, for example by its address. `options.signal` cancels only the wait.
+   *
+   * If a leader dies, the next candidate takes over when the leader's lease ends. With the default lease of 10 s, the
+   * leadership is lost 6.7 s after the last renewal that succeeded, and its `signal` is aborted. So a stall of 4.5 s
+   * can be enough: see `Ticket.loss`. The remaining 3.3 s are the work budget, which `workBudgetMs` can set to at most
+   * half the lease.
+   *
+   * A leadership is one term: after a loss, resign and call `elect` again.
    */
   async elect(key: string, label: string, options: ElectOptions = {}): Promise<Leadership> {
     const { backend, time } = this;

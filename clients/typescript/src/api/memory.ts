@@ -35,8 +35,8 @@ import { type Timer, systemTime } from "../lease/time.js";
  * That tick is made up, so no call sleeps until it. Runs are ordered by arrival, not by their ticks.
  *
  * Tokens start at the clock, in microseconds since 1970, so a store that has seen an earlier client's accepts them.
- * A call of `once` in the last 5 s of a period sleeps until the next one, so with fake timers, pass `at` or advance
- * them.
+ * A call of `once` in the last 5 s of a period sleeps until the next one. So with fake timers, either advance them, or
+ * pass both `at` and `rememberMs`, with which a call never sleeps.
  */
 export class MemoryClient extends BaseClient {
   private readonly table: MemoryTable;

@@ -34,15 +34,23 @@ export interface AcquireOptions {
    * Locks are not reentrant, so work that waits for its own key without a limit never ends.
    */
   readonly waitMs?: number;
-  /** The longest duration of the grant: 1 to 250 s, rounded up likewise; 30 s unless set. */
+  /**
+   * The duration of the grant, and of each renewal: 1 to 250 s, rounded up to seconds; 30 s unless set. If the holder
+   * dies, its key is free when the last lease ends. `withLock` and `withLocks` renew the lease, so set `maxHoldMs` to
+   * limit their work. Any other lock ends with its lease, unless `renew` is set.
+   */
   readonly leaseMs?: number;
   /**
-   * The time that the work needs: its longest pauses and its commit or rollback included. A grant with
-   * less left of its lease is given back. With `renew` it is the time that the work
-   * needs to stop: the lock counts as lost that long, but at most half a lease, before its lease ends.
-   * It also does before a maximum hold. That, and any expiry in `withLock`, leaves the work one full budget first.
-   * Unless set, it is a third of the lease, but at most half of `maxHoldMs`, and a process that has stalled past it
-   * tries to renew before the lock counts as lost, unless the work checks first. Without `renew` it is 0.
+   * The time that the work needs to finish a step or to stop, including its longest pause and its commit or rollback.
+   * If a grant arrives with less than this left of its lease, the client gives it back, and the call is rejected.
+   *
+   * A renewed lock counts as lost one budget before its lease or its maximum hold ends. With a lease of 30 s and a
+   * budget of 5 s, the ticket's signal is aborted 25 s after the last renewal that succeeded. The signal is never early
+   * by more than half the lease, or half of `maxHoldMs`. Unless set, the budget of a renewed lock is a third of its
+   * lease, and that of any other lock is 0.
+   *
+   * The work of `withLock` always gets the budget that you set before the signal, and so does any ticket that reaches
+   * its maximum hold. Setting a budget also changes what happens after a stall: see `Ticket.loss`.
    */
   readonly workBudgetMs?: number;
   /** Withdraws the request, and gives back a grant that still comes. It has no effect on work that has begun. */
@@ -55,11 +63,15 @@ export interface AcquireOptions {
   /** Shown to everyone who lists or watches the holders: up to 128 bytes without a newline. */
   readonly label?: string;
   /**
-   * Renews the lease in the background until the ticket is released or the client is closed. That is the default of
-   * `withLock` and `withLocks` without `leaseMs`. A ticket that the program forgets is renewed too.
+   * Renews the lease in the background until the ticket is released or the client is closed, even if the program
+   * forgets the ticket. `withLock` and `withLocks` renew unless this is false. Other calls renew only if it is true.
    */
   readonly renew?: boolean;
-  /** The time after which a renewed lock is lost, to bound a holder that hangs. */
+  /**
+   * The time after the grant at which a renewed lock ends, even if its work hangs. The ticket's signal is aborted one
+   * work budget earlier. Outside `withLock` and `withLocks`, this option needs `renew: true`. If it is shorter than the
+   * lease, the key of work that hangs is free only when the first lease ends.
+   */
   readonly maxHoldMs?: number;
   /** Shares the lock with other callers that set this, as readers do. */
   readonly shared?: boolean;

@@ -63,9 +63,11 @@ export class Hold {
   ) {}
 
   /**
-   * Returns the time in ms for which the lock is surely still held. It is counted from before the
-   * server granted the lock, on a clock that goes on while the machine sleeps. It is 0 once the lock is
-   * lost or a release has started. It checks for a loss as {@link loss} does.
+   * Returns the time in ms for which the lock is certain to remain held, even if no further renewal succeeds. The
+   * result is 0 once the lock is lost or a release has started. This call is a check for a loss, like {@link loss}.
+   *
+   * The time counts from before the server granted or last renewed the lock, on a clock that continues while the
+   * machine sleeps.
    */
   remainingMs(): number {
     this.ask();
@@ -73,10 +75,16 @@ export class Hold {
   }
 
   /**
-   * The reason why the lock was lost; none while it is held, and after a release in time. It is final.
+   * The reason why the lock was lost, or `undefined` while it is held and after a release in time. A lost lock stays
+   * lost. This check sends no request, so you can make one before every step, even in a busy loop.
    *
-   * This reads the clock, so it works in a busy loop. Such a loop prevents renewals, and so does `execSync`. Once only
-   * the work budget is left of the lease, a check says that the lock is lost, even if a renewal could still succeed.
+   * With the default lease of 30 s, a renewed lock is lost once 20 s have passed since the last renewal. The remaining
+   * 10 s are the work budget. A lock that is not renewed is lost when its lease ends.
+   *
+   * No renewal is sent while the event loop is blocked. Suppose that `execSync` returns 24 s after the last renewal.
+   * The client then tries to renew, for at most half of the 6 s that are left, and the work continues if that succeeds.
+   * But a check cannot wait for the reply: if you check first, the lock is lost. If `workBudgetMs` is set, the client
+   * does not make that late try.
    */
   get loss(): Loss | undefined {
     this.ask();
@@ -90,10 +98,12 @@ export class Hold {
   }
 
   /**
-   * Is aborted when the lock is lost, so that work can be cancelled in time: pass it to `fetch`, for
-   * example. After a sleep of the machine that is noticed within a second. Resigning aborts it too, and a release does
-   * not. Its `aborted` and `throwIfAborted` check for a loss as {@link loss} does.
-   * In `once` it is also aborted with the option `signal`, and then has that one's reason.
+   * Is aborted when the lock is lost, so that the work can stop in time. Pass it to `fetch`, for example. After the
+   * machine has slept, the client notices a loss within a second. Resigning aborts the signal too, and a release does
+   * not. In `once`, the option `signal` also aborts this signal, and passes on its reason.
+   *
+   * Reading `aborted` or calling `throwIfAborted` is a check for a loss, like {@link loss}. So is passing the signal to
+   * a call, because the call reads `aborted`. A listener for `abort` is not a check.
    */
   get signal(): AbortSignal {
     if (!this.over) {
@@ -265,8 +275,8 @@ export interface Run {
   /** The id of the job's last successful run, from which an incremental job can resume. */
   readonly lastSuccess?: string | undefined;
   /**
-   * The time by which the next run should begin: the next tick, or the end of the next period. It counts from the
-   * time of the call, even with `at`.
+   * The time by which the job's next run should begin: the next tick, or the end of the next period. "Next" counts from
+   * the time of the call, and not from `at`. So if Monday's daily run is made up on Wednesday, this is Thursday's tick.
    */
   readonly due?: Date | undefined;
 }

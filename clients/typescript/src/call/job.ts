@@ -59,8 +59,15 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
    */
   readonly perMs?: number;
   /**
-   * The time that the task was scheduled for, as a date or Unix time in ms. It chooses the tick or the period.
-   * It needs a `rememberMs` that covers the longest backlog. It has no effect with `id`.
+   * For a task that was queued or is retried: the time that it was scheduled for, as a date or Unix time in ms.
+   * Monday's task then does Monday's run, even on Wednesday. A call for the latest run needs no `at`, however late it
+   * is, so do not pass the current time.
+   *
+   * A call with `at` never sleeps. With `perMs`, it belongs to the period that contains `at`. With `schedule`, it
+   * belongs to the latest tick before `at`, or to a tick up to 30 s after it. With `id`, `at` has no effect.
+   *
+   * This option needs a `rememberMs` that covers two intervals of the job and the longest backlog. Each run keeps a
+   * place on the cluster for that long.
    */
   readonly at?: Date | number;
   /** Names the run, such as a release. */
@@ -75,8 +82,9 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
   /** Leaves a run that throws to the next caller. */
   readonly retryFailed?: boolean;
   /**
-   * The time that the work needs to stop. The lock counts as lost that long before its lease or maximum hold ends,
-   * but not within this time from the start. Unless set, it is a third of the lease, but at most half of `maxHoldMs`.
+   * The time that the work needs to finish a step or to stop. If renewals fail or `maxHoldMs` is near, the ticket's
+   * signal is aborted this long before the lock ends, but the work always gets one full budget first. Unless set, the
+   * budget is a third of the lease, but at most half of `maxHoldMs`.
    */
   readonly workBudgetMs?: number;
   /** The time after which the run is lost and its lease is no longer renewed, to bound work that hangs. */

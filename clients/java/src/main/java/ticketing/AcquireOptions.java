@@ -6,10 +6,11 @@ import java.util.List;
 import java.util.Objects;
 
 /**
- * How a lock is acquired and held. It is immutable. Fractions of a second in the wait and the lease are rounded up.
+ * How a lock is acquired and held. Options are immutable, so each {@code with} method returns a copy. Fractions of a second in
+ * the wait and the lease are rounded up.
  *
- * <p>Renewal and a limit above 1 need protocol level 4. A leader that offers less counts as level 1, and makes the call
- * fail with {@link UnsupportedException}.
+ * <p>A cluster that has not finished its upgrade may serve only plain locks. There {@link #withRenew}, {@link #withMaxHold},
+ * {@link #withShared} and {@link #withPermits} make the call fail with an {@link UnsupportedException}.
  */
 public final class AcquireOptions {
     private static final int LEASE_SECONDS_MAX = 250;
@@ -87,22 +88,28 @@ public final class AcquireOptions {
         return maxWait;
     }
 
-    /** Returns the duration of the grant, and of each renewal: 1 to 250 s. */
+    /**
+     * Returns the duration of the grant, and of each renewal: 1 to 250 s, and 30 s by default. If the holder dies, its key is
+     * free when the last lease ends.
+     */
     public Duration lease() {
         return Objects.requireNonNullElse(lease, DEFAULT_LEASE);
     }
 
     /**
-     * Returns the time that the work needs, its longest pauses and its commit or rollback included, or zero if none was
-     * given. A grant with less left of its lease is given back.
+     * Returns the work budget, or zero if none was given. The budget is the time that the work needs to finish a step or to
+     * stop, including its longest pause and its commit or rollback. If a grant arrives with less than the budget left of its
+     * lease, the client gives it back, and the call fails.
      *
-     * <p>With renewal it is also the time to stop: the lock counts as lost this long before the lease ends, at most half a
-     * lease. If none was given, that is a third of the lease, but at most half the maximum hold. A given zero leaves no time
-     * to stop. In {@code withLock} and {@code once}, and at a maximum hold, the margin never signals the loss before one work
-     * budget has passed since the grant.
+     * <p>A renewed lock counts as lost one budget before its lease or its maximum hold ends. With a lease of 30 s and a budget
+     * of 5 s, the lost signal comes 25 s after the last renewal that succeeded. Without a budget the client uses a third of the
+     * lease. The signal is never early by more than half the lease, or half the maximum hold. A budget of zero leaves the work
+     * no time after the signal.
      *
-     * <p>If none was given, and the process was paused into the margin, the signal waits for a renewal, for at most half of
-     * the time that is left. A check such as {@link Ticket#isLost} does not wait: it finds the lock lost, which is final.
+     * <p>The work of {@code withLock} or {@code once} always gets one full budget before the signal, and so does any ticket
+     * that reaches its maximum hold. With a budget of 6 s and a maximum hold of 8 s, the signal comes after 6 s.
+     *
+     * <p>Giving a budget also changes what happens after a pause: see {@link Ticket#isLost}.
      */
     public Duration workBudget() {
         return Objects.requireNonNullElse(workBudget, Duration.ZERO);
@@ -130,12 +137,18 @@ public final class AcquireOptions {
         return limit;
     }
 
-    /** Returns whether the caller asked to renew the lease until the ticket is released or the client is closed. */
+    /** Returns whether {@link #withRenew} was called. {@link Locker#withLock} renews its lock either way. */
     public boolean renew() {
         return renew;
     }
 
-    /** Returns the time after the grant at which the lease ends. It needs {@link #renew}. */
+    /**
+     * Returns the time after the grant at which a renewed lock ends, even if its work hangs. The lost signal comes one work
+     * budget earlier. By default there is no limit. Outside {@link Locker#withLock}, a maximum hold needs {@link #withRenew}.
+     *
+     * <p>A maximum hold that is shorter than the lease signals the work in time, but the key of work that hangs is free only
+     * when the first lease ends.
+     */
     public Duration maxHold() {
         return maxHold;
     }
@@ -145,7 +158,10 @@ public final class AcquireOptions {
         return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, renew, maxHold);
     }
 
-    /** Returns the same with this lease. Without {@link #withRenew} it limits the work, also in {@link Locker#withLock}. */
+    /**
+     * Returns the same with this lease. {@link Locker#withLock} renews the lease, so use {@link #withMaxHold} to limit its
+     * work. Any other lock ends with this lease, unless the options also have {@link #withRenew}.
+     */
     public AcquireOptions withLease(Duration lease) {
         return new AcquireOptions(maxWait, Objects.requireNonNull(lease), workBudget, retry, label, limit, renew, maxHold);
     }
@@ -175,12 +191,15 @@ public final class AcquireOptions {
         return withPermits(Frames.HOLDERS_MAX);
     }
 
-    /** Returns the same with automatic renewal. */
+    /**
+     * Returns the same with renewal in the background, until the ticket is released or the client is closed.
+     * {@link Locker#withLock} does not need this option.
+     */
     public AcquireOptions withRenew() {
         return withRenew(maxHold);
     }
 
-    /** Returns the same with automatic renewal, under which the lease ends {@code maxHold} after the grant. */
+    /** Returns the same as {@code withRenew().withMaxHold(maxHold)}. */
     public AcquireOptions withRenew(Duration maxHold) {
         return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, true, maxHold);
     }

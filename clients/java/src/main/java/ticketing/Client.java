@@ -276,23 +276,29 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     }
 
     /**
-     * Does {@code work} under the lock {@code key}, as {@link #withLock} does, unless the run has a record. Other callers
-     * wait, and then skip the run, or take over if the runner died.
+     * Runs {@code work} on one of the callers of the job {@code key}, and has the cluster record that run. A call that finds a
+     * record skips the work. A call that finds another runner waits as a standby: it skips the run once that is recorded, and
+     * starts the work from the beginning if the runner dies. The work runs under a renewed lock, as in {@link #withLock}, and
+     * {@link Ticket#run} describes its run.
      *
-     * <p>The run is recorded when the work returns or throws. It is not recorded if the work was interrupted, if the lock
-     * was lost, or if the work throws after {@link #close}. So a crash between the work and its record repeats the work, unless
-     * {@link OnceOptions#withAtMostOnce} is set. {@link Ticket#run} describes the run.
+     * <p>A call may be late. With a daily schedule at 01:30, a call at 09:00 runs that night's job if it has no record, and
+     * otherwise skips it without a warning.
      *
-     * <p>Futures that the work returns are awaited, and the run fails with a {@link java.util.concurrent.CompletionException}
-     * if one fails or is cancelled. A member of a list that the work itself has cancelled is no failure.
+     * <p>The run is recorded when the work returns or throws, and later calls skip a failed run too, unless
+     * {@link OnceOptions#withRetryFailed} is set. The run is not recorded if the work was interrupted, if the lock was lost, or
+     * if the work throws after {@link #close}. The next caller then repeats the work, as it does after a crash just before the
+     * record. {@link OnceOptions#withAtMostOnce} prevents such repeats.
      *
-     * <p>During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. The
-     * call gives up 5 s after an interrupt, whose flag it keeps, and ten minutes after {@link #close}.
+     * <p>The call waits for futures that the work returns. If one of them fails or is cancelled, the run fails with a
+     * {@link java.util.concurrent.CompletionException}. A member of a list that the work itself has cancelled is not a failure.
+     *
+     * <p>If the work ends during an outage, the client resends the record for ten minutes, or for the call's wait if that is
+     * longer. An interrupt shortens this to 5 s, and the thread keeps its flag. {@link #close} shortens it to ten minutes.
      *
      * @throws InterruptedException also if the work returns after an interrupt. The work may then be complete and may run
      *     again, so the cause is a {@link TicketingException} with the reason {@code INDETERMINATE}. Work that catches an
-     *     interrupt must restore the flag: the JDK can hide a cleared one, and always does after the work has used a
-     *     blocking NIO channel or a selector. Such a run is recorded as {@code ok}
+     *     interrupt must restore the flag: the JDK can hide a cleared one, and always does after the work has used a blocking
+     *     NIO channel or a selector. Such a run is recorded as {@code ok}
      * @throws NotRecordedException if the work was done, but may run again
      */
     public <T, E extends Exception> OnceResult<T> once(String key, OnceOptions options, Work<T, E> work)

@@ -25,7 +25,10 @@ public final class Leadership implements AutoCloseable {
         return ticket.remaining();
     }
 
-    /** Returns whether the leadership is lost or was resigned, see {@link Ticket#isLost}. */
+    /**
+     * Returns whether the leadership is lost or was resigned. Call this before each step. With the default lease, the answer is
+     * true once 6.7 s have passed since the last renewal, so a pause of 4.5 s can be enough: see {@link Ticket#isLost}.
+     */
     public boolean isLost() {
         return ticket.isLost();
     }

@@ -16,8 +16,11 @@ public interface Locker {
     }
 
     /**
-     * Asks for the lock {@code key}, 1 to 128 bytes of UTF-8 without space and newline, and waits for it. Locks are not
-     * reentrant. A call that waits for about a second behind a ticket of the same client logs a warning.
+     * Asks for the lock {@code key}, 1 to 128 bytes of UTF-8 without space and newline, and waits for it. Only
+     * {@link AcquireOptions#withRenew} makes the client renew this lock.
+     *
+     * <p>Locks are not reentrant, so a call that is nested inside a lock on the same key cannot succeed. A call that has waited
+     * 30 s behind one ticket of its own client logs a warning.
      *
      * @throws IllegalArgumentException unless the options have a work budget, a lease or renewal. The same goes for
      *     {@link #tryAcquire}, {@link #lockAll} and the {@code Async} forms
@@ -44,22 +47,25 @@ public interface Locker {
     CompletableFuture<Ticket> acquireAsync(String key, AcquireOptions options);
 
     /**
-     * Does {@code work} under the lock {@code key}, and releases it. Unless the options have a {@linkplain
-     * AcquireOptions#withLease chosen lease}, the lock is renewed for as long as the work runs. A leader at protocol level 1
-     * then grants a plain lease.
+     * Acquires the lock {@code key}, runs {@code work} in this thread, and releases the lock. The call returns what the work
+     * returned, or throws what the work threw, unless the lock was lost. A pending interrupt stays pending.
      *
-     * <p>Unless the lock was lost, the call returns or throws what the work did, and a pending interrupt stays pending. The
-     * lock ends only with the work, so {@link Ticket#release} and {@link Ticket#close} are refused.
+     * <p>The client renews the lock for as long as the work runs, whatever its lease. To limit the work, use
+     * {@link AcquireOptions#withMaxHold}. Only the end of the work releases the lock, so {@link Ticket#release} and
+     * {@link Ticket#close} are refused. A cluster that has not finished its upgrade may be unable to renew, and there the lock
+     * ends with its first lease.
      *
-     * <p>If the work returns a {@code Future} or a {@code CompletionStage}, or a list, set or array of them, the call waits
-     * for all under the lock, and returns them with their errors. A loss or an interrupt ends that wait and cancels them, as
-     * in {@code invokeAll}. A {@code Stream}, a publisher or an Rx value would run without the lock, and is refused with
-     * an {@link IllegalArgumentException}. So is a list with a periodic task. Do not return the list of {@code shutdownNow}:
-     * a submitted task in it looks like one that is still queued, so the call would wait for ever.
+     * <p>If the lock is lost, the client interrupts this thread. With the default lease of 30 s, that happens 20 s after the
+     * last renewal that succeeded, which leaves the work 10 s to stop. The call waits for the work to end, and then throws a
+     * {@link LockLostException}, even if the work returned normally. An exception from the work is attached as a suppressed
+     * one. The call also throws a {@code LockLostException} if the release shows that the lock had ended already. A release
+     * that gets no reply is not an error, because the lease then frees the key.
      *
-     * <p>When the lock is lost, the thread is interrupted, and the call ends with a {@link LockLostException}. So does
-     * work that was done if another client may have held the lock before its end. A release that fails after work
-     * within the lease is no error: the lease ends the grant.
+     * <p>If the work returns a {@code Future} or a {@code CompletionStage}, or a list, set or array of them, the call waits for
+     * all of them under the lock, and returns them with their errors. A loss or an interrupt ends that wait and cancels the
+     * futures, as in {@code invokeAll}. A {@code Stream}, a publisher or an Rx value would run without the lock, and is refused
+     * with an {@link IllegalArgumentException}. So is a list with a periodic task. Do not return the list of
+     * {@code shutdownNow}: a submitted task in it looks like one that is still queued, so the call would wait for ever.
      */
     <T, E extends Exception> T withLock(String key, AcquireOptions options, Work<T, E> work)
             throws E, InterruptedException;
@@ -88,10 +94,15 @@ public interface Locker {
     Watch<List<Holder>> watch(String key);
 
     /**
-     * Waits without end until this candidate leads the election {@code key}. Candidates queue like other waiters.
-     * The label tells others who leads, for example by its address. If a leader dies, the next one takes over within
-     * the lease; choose one that outlasts a failover of the cluster. The leadership counts as lost a third of the lease
-     * before that ends.
+     * Waits until this candidate leads the election {@code key}. The wait has no limit, and continues through failovers.
+     * Candidates queue like other waiters. {@code label} tells other processes who leads, for example by its address.
+     *
+     * <p>If a leader dies, the next candidate takes over when the leader's lease ends. Choose a lease that outlasts a failover
+     * of the cluster, and your longest pause. With a lease of 10 s, the leadership is lost 6.7 s after the last renewal that
+     * succeeded, which leaves a work budget of 3.3 s.
+     *
+     * <p>A loss does not interrupt the leader, so check {@link Leadership#isLost} before each step. A leadership is one term:
+     * after a loss, close it and call {@code elect} again.
      */
     Leadership elect(String key, String label, Duration lease) throws InterruptedException;
 

@@ -47,11 +47,13 @@ public final class OnceOptions {
     }
 
     /**
-     * Returns the options for the latest tick of a cron schedule, by this host's clock. A call up to 30 s early sleeps
-     * until its tick. A caller waits until the next tick, and a run is remembered for two, but at least for 5 minutes.
+     * Returns the options for the latest tick of a cron schedule, by this host's clock. A call up to 30 s before a tick sleeps
+     * until that tick. By default a standby waits until the next tick, and a run's record is kept for two ticks, but at least
+     * for 5 minutes.
      *
-     * <p>The leader evaluates the schedule. That is tried within {@link #withMaxWait}, or
-     * else for 5 minutes. {@code once} throws an {@link IllegalArgumentException} if the schedule or zone is invalid.
+     * <p>The leader evaluates the schedule, so {@code once} is the call that throws an {@link IllegalArgumentException} if the
+     * schedule or the zone is invalid. During an outage the client retries that request for the time in {@link #withMaxWait},
+     * or else for 5 minutes.
      *
      * @param schedule five cron fields, or a macro such as {@code @daily}
      * @param tz its time zone, such as {@code Europe/Berlin} or {@code UTC}
@@ -88,9 +90,16 @@ public final class OnceOptions {
     }
 
     /**
-     * Returns the same for the period or tick of this time, instead of the current one. Pass the time that a queued or
-     * retried task was scheduled for. It needs {@link #withRemember}, which must cover the longest backlog. It has no
-     * effect with an id.
+     * Returns the same for a task that was queued or is retried: {@code at} is the time that the task was scheduled for, and
+     * selects the run. Monday's task then does Monday's run, even on Wednesday. A call for the latest run does not need this
+     * option, however late it is, so do not pass the current time.
+     *
+     * <p>A call with {@code at} never sleeps. With a period, it belongs to the period that contains {@code at}. With a
+     * schedule, it belongs to the latest tick before {@code at}, or to a tick up to 30 s after it. With an id, {@code at} has
+     * no effect.
+     *
+     * <p>This option needs {@link #withRemember}, which must cover two intervals of the job and the longest backlog. Each run
+     * keeps a place on the cluster for that long.
      */
     public OnceOptions withAt(Instant at) {
         if (at.isBefore(Instant.EPOCH) && naming.id() == null) {
@@ -146,8 +155,8 @@ public final class OnceOptions {
     }
 
     /**
-     * Returns the same with another {@linkplain AcquireOptions#workBudget time to stop}: the work is interrupted this long
-     * before its lease ends. The default is a third of the lease, but at most half the maximum hold.
+     * Returns the same with another {@linkplain AcquireOptions#workBudget work budget}: if renewals fail, the work is
+     * interrupted this long before its lease ends. The default is a third of the lease, but at most half the maximum hold.
      */
     public OnceOptions withWorkBudget(Duration workBudget) {
         return new OnceOptions(naming, policy, lock, rememberSeconds, graceSeconds, maxWait, Objects.requireNonNull(workBudget));

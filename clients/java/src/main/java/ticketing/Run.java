@@ -30,8 +30,9 @@ public final class Run {
     }
 
     /**
-     * Returns when the next run is due: the next tick, or the end of the next period. It counts from the time of the call,
-     * even with {@link OnceOptions#withAt}. It is empty with an id.
+     * Returns when the job's next run is due: the next tick, or the end of the next period. "Next" counts from the time of the
+     * call, and not from {@link OnceOptions#withAt}. So if Monday's daily run is made up on Wednesday, the result is Thursday's
+     * tick. A run with an id has no due time.
      */
     public Optional<Instant> due() {
         return Optional.ofNullable(name.due()).map(Instant::ofEpochSecond);

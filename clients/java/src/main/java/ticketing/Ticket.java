@@ -54,9 +54,11 @@ public final class Ticket implements AutoCloseable {
     }
 
     /**
-     * Returns the time for which the lock is surely still held. It is counted from before the server granted
-     * or last renewed the lock, on a clock that continues while the machine sleeps. It never exceeds the maximum
-     * hold, and is zero once the lock is lost or a release has started.
+     * Returns the time for which the lock is certain to remain held, even if no further renewal succeeds. The result is zero
+     * once the lock is lost or a release has started. This call is a check for a loss, like {@link #isLost}.
+     *
+     * <p>The time counts from before the server granted or last renewed the lock, on a clock that continues while the machine
+     * sleeps. It never extends beyond the maximum hold.
      */
     public Duration remaining() {
         Duration remaining = lease.remaining();
@@ -64,19 +66,27 @@ public final class Ticket implements AutoCloseable {
     }
 
     /**
-     * Returns whether the lock is lost, which it is once less than the {@linkplain AcquireOptions#workBudget time to stop} is
-     * left. It reads the clock and allocates nothing, so a loop may call it.
+     * Returns whether the lock is lost. A lost lock stays lost. This check sends no request and allocates nothing, so you can
+     * make one before every step.
+     *
+     * <p>With the default lease of 30 s, a renewed lock is lost once 20 s have passed since the last renewal. The remaining
+     * 10 s are the {@linkplain AcquireOptions#workBudget work budget}. A lock that is not renewed is lost when its lease ends.
+     *
+     * <p>Suppose that the JVM resumes from a pause 24 s after the last renewal. The client then tries to renew, for at most
+     * half of the 6 s that are left, and the work continues if that succeeds. But this check does not wait for the reply: if
+     * you call it first, the lock is lost. If the options have a work budget, the client does not make that late try.
      */
     public boolean isLost() {
         return lease.lost.isLost();
     }
 
     /**
-     * Returns a future that is completed, with the reason, when the lock is lost: when the lease expires by the
-     * client's own clock, a renewal is refused, or the maximum hold is reached. With automatic renewal that is one work
-     * budget before the lease expires; {@link AcquireOptions#workBudget} has the exceptions. After a sleep
-     * of the machine it is noticed within a second. A release does not complete it, except as {@link Loss#RELEASED}
-     * describes. This call, and a poll of the future, check the lease as {@link #isLost} does.
+     * Returns a future that is completed with the reason when the lock is lost. A lock is lost when {@link #isLost} says so by
+     * the client's clock, when the server refuses a renewal, or one work budget before the maximum hold. After the machine has
+     * slept, the client notices a loss within a second. A release does not complete the future, except as {@link Loss#RELEASED}
+     * describes.
+     *
+     * <p>Calling this method, or polling the future, is a check like {@link #isLost}. A callback on the future is not a check.
      */
     public CompletableFuture<Loss> lost() {
         lease.check();

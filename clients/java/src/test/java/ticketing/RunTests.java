@@ -28,6 +28,7 @@ public final class RunTests {
                     OnceTest.class,
                     OnceEndTest.class,
                     BlockTest.class,
+                    PauseTest.class,
                     HoldingsTest.class,
                     EndingsTest.class,
                     SingleServerTest.class,
