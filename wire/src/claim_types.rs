@@ -5,6 +5,8 @@ use std::fmt;
 #[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
+use crate::types::compare_with_strings;
+
 /// The length of a claim.
 pub const CLAIM_BYTES: usize = 16;
 
@@ -99,6 +101,14 @@ impl Label {
         &self.0
     }
 }
+
+impl AsRef<str> for Label {
+    fn as_ref(&self) -> &str {
+        self.as_str()
+    }
+}
+
+compare_with_strings!(Label);
 
 impl TryFrom<String> for Label {
     type Error = LabelError;

@@ -9,11 +9,26 @@ use crate::types::{Key, Owner, Token};
 
 /// One holder of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Holder {
     /// Its fencing token.
     pub token: Token,
     /// Its description of itself; empty if it gave none.
     pub label: Label,
+    /// The number of its permit, if the list's source knows it. A server's reply to a watch has no
+    /// slots, so this is `None` in a list that a client has received.
+    pub slot: Option<u16>,
+}
+
+impl Holder {
+    /// Makes a holder whose slot is unknown.
+    pub fn new(token: Token, label: Label) -> Self {
+        Self {
+            token,
+            label,
+            slot: None,
+        }
+    }
 }
 
 /// The holders of a key at one moment, in order of token. They are encoded once, into one
@@ -94,9 +109,11 @@ impl Holders {
 
     /// Returns a copy of each holder.
     pub fn to_vec(&self) -> Vec<Holder> {
+        let mut slots = self.slots.iter().copied();
         let holder = |(token, label): (Token, &str)| Holder {
             token,
             label: label.parse().expect("the labels of a list are checked"),
+            slot: slots.next(),
         };
         self.iter().map(holder).collect()
     }

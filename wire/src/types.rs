@@ -3,7 +3,7 @@
 
 use std::borrow::Borrow;
 use std::fmt;
-use std::num::NonZeroU8;
+use std::num::{NonZeroU8, ParseIntError, TryFromIntError};
 use std::sync::Arc;
 
 #[cfg(feature = "serde")]
@@ -138,6 +138,35 @@ impl Borrow<str> for Key {
     }
 }
 
+impl AsRef<str> for Key {
+    fn as_ref(&self) -> &str {
+        self.as_str()
+    }
+}
+
+/// Lets `==` compare a type that has `as_str` with a string, on either side.
+macro_rules! compare_with_strings {
+    ($type:ty) => {
+        compare_with_strings!($type: str, &str, String);
+    };
+    ($type:ty: $($string:ty),*) => {$(
+        impl PartialEq<$string> for $type {
+            fn eq(&self, other: &$string) -> bool {
+                self.as_str() == &other[..]
+            }
+        }
+
+        impl PartialEq<$type> for $string {
+            fn eq(&self, other: &$type) -> bool {
+                other == self
+            }
+        }
+    )*};
+}
+pub(crate) use compare_with_strings;
+
+compare_with_strings!(Key);
+
 impl TryFrom<String> for Key {
     type Error = KeyError;
 
@@ -150,6 +179,15 @@ impl TryFrom<&str> for Key {
     type Error = KeyError;
 
     fn try_from(text: &str) -> Result<Self, KeyError> {
+        Self::from_bytes(text.as_bytes())
+    }
+}
+
+/// Accepts the items of a `&[&str]`.
+impl TryFrom<&&str> for Key {
+    type Error = KeyError;
+
+    fn try_from(text: &&str) -> Result<Self, KeyError> {
         Self::from_bytes(text.as_bytes())
     }
 }
@@ -223,6 +261,29 @@ impl Token {
     /// ```
     pub const fn get(self) -> u64 {
         self.0
+    }
+}
+
+impl From<Token> for u64 {
+    fn from(token: Token) -> Self {
+        token.0
+    }
+}
+
+/// Converts a token for a signed column, such as SQL's `bigint`.
+impl TryFrom<Token> for i64 {
+    type Error = TryFromIntError;
+
+    fn try_from(token: Token) -> Result<Self, TryFromIntError> {
+        token.0.try_into()
+    }
+}
+
+impl std::str::FromStr for Token {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        text.parse().map(Self)
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::{Value, json};
 use ticketing_client::{
     Acquire, Client, ClientBuilder, DEFAULT_LEASE, Error, FOREVER, Holder, Once, OnceOutcome,
-    ReleaseOutcome, Ticket, Token,
+    ReleaseOutcome, Ticket,
 };
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::task::JoinSet;
@@ -145,6 +145,9 @@ async fn block(client: Client, call: String, instruction: Value, mut orders: Ord
     if instruction["renew"] == true {
         request = request.renew();
     }
+    if let Some(max_hold) = seconds("max_hold_s") {
+        request = request.max_hold(max_hold);
+    }
     let work = async |ticket: &Ticket| {
         report_ticket(&call, ticket);
         orders.recv().await;
@@ -159,12 +162,11 @@ async fn block(client: Client, call: String, instruction: Value, mut orders: Ord
 async fn elect(client: Client, call: String, instruction: Value, mut orders: Orders) {
     let key = instruction["key"].as_str().expect("a key");
     let lease = Duration::from_secs(instruction["lease_s"].as_u64().expect("a lease"));
-    let leadership = match client.elect(key, "adapter", lease, Duration::ZERO).await {
+    let leadership = match client.elect(key, "adapter").lease(lease).await {
         Ok(leadership) => leadership,
         Err(error) => return report_error(&client, &call, &error),
     };
-    // A leadership does not tell what is left of its lease.
-    let mut granted = remaining(Duration::ZERO);
+    let mut granted = remaining(leadership.remaining());
     granted["token"] = leadership.token().to_string().into();
     report(&call, "granted", granted);
     let (lost, name) = (leadership.lost(), call.clone());
@@ -197,7 +199,7 @@ async fn acquire_all(client: Client, call: String, instruction: Value, mut order
         Err(error) => return report_error(&client, &call, &error),
     };
     let mut granted = remaining(tickets.remaining());
-    for ticket in tickets.iter() {
+    for ticket in &tickets {
         granted["tokens"][ticket.key().as_str()] = ticket.token().to_string().into();
     }
     report(&call, "granted", granted);
@@ -236,7 +238,7 @@ fn remaining(remaining: Duration) -> Value {
 
 async fn release_token(client: Client, call: String, instruction: Value) {
     let text = |name: &str| instruction[name].as_str().expect("a string");
-    let token = Token::new(text("token").parse().expect("a token"));
+    let token = text("token").parse().expect("a token");
     report_release(&client, &call, client.release(text("key"), token).await);
 }
 
@@ -246,7 +248,7 @@ async fn sticky(client: Client, call: String, instruction: Value, mut orders: Or
     let (key, holder) = (text("key").expect("a key"), text("holder").expect("a name"));
     let granted = match text("do") {
         Some("release_sticky") => {
-            let token = text("token").map(|token| Token::new(token.parse().expect("a token")));
+            let token = text("token").map(|token| token.parse().expect("a token"));
             return report_release(
                 &client,
                 &call,

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use ticketing_client::{Client, Error, Token};
+use ticketing_client::{ClientBuilder, Error, Token};
 
 /// The store that the lock protects: a value, and the greatest token that ever wrote it.
 struct Store {
@@ -26,8 +26,7 @@ impl Store {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
-    let addresses = ["127.0.0.1:5225", "127.0.0.1:5226", "127.0.0.1:5227"];
-    let client = Client::builder().addresses(addresses).build()?;
+    let client = ClientBuilder::from_env()?.build()?;
     client.wait_ready(Duration::from_secs(5)).await?;
     let mut store = Store {
         value: "empty".into(),
@@ -43,7 +42,7 @@ async fn main() -> Result<(), Error> {
         "the first holder has token {}, and falls asleep",
         late.token()
     );
-    late.lease_over().await;
+    late.lost().await;
 
     let next = asked.await?;
     println!(

@@ -6,15 +6,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use ticketing_client::{Acquire, Client, Error};
+use ticketing_client::{Acquire, ClientBuilder, Error};
 use tokio::task::JoinSet;
 use tower::{Service, ServiceBuilder, ServiceExt as _};
 
 /// Calls `inner` while it holds what `acquire` asks for.
 #[derive(Clone)]
-struct Locked<S> {
-    inner: S,
-    acquire: Acquire,
+pub(crate) struct Locked<S> {
+    pub(crate) inner: S,
+    pub(crate) acquire: Acquire,
 }
 
 impl<S, R> Service<R> for Locked<S>
@@ -33,7 +33,13 @@ where
 
     fn call(&mut self, request: R) -> Self::Future {
         let Self { inner, acquire } = self.clone();
-        Box::pin(async move { acquire.run(async |_| inner.oneshot(request).await).await? })
+        Box::pin(async move {
+            // A caller that hangs up or times out drops this future. That would release the lock
+            // while a thread of the inner service continues. A task of its own keeps the lock until
+            // the service has ended, so a timeout that is to cancel the work belongs in `inner`.
+            let call = tokio::spawn(acquire.run(async |_| inner.oneshot(request).await));
+            call.await.expect("the inner service does not panic")?
+        })
     }
 }
 
@@ -46,14 +52,14 @@ async fn export(number: u32) -> Result<(), Error> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
-    let addresses = ["127.0.0.1:5225", "127.0.0.1:5226", "127.0.0.1:5227"];
-    let client = Client::builder().addresses(addresses).build()?;
+    let client = ClientBuilder::from_env()?.build()?;
     let service = ServiceBuilder::new()
         .layer_fn(|inner| Locked {
             inner,
             acquire: client
                 .lock("exports", Duration::from_secs(5))
                 .permits(2)
+                .wait(Duration::from_secs(60))
                 .retry(),
         })
         .service_fn(export);

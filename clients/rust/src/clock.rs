@@ -33,7 +33,7 @@ pub(crate) enum Clock {
     /// The clocks of the system.
     System,
     /// The time of a paused runtime, counted from this instant.
-    #[cfg(any(test, feature = "simulation"))]
+    #[cfg(any(test, feature = "__internal-simulation"))]
     Paused(Instant),
 }
 
@@ -41,7 +41,7 @@ impl Clock {
     pub(crate) fn now(self) -> ClockReading {
         match self {
             Self::System => read_clocks(),
-            #[cfg(any(test, feature = "simulation"))]
+            #[cfg(any(test, feature = "__internal-simulation"))]
             Self::Paused(base) => ClockReading {
                 boot: base.elapsed(),
                 raw: base.elapsed(),

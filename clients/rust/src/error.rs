@@ -65,13 +65,11 @@ pub enum Error {
     /// granted: it is withdrawn in the background, or else its lease ends it. A release or a
     /// renewal may have been done. With [`retry`](crate::Acquire::retry), an acquire ends like
     /// this only if no later attempt settles it.
-    #[error(
-        "{UNKNOWN} (the reply was lost, and no retry settled it; repeat a `release_sticky` until \
-         it has an answer, and only then acquire under that name again)"
-    )]
+    #[error("{UNKNOWN} (the request may have reached a server, but no reply came)")]
     Indeterminate,
     /// The lease does not cover the work budget. The lock was not acquired.
     #[error("the lease does not cover the work budget")]
+    #[non_exhaustive]
     InsufficientLease {
         /// True if there was a grant, but too little was left of its lease when it arrived. It is
         /// released in the background; if that fails, its lease ends it. False if the lease that
@@ -80,6 +78,7 @@ pub enum Error {
     },
     /// A duration is out of its range. Nothing was sent.
     #[error("{what} must be {}{}", describe_range(*min, *max), lease_advice(what, *max))]
+    #[non_exhaustive]
     UnsupportedDuration {
         /// The name of the duration: `wait`, `lease`, `work budget`, `period`, `remember` or
         /// `grace`.
@@ -96,10 +95,13 @@ pub enum Error {
     /// No server accepts the auth token.
     #[error("the auth token was refused")]
     Auth,
-    /// The lock was lost before the work under it was done, so the work was cancelled. Work that
-    /// can outlast a lease of its own choice needs [`renew`](crate::Acquire::renew).
+    /// The lock was lost before the work under it was done, so the work was cancelled. A longer
+    /// [`lease`](crate::Acquire::lease) survives a longer outage or pause.
     /// [`is_lock_lost`](Self::is_lock_lost) covers this and [`Error::LockLost`].
-    #[error("{LEASE_OVER} (it was not renewed, or could not be)")]
+    #[error(
+        "{LEASE_OVER} (it was not renewed in time, reached its maximum hold, or was released by \
+         another client)"
+    )]
     LeaseOver,
     /// The work under a lock was done, but the lock may have been lost before its end: another
     /// client released it by its token, or the work blocked its thread until the lease was over.
@@ -118,9 +120,16 @@ pub enum Error {
     /// quorum, or no leader yet. The lock was not acquired. Others may hold it or not.
     #[error("no server that leads took the request")]
     NoLeader,
-    /// The client is closed, or the runtime that it was built in has ended.
+    /// The client was [closed](crate::Client::close).
     #[error("the client is closed")]
     Closed,
+    /// The tokio runtime in which the client was built has ended, and the client with it. This
+    /// happens to a client in a `static` that several `#[tokio::test]`s share.
+    #[error(
+        "the tokio runtime in which this client was built has ended: build a client in each \
+         runtime, such as in each `#[tokio::test]`"
+    )]
+    RuntimeEnded,
     /// This client had too many calls under way until the call's time was over. Nothing was sent.
     #[error("too many calls at once")]
     ClientCapacity,
@@ -131,6 +140,7 @@ pub enum Error {
     /// The server ended the connection for a reason that this version of the client does not know.
     /// Newer servers may have new ones.
     #[error("the server refused for a reason that this client does not know: {reason}")]
+    #[non_exhaustive]
     UnknownReason {
         /// The reason as the server sent it: 1 to 191 characters of printable ASCII.
         reason: String,
@@ -140,7 +150,7 @@ pub enum Error {
     },
     /// A file could not be read, or a thread could not be started.
     #[error(transparent)]
-    Io(#[from] io::Error),
+    Io(io::Error),
 }
 
 fn describe_range(min: Duration, max: Duration) -> String {
@@ -150,7 +160,8 @@ fn describe_range(min: Duration, max: Duration) -> String {
 /// Returns the remedy for an ordinary lease that is out of range. A sticky one has a larger `max`.
 fn lease_advice(what: &str, max: Duration) -> &'static str {
     if what == "lease" && max.as_secs() == u64::from(LEASE_SECONDS_MAX) {
-        ": for longer work, use `.renew()` (`once` and `elect` always renew)"
+        ": a short lease is enough for long work, because `run`, `once` and `elect` renew it, and \
+         so does a ticket with `.renew()`"
     } else {
         ""
     }

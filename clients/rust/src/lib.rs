@@ -6,7 +6,7 @@
 //!
 //! # async fn example() -> Result<(), ticketing_client::Error> {
 //! let client = ClientBuilder::from_env()?.build()?;
-//! let budget = Duration::from_secs(10); // The time that the work needs to stop.
+//! let budget = Duration::from_secs(10); // The longest step that cannot be cancelled.
 //! let request = client
 //!     .lock("order-1", budget)
 //!     .wait(Duration::from_secs(60))
@@ -17,7 +17,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! - [`Acquire::run`] and [`Client::with_lock`] renew the lock, and cancel the work if it is lost.
+//! - [`Acquire::run`] and [`Client::with_lock`] renew the lock whatever its lease, and cancel the
+//!   work if the lock is lost.
 //! - Awaiting the request returns a [`Ticket`] instead. [`Acquire::renew`] keeps that for as long
 //!   as the work takes, and [`Ticket::lost`] reports when it is lost.
 //! - [`Acquire::shared`] and [`Acquire::permits`] let several holders work at a time.
@@ -29,7 +30,8 @@
 //! - [`Acquire::detailed`] returns an error together with its causes.
 //! - [`fencing`] says what a database or an object store must check.
 //!
-//! Every future of this crate can be dropped at any await point.
+//! Every future of this crate can be dropped at any await point. Dropping [`Acquire::run`] releases
+//! its lock, even if the work has started a thread that is still running.
 //!
 //! # The way of a call
 //!
@@ -54,7 +56,8 @@
 //!
 //! - Renewal, shared and urgent locks, several keys, watches, sticky locks and [`Client::once`]
 //!   fail with [`Error::Unsupported`].
-//! - [`Client::with_lock`] and [`Acquire::run`] get a plain lease, unless they ask for renewal.
+//! - [`Client::with_lock`] and [`Acquire::run`] get a plain lease, and cancel their work when it
+//!   expires. With an explicit [`renew`](Acquire::renew) they fail as unsupported.
 //! - Labels are dropped, and a ticket has no [claim](Ticket::claim) and no [slot](Ticket::slot).
 //! - [`Error::Busy`] has no cause and may also mean [`Error::Forbidden`], so it is not retried.
 //! - A grant whose reply was lost stays until its lease expires. A call that retries after such a
@@ -132,7 +135,7 @@ mod tests;
 
 pub use api::acquire::{Acquire, DEFAULT_LEASE, DEFAULT_WAIT};
 pub use api::client::{ADDRESSES_MAX, Client, ClientBuilder};
-pub use api::election::{Leaders, Leadership};
+pub use api::election::{Elect, Leaders, Leadership};
 pub use api::once::{Once, OnceOutcome};
 #[doc(hidden)]
 pub use api::run::{Begun, RunDecision};
@@ -141,11 +144,11 @@ pub use api::ticket::{Run, Ticket};
 pub use api::ticket_set::{KEYS_MAX, TicketSet};
 pub use api::watch::Watch;
 pub use call::request::ReleaseOutcome;
-#[cfg(any(test, feature = "simulation"))]
+#[cfg(any(test, feature = "__internal-simulation"))]
 #[doc(hidden)]
 pub use connection::memory::{MemoryFuture, MemoryNetwork, MemoryStream};
 #[cfg(feature = "tls-no-provider")]
 pub use connection::tls::Tls;
 pub use error::{AcquireError, BusyCause, Error, Obstacle};
 pub use lease::held::Loss;
-pub use wire::{Claim, Holder, Key, KeyError, Label, RunOutcome, Token};
+pub use wire::{Claim, Holder, Key, KeyError, Label, LabelError, RunOutcome, Token};

@@ -103,7 +103,7 @@ pub(super) fn as_reported(state: &Holders) -> Vec<ReportedHolder> {
 
 fn holder(token: Token, label: &str) -> Holder {
     let label = label.parse().expect("the labels of holders are valid");
-    Holder { token, label }
+    Holder::new(token, label)
 }
 
 fn state(mut holders: Vec<Holder>) -> Arc<Holders> {

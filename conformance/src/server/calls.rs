@@ -92,10 +92,8 @@ impl Calls {
     /// Returns a call's grant as a watch shows it.
     pub(super) fn holder(&self, name: &str) -> Holder {
         let claimed = self.get(name).claimed.as_ref();
-        Holder {
-            token: self.grant(name).0,
-            label: claimed.map(|sent| sent.label.clone()).unwrap_or_default(),
-        }
+        let label = claimed.map(|sent| sent.label.clone()).unwrap_or_default();
+        Holder::new(self.grant(name).0, label)
     }
 
     /// Records that a call's grant was released.

@@ -168,10 +168,8 @@ mod tests {
 
     #[test]
     fn a_label_stays_text_and_a_long_list_is_cut() {
-        let holders = [(7, "a\"\u{1b}[2J"), (8, ""), (9, "c")].map(|(token, label)| Holder {
-            token: Token::new(token),
-            label: label.parse().unwrap(),
-        });
+        let holders = [(7, "a\"\u{1b}[2J"), (8, ""), (9, "c")]
+            .map(|(token, label)| Holder::new(Token::new(token), label.parse().unwrap()));
         assert_eq!(
             describe_holders("k", &holders, 2),
             r#""k" is held under token 7 by "a\"\u{1b}[2J", under token 8, and by 1 more"#

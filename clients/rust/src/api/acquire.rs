@@ -43,7 +43,8 @@ pub(super) const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// - The lock was not acquired: [`Error::Timeout`], [`Error::Busy`], [`Error::Forbidden`],
 ///   [`Error::InsufficientLease`] (there was a grant, and it is released).
 /// - No server that leads took the request: [`Error::NoLeader`], [`Error::NotConnected`],
-///   [`Error::ClientCapacity`], [`Error::Auth`], [`Error::Protocol`], [`Error::Closed`].
+///   [`Error::ClientCapacity`], [`Error::Auth`], [`Error::Protocol`], [`Error::Closed`],
+///   [`Error::RuntimeEnded`].
 /// - The leader lacks what the request needs, and nothing was sent: [`Error::Unsupported`].
 /// - The outcome is unknown: [`Error::Indeterminate`].
 /// - The server refused for a reason that this version does not know:
@@ -60,7 +61,7 @@ pub(super) struct LockRequest {
     pub(super) dispatcher: DispatcherHandle,
     /// The keys in the order of acquiring, or the reason why the caller's values are invalid.
     keys: Result<Vec<Key>, String>,
-    budget: Duration,
+    pub(super) budget: Duration,
     wait: Duration,
     /// `None` unless the caller has chosen one.
     pub(super) lease: Option<Duration>,
@@ -77,7 +78,8 @@ pub(super) struct LockRequest {
     permits: usize,
     is_urgent: bool,
     announces_wait: bool,
-    pub(super) renewal: Renewal,
+    /// See [`Self::renewal`].
+    renewal: Renewal,
     max_hold: Option<Duration>,
     /// `None` if it follows from the budget.
     pub(super) loss_policy: Option<LossPolicy>,
@@ -151,8 +153,12 @@ impl<Held> Acquire<Held> {
         self
     }
 
-    /// Sets how long the grant lasts without a renewal: 1 to 250 s, fractions rounded up. Without
-    /// [`renew`](Self::renew), it is then also the time limit of [`run`](Acquire::run).
+    /// Sets how long the lock lasts without a renewal, and so how soon a holder that has crashed is
+    /// replaced: 1 to 250 s, fractions rounded up. It is 30 s unless set.
+    ///
+    /// [`run`](Acquire::run) renews the lease, so work of an hour succeeds with a lease of 4 s. To
+    /// limit the work, use [`max_hold`](Self::max_hold). A ticket from `.await` ends with its
+    /// lease, unless the request has [`renew`](Self::renew).
     pub fn lease(mut self, lease: Duration) -> Self {
         self.request.lease = Some(lease);
         self
@@ -208,13 +214,15 @@ impl<Held> Acquire<Held> {
         self
     }
 
-    /// Renews the lease automatically, under the same token, until the ticket is released or
-    /// dropped. The lease then only bounds how long a crashed holder blocks the key, and the budget
-    /// is the longest step between two checks of the ticket.
+    /// Renews the ticket automatically, under the same token, until it is released or dropped.
+    /// [`run`](Acquire::run) renews without this option, except on an
+    /// [old server](crate#older-servers), which refuses a request that has the option.
     ///
-    /// If renewals fail, [`Ticket::lost`] reports it one budget before the lease ends, so that the
-    /// work can stop in time; see [`notice`](Self::notice). It reports a forced release at once. A
-    /// renewal is sent after a third of the time until that signal, and follows the leader.
+    /// With a lease of 30 s and a work budget of 10 s, the client renews every 6.7 s, which is a
+    /// third of the 20 s until the lost signal. If no renewal succeeds in those 20 s,
+    /// [`Ticket::lost`] ends, and the work has its 10 s to finish a step or to clean up. A release
+    /// by force is reported at once. The renewals follow the leader.
+    ///
     /// The renewals run in the client's runtime, so do not block all its threads.
     ///
     /// # Examples
@@ -223,11 +231,14 @@ impl<Held> Acquire<Held> {
     /// # use std::time::Duration;
     /// # use ticketing_client::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # let import = async {};
+    /// # let (import, clean_up) = (async {}, async || {});
     /// let ticket = client.lock("import", Duration::from_secs(10)).renew().await?;
     /// tokio::select! {
     ///     biased;
-    ///     loss = ticket.lost() => eprintln!("the import is cancelled: {loss}"),
+    ///     loss = ticket.lost() => {
+    ///         eprintln!("the import is cancelled: {loss}");
+    ///         clean_up().await;
+    ///     }
     ///     () = import => {}
     /// }
     /// ticket.release().await?;
@@ -238,23 +249,24 @@ impl<Held> Acquire<Held> {
         self
     }
 
-    /// Renews as [`renew`](Self::renew) does, but the lock ends this long after it was acquired.
-    /// This bounds a holder that is alive but stuck. With several keys it counts from the first
-    /// grant.
+    /// Limits how long the lock is held in total, which bounds work that is alive but stuck. Until
+    /// then the lock [renews](Self::renew). With several keys the time counts from the first grant.
     ///
-    /// The lock is reported as lost a [`notice`](Self::notice) before that end, but not until the
-    /// caller has had it for one work budget. The same applies to the identity's maximum hold.
+    /// With a maximum hold of 60 s and a work budget of 10 s, the lock is [lost](Ticket::lost)
+    /// after 50 s, and [`run`](Acquire::run) cancels its work then. The signal never comes before
+    /// the caller has had the lock for one budget. The identity's maximum hold works the same way.
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.request.max_hold = Some(max_hold);
-        self.request.renewal = Renewal::Required;
         self
     }
 
-    /// Sets how long before the end of its lease the ticket counts as [lost](Ticket::lost): the
-    /// holder's time to stop. It must be shorter than the lease. With automatic renewal it is the
-    /// budget unless set, but at most half of the lease or of the maximum hold. Otherwise it is 0.
-    /// In [`run`](Acquire::run) and at a [maximum hold](Self::max_hold), the first work budget
-    /// takes precedence over it.
+    /// Lets the [lost signal](Ticket::lost) come this long before the lease ends, whatever the work
+    /// budget. The time must be shorter than the lease.
+    ///
+    /// Without this option, a lock that renews is lost one work budget before its deadline, but at
+    /// most half of the lease or of the maximum hold before it. Any other lock is lost at its
+    /// deadline. Even with this option, the work has one full budget before the signal in
+    /// [`run`](Acquire::run) and under a [maximum hold](Self::max_hold).
     pub fn notice(mut self, notice: Duration) -> Self {
         self.request.loss_policy = Some(LossPolicy::Notice(notice));
         self
@@ -309,11 +321,11 @@ impl<Held> Acquire<Held> {
     }
 
     /// Applies the defaults for a lock that lasts as long as a closure: it keeps its first budget,
-    /// and renews unless the caller has chosen a lease.
+    /// and renews whatever its lease.
     pub(crate) fn scoped(mut self) -> Self {
         self.request.keeps_budget = true;
-        match (self.request.lease, self.request.renewal) {
-            (None, Renewal::Off) => self.renew_if_supported(),
+        match self.request.renewal {
+            Renewal::Off => self.renew_if_supported(),
             _ => self,
         }
     }
@@ -329,33 +341,73 @@ impl Acquire {
         self.request.send().await
     }
 
-    /// Asks for the lock, does `work` under it, and releases it.
+    /// Asks for the lock, does `work` under it, and releases it. Returns the work's value, so work
+    /// that returns a `Result` needs `.await??`.
     ///
-    /// The lock [renews](Self::renew) while the work lasts, unless the request has a
-    /// [`lease`](Self::lease) or the server is [old](crate#older-servers).
+    /// The lock renews for as long as the work takes, whatever its [`lease`](Self::lease). Only
+    /// [`max_hold`](Self::max_hold) limits the work. An [old server](crate#older-servers) cannot
+    /// renew, so there the work ends with the lease.
     ///
-    /// The work is cancelled (its future is dropped) when the lock is [lost](Ticket::lost).
-    /// So it never outlasts the lease, unless it blocks its thread. What it has done by
-    /// then is not undone: let its writes carry [`Ticket::token`]. Within its first budget, only a
-    /// refusal by the server cancels it.
+    /// # When the lock is lost
     ///
-    /// A future, stream or iterator that the work returns runs after the release, so consume it
-    /// inside.
+    /// Suppose that the lease is 30 s, the work budget is 10 s, and the cluster becomes
+    /// unreachable. 20 s after the last renewal, `run` drops the work's future and returns
+    /// [`Error::LeaseOver`]. **The work gets no time to stop:** only its destructors run. The
+    /// budget covers only a step that has no `.await`, and which therefore cannot be cancelled.
+    /// For cleanup that must await something, use a ticket as [`renew`](Self::renew) shows.
+    ///
+    /// During the first budget after the grant, only a refusal by the server cancels the work.
+    /// Cancelling undoes nothing, and cannot interrupt work that blocks its thread, so let each
+    /// write carry [`Ticket::token`].
+    ///
+    /// # When the call is dropped
+    ///
+    /// Dropping this future drops the work and releases the lock. A web server does that when its
+    /// caller hangs up. **Work that was handed to a thread or task, as with `spawn_blocking`, then
+    /// continues without the lock.** Pass such a call to `tokio::spawn`, and await the handle:
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// # fn write(_: Token) {}
+    /// let request = client.lock("order-1", Duration::from_secs(10)).retry();
+    /// let call = tokio::spawn(request.run(async |ticket| {
+    ///     let token = ticket.token();
+    ///     tokio::task::spawn_blocking(move || write(token)).await
+    /// }));
+    /// call.await???; // The errors of the task, of the lock, and of the thread.
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Writing the work
+    ///
+    /// Write the work as `async |ticket| { .. }`. A closure that returns an `async` block cannot
+    /// borrow the ticket, so this does not compile:
+    ///
+    /// ```compile_fail
+    /// # async fn example(request: ticketing_client::Acquire) {
+    /// request.run(|ticket| async move { ticket.token() }).await;
+    /// # }
+    /// ```
+    ///
+    /// A future, stream or iterator that the work returns would run after the release, so consume
+    /// it inside the work.
     ///
     /// # Errors
     ///
-    /// Those of [`Acquire`], and:
+    /// Those of [`Acquire`], and two that [`Error::is_lock_lost`] covers:
     /// - [`Error::LeaseOver`]: the work was cancelled.
-    /// - [`Error::LockLost`]: the work was done, but another client may have held the lock before
-    ///   its end. Its result is dropped, so store outside of it what is needed to repair the
-    ///   damage.
+    /// - [`Error::LockLost`]: the work ran to its end, but another client may have held the lock
+    ///   before that. The work's value is dropped, so keep what a repair needs outside of it.
     ///
-    /// A release that fails after work within the lease is no error: the lease ends the grant.
+    /// If the work ended within the lease, a release that fails is no error: the lock then expires
+    /// with its lease.
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Ticket) -> T) -> Result<T, Error> {
         let ticket = self.scoped().request.send().await?;
         let done = tokio::select! {
             biased;
-            () = ticket.lease_over() => return Err(Error::LeaseOver),
+            _ = ticket.lost() => return Err(Error::LeaseOver),
             done = work(&ticket) => done,
         };
         release_after_work(ticket).await.map(|()| done)
@@ -408,6 +460,14 @@ impl IntoFuture for Acquire<TicketSet> {
 }
 
 impl LockRequest {
+    /// Returns the choice of renewal. A maximum hold asks for renewal, unless a choice was made.
+    pub(super) fn renewal(&self) -> Renewal {
+        match (self.renewal, self.max_hold) {
+            (Renewal::Off, Some(_)) => Renewal::Required,
+            (renewal, _) => renewal,
+        }
+    }
+
     async fn send(self) -> Result<Ticket, AcquireError> {
         let (keys, checked) = self.check()?;
         let grant = self.grant(&keys[0], &checked).await?;
@@ -487,7 +547,7 @@ impl LockRequest {
 
     /// Sets the lost signal and the renewals of a ticket that the caller is about to get.
     fn hand_over(&self, ticket: &mut Ticket, checked: &CheckedAcquire) {
-        let renews = self.renewal != Renewal::Off && ticket.claim().is_some();
+        let renews = self.renewal() != Renewal::Off && ticket.claim().is_some();
         if renews || self.loss_policy.is_some() {
             let policy = self.loss_policy(checked, renews);
             ticket
@@ -502,7 +562,7 @@ impl LockRequest {
 
     fn keep_renewed(&self, ticket: &mut Ticket, checked: &CheckedAcquire) {
         let notice = self
-            .loss_policy(checked, self.renewal != Renewal::Off)
+            .loss_policy(checked, self.renewal() != Renewal::Off)
             .notice();
         let lease = Duration::from_nanos(checked.lease.nanos());
         // A budget above the notice counts, too: its holder may rely on that much being left.
@@ -544,7 +604,7 @@ impl LockRequest {
         }
         let limit = self.limit()?;
         let label = Label::try_from(self.label.as_deref().unwrap_or_default());
-        let needs_claim = self.renewal == Renewal::Required
+        let needs_claim = self.renewal() == Renewal::Required
             || limit != Limit::EXCLUSIVE
             || keys.len() > 1
             || self.is_urgent

@@ -24,11 +24,8 @@ use crate::connection::dispatcher::{ClientSettings, Dispatcher};
 use crate::connection::handles::{DispatcherHandle, TaskGuard};
 use crate::connection::poller;
 use crate::connection::reconnect::{keep_connected, keep_followed, random};
-use crate::lease::held::LossPolicy;
 use crate::lease::renewal::RenewableGrant;
-use crate::{
-    Acquire, Error, Leaders, Leadership, Obstacle, ReleaseOutcome, Ticket, TicketSet, Watch,
-};
+use crate::{Acquire, Elect, Error, Leaders, Obstacle, ReleaseOutcome, Ticket, TicketSet, Watch};
 
 /// The most addresses that a client can have.
 pub const ADDRESSES_MAX: usize = 16;
@@ -40,7 +37,8 @@ const FOLLOWED_MAX: usize = 8;
 pub(super) const DEV_ADDRESSES: [&str; 3] = ["127.0.0.1:5225", "127.0.0.1:5226", "127.0.0.1:5227"];
 
 /// A client of one server or cluster. It is cheap to clone. When the last clone and the last ticket
-/// are dropped, it finishes the releases under way and closes its connections.
+/// are dropped, it finishes the releases under way and closes its connections. A drop cannot wait
+/// for those releases, so await [`close`](Self::close) before `main` returns.
 #[derive(Clone)]
 pub struct Client(pub(crate) DispatcherHandle);
 
@@ -154,9 +152,9 @@ impl ClientBuilder {
     /// Builds the client, which begins to connect. Its tasks run in the tokio runtime in which this
     /// is called.
     ///
-    /// When that runtime ends, the client is closed, and calls end with [`Error::Closed`]. So tests
-    /// with a runtime each need a client each. Calls can also be awaited in other runtimes and
-    /// outside of tokio, as long as the client's runtime runs.
+    /// When that runtime ends, the client is closed, and calls fail with [`Error::RuntimeEnded`].
+    /// So tests with a runtime each need a client each. Calls can also be awaited in other runtimes
+    /// and outside of tokio, as long as the client's runtime runs.
     ///
     /// # Errors
     ///
@@ -180,7 +178,7 @@ impl ClientBuilder {
     /// # Errors
     ///
     /// Those of [`build`](Self::build).
-    #[cfg(feature = "simulation")]
+    #[cfg(feature = "__internal-simulation")]
     #[doc(hidden)]
     pub fn build_simulated(self, network: Arc<dyn crate::MemoryNetwork>) -> Result<Client, Error> {
         let clock = Clock::Paused(Instant::now());
@@ -269,11 +267,15 @@ impl Client {
 
     /// Returns a request for the lock `key`. Awaiting the request sends it.
     ///
-    /// `budget` is the longest time that the work under the lock takes: 0 s to the lease. It is the
-    /// sum of the critical work, the longest pause to be expected in it, and its commit or
-    /// rollback. If less than that is left of the lease when the grant arrives, the grant is
-    /// released. For a lock that [renews](Acquire::renew), it is the time that the work needs to
-    /// stop.
+    /// `budget` is the *work budget*, from 0 s to the lease: the longest time that the work needs
+    /// to finish a step that cannot be interrupted, including pauses and a commit or rollback.
+    ///
+    /// - A lock that renews, as in [`Acquire::run`], is [lost](Ticket::lost) that long before its
+    ///   lease would end, or half of the lease if that is less.
+    /// - A ticket that does not renew has only its lease, so give the time of the whole work.
+    ///
+    /// If less than the budget is left of the lease when the grant arrives, the client releases
+    /// the grant, and the call fails with [`Error::InsufficientLease`].
     ///
     /// # Examples
     ///
@@ -352,56 +354,46 @@ impl Client {
         self.lock(key, budget).run(work).await
     }
 
-    /// Waits until this process leads among all candidates for `key`. The [`Leadership`] renews
-    /// itself, and others see `label` through [`leader`](Self::leader). A leader that crashes has a
-    /// successor after `lease`. `notice` is the time that the leader needs to stop: if renewals
-    /// fail, [`Leadership::lost`] ends that long before the lease. A notice of 0 stands for a
-    /// third of the lease, and lets a process that has stalled try to renew first.
+    /// Returns a request to lead among all candidates for `key`. Awaiting it waits until this
+    /// process leads, and returns the [`Leadership`](crate::Leadership), which renews itself.
+    /// Others see `label` through [`leader`](Self::leader). [`Elect`] has the options and the
+    /// errors.
     ///
-    /// The wait has no time limit and outlasts failures of the servers. Drop the future to end it.
-    /// It wins one term, so call it again after a loss.
+    /// The wait has no time limit, and outlasts failovers and outages. Drop the future to end it.
     ///
-    /// # Errors
+    /// One call wins one term. By default, the term is lost when no renewal has succeeded for 20 s,
+    /// and another candidate can lead 10 s later. Nothing cancels the leader's work for you, so
+    /// select on [`Leadership::lost`](crate::Leadership::lost), and then call `elect` again.
     ///
-    /// - [`Error::InvalidInput`], [`Error::UnsupportedDuration`]: an argument is invalid.
-    /// - [`Error::InsufficientLease`]: the notice is not shorter than the lease.
-    /// - [`Error::Forbidden`], [`Error::Auth`], [`Error::Protocol`], [`Error::UnknownReason`],
-    ///   [`Error::Unsupported`], [`Error::Closed`].
+    /// Dropping the leadership resigns in the background. Await [`close`](Self::close) before
+    /// `main` returns, or the successor may have to wait for the rest of the lease.
     ///
     /// # Examples
     ///
     /// ```no_run
-    /// # use std::time::Duration;
     /// # use ticketing_client::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # let lead = async || {};
-    /// let (lease, notice) = (Duration::from_secs(15), Duration::from_secs(3));
-    /// loop {
-    ///     let leadership = client.elect("scheduler", "10.0.0.7:8080", lease, notice).await?;
-    ///     tokio::select! {
-    ///         biased;
-    ///         () = leadership.lost() => eprintln!("stepping down"),
-    ///         () = lead() => return Ok(()),
+    /// # let (schedule, shutdown) = (async |_: Token| {}, async {});
+    /// let lead = async {
+    ///     loop {
+    ///         let term = client.elect("scheduler", "10.0.0.7:8080").await?;
+    ///         tokio::select! {
+    ///             biased;
+    ///             loss = term.lost() => eprintln!("stepping down: {loss}"),
+    ///             () = schedule(term.token()) => return Ok(()),
+    ///         }
     ///     }
-    /// }
+    /// };
+    /// let ended = tokio::select! {
+    ///     ended = lead => ended,
+    ///     () = shutdown => Ok(()),
+    /// };
+    /// client.close().await;
+    /// ended
     /// # }
     /// ```
-    pub async fn elect(
-        &self,
-        key: impl TryInto<Key, Error: Display>,
-        label: impl Into<String>,
-        lease: Duration,
-        notice: Duration,
-    ) -> Result<Leadership, Error> {
-        if notice >= lease {
-            return Err(Error::InsufficientLease { granted: false });
-        }
-        let mut acquire = self.lock(key, notice).lease(lease).label(label);
-        acquire.request.loss_policy = Some(match notice {
-            Duration::ZERO => LossPolicy::DefaultNotice(lease / 3),
-            _ => LossPolicy::Notice(notice),
-        });
-        Leadership::win(self.dispatcher(), acquire.renew().wait_forever()).await
+    pub fn elect(&self, key: impl TryInto<Key, Error: Display>, label: impl Into<String>) -> Elect {
+        Elect::new(self.lock(key, Duration::ZERO).label(label))
     }
 
     /// Returns the leader of the election for `key`, if there is one.
@@ -526,7 +518,7 @@ impl Client {
     /// - When `timeout` is over: [`Error::NotConnected`], [`Error::NoLeader`],
     ///   [`Error::UnknownReason`].
     /// - At once, as waiting does not help: [`Error::Auth`], [`Error::Protocol`],
-    ///   [`Error::Closed`].
+    ///   [`Error::Closed`], [`Error::RuntimeEnded`].
     pub async fn wait_ready(&self, timeout: Duration) -> Result<(), Error> {
         let now = Instant::now();
         let deadline = now.checked_add(timeout).unwrap_or(now + LONG_TIME);

@@ -89,12 +89,15 @@ impl<T> OnceOutcome<T> {
 
 impl Once {
     /// Names the run by the latest tick of a cron schedule on the caller's clock: five fields or a
-    /// macro such as `@daily`, in a zone such as `Europe/Berlin` or `UTC`. A call up to 30 s before
-    /// a tick, and at most a quarter of the gap, belongs to it, and sleeps until it before its wait
-    /// begins. Ticketing does not start the call.
+    /// macro such as `@daily`, in a zone such as `Europe/Berlin` or `UTC`. Your own scheduler makes
+    /// the call; Ticketing starts nothing.
     ///
-    /// The leader parses both, and a mistake is [`Error::InvalidInput`]. That request is retried
-    /// within the [wait](Self::wait) if one is set, and otherwise for five minutes.
+    /// With `0 3 * * *`, calls at 03:00 and at 17:00 name the same run. So does a call at 02:59:50,
+    /// which sleeps until 03:00 before its [wait](Self::wait) begins. A call may be early in this
+    /// way by 30 s, or by a quarter of the gap between two ticks if that is less.
+    ///
+    /// The leader parses the schedule and the zone, and a mistake is [`Error::InvalidInput`]. That
+    /// request is retried within the wait if one is set, and otherwise for five minutes.
     pub fn schedule(cron: impl Into<String>, tz: impl Into<String>) -> Self {
         let (cron, tz) = (cron.into(), tz.into());
         Self {
@@ -137,10 +140,16 @@ impl Once {
         }
     }
 
-    /// Takes the period or tick of `time`, and not the one in which the call begins. Pass
-    /// the time that a queued task was scheduled for. It needs a [`remember`](Self::remember) that
-    /// covers the longest backlog. A period has no tolerance for an early `time`, and an id ignores
-    /// it.
+    /// Selects the run of `time` instead of the latest run. This is for a task from a queue: if
+    /// Monday's task is delivered on Tuesday, pass the time on Monday for which it was scheduled. A
+    /// service's own timer needs no `at`, even if it is late.
+    ///
+    /// `at` needs a [`remember`](Self::remember) that covers two intervals of the job and the
+    /// longest backlog. Each run keeps a place on the cluster for that long.
+    ///
+    /// A call with `at` never sleeps. With a daily [period](Self::per), 23:59:59 selects the day
+    /// that is ending. With the [schedule](Self::schedule) `@daily`, the same time selects the
+    /// coming midnight, as an early call does. A run with an [id](Self::id) ignores `at`.
     pub fn at(mut self, time: SystemTime) -> Self {
         self.at = Some(time);
         self
@@ -228,10 +237,12 @@ impl Once {
         self
     }
 
-    /// Sets the time that the work needs to stop: the lock counts as [lost](crate::Ticket::lost)
-    /// this long before it ends, as in [`Acquire::run`](crate::Acquire::run). Unless set, it is a
-    /// third of the lease, and at most half of the maximum hold. A process that has stalled into
-    /// that default margin tries to renew first, unless the work [asks](crate::Ticket::is_lost).
+    /// Sets the work budget: the lock counts as [lost](crate::Ticket::lost) this long before its
+    /// lease would end, as in [`Acquire::run`](crate::Acquire::run).
+    ///
+    /// Unless set, the budget is a third of the lease, and at most half of the maximum hold. A
+    /// process that was paused into that last third then tries a renewal before it gives up. See
+    /// [`Ticket::is_lost`](crate::Ticket::is_lost) for the exception.
     pub fn work_budget(mut self, budget: Duration) -> Self {
         self.work_budget = Some(budget);
         self
@@ -315,8 +326,9 @@ impl Once {
             }
             (None, _) if self.at.is_some() => {
                 return Err(invalid(
-                    "`at` needs the time for which a late duplicate must not run again: add for \
-                     example `.remember(Duration::from_secs(7 * 86_400))`",
+                    "`at` needs `remember`, the time for which the run's record is kept. It must \
+                     cover two intervals of the job and the longest backlog, and each run keeps a \
+                     place on the cluster for that long. A call for the latest run needs no `at`",
                 ));
             }
             (None, RunId::Schedule { .. }) => REMEMBER_PERIOD_MIN,

@@ -78,21 +78,39 @@ pub enum RunDecision {
 }
 
 impl Client {
-    /// Does `work` unless this run of the job `key` has a record. Of several callers one works,
-    /// under the renewed lock `key`. The others wait, and skip the work or take over.
+    /// Does `work` unless this run of the job `key` has a record. [`Once`] names the run.
     ///
-    /// Work that returns is recorded, even with an error unless [`Once::retry_failed`] is set. Work
-    /// that panics, is dropped, or is cancelled because the lock is lost, is not. So a crash before
-    /// the record is written repeats the work; see [`Once::at_most_once`] for the other choice.
+    /// Suppose that three replicas call `once` for tonight's report. One of them gets the lock
+    /// `key`, which renews, and does the work. The other two wait. When the work returns, the
+    /// cluster records the run, and both return [`OnceOutcome::Skipped`]. If the runner crashes
+    /// instead, one of them takes over when its lease has expired, and starts the work again. See
+    /// [`Once::at_most_once`] if the work must never start twice.
     ///
-    /// If the work ends during an outage, the call waits to record it; see [`Once::wait`]. A run
-    /// that has begun also continues when the client is [closed](Self::close), but an error of its
-    /// work is then not recorded.
+    /// | the work | the call | the run |
+    /// |---|---|---|
+    /// | returns `Ok` | returns [`OnceOutcome::Ran`] | is recorded as ok |
+    /// | returns an error | returns that error | is recorded as failed, and others skip it, unless [`Once::retry_failed`] is set |
+    /// | loses its lock | drops the work at once, and fails with [`Error::LeaseOver`] | is left to the next caller |
+    /// | panics, or the call is dropped | has no result | is left to the next caller |
     ///
-    /// To cancel a run, drop this future. Work that watches a shutdown signal itself and returns
-    /// early cannot be told from work that is done, so select on that signal around this call.
-    /// If the work has ended by then, its record is sent for another 5 s: await
-    /// [`close`](Self::close) before the program exits.
+    /// A late call belongs to the latest tick or period. So a service can call its job at each
+    /// start: the call catches up if that run has no record, and is otherwise skipped without a
+    /// warning.
+    ///
+    /// If the work ends during an outage, the call keeps sending the record; see [`Once::wait`].
+    ///
+    /// # Shutting down
+    ///
+    /// To cancel a run, drop this future, for example with a `select!` on your shutdown signal.
+    /// **Do not let the work itself watch that signal and return `Ok` early,** because the run is
+    /// then recorded as done. If the work has already ended when the future is dropped, its record
+    /// is sent for another 5 s, so await [`close`](Self::close) before the program exits.
+    ///
+    /// Closing the client does not stop a run that has begun. If its work then succeeds, the run is
+    /// recorded. If its work fails, perhaps because of the close, the run is left to the next
+    /// caller.
+    ///
+    /// What [`Acquire::run`](crate::Acquire::run) says about threads and closures applies here too.
     ///
     /// # Errors
     ///
@@ -310,7 +328,9 @@ impl Ticket {
         let answer = tokio::select! {
             biased;
             answer = self.finish(outcome, attributes) => answer?,
-            () = closed_for(&self.dispatcher, FINISH_TIMEOUT_MIN) => return Err(Error::Closed),
+            () = closed_for(&self.dispatcher, FINISH_TIMEOUT_MIN) => {
+                return Err(self.dispatcher.limits.closed_error());
+            }
         };
         record(answer.reply)?;
         self.grant.disarm();
@@ -523,7 +543,7 @@ async fn sleep_if_early(dispatcher: &Dispatcher, run: &CheckedRun) -> Result<(),
     if let Some(moment) = run.not_before {
         dispatcher.pause_until(moment).await;
         if dispatcher.is_closing() {
-            return Err(Error::Closed);
+            return Err(dispatcher.limits.closed_error());
         }
     }
     Ok(())

@@ -68,7 +68,9 @@ impl Once {
         let wait = self.wait.unwrap_or(until_due);
         self.id = RunId::Text(id.to_owned());
         self.remember = self.remember.or(remember);
-        self = self.ticks(ticks, answer.parse(name::LATE).unwrap_or(0));
+        // A service calls its job at each start, so the leader is not told that a call is late,
+        // and does not warn of it. The command line names its runs itself, and does tell.
+        self = self.ticks(ticks, 0);
         self.due = self.due.or(Some(due));
         self.wait = Some(wait.saturating_sub(started.elapsed()));
         Ok(self)

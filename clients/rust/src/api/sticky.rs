@@ -124,7 +124,16 @@ impl Client {
         token: Option<Token>,
     ) -> Result<ReleaseOutcome, Error> {
         let key = check_key(key).map_err(invalid)?;
-        let (outcome, is_foreign) = self.release_sticky_explained(&key, holder, token).await?;
+        let released = self.release_sticky_explained(&key, holder, token).await;
+        if released.as_ref().is_err_and(Error::is_unanswered) {
+            logging::warn!(
+                %key,
+                holder,
+                "the outcome of a release by name is unknown: repeat `release_sticky` until it \
+                 has an answer, and only then acquire under that name again"
+            );
+        }
+        let (outcome, is_foreign) = released?;
         if is_foreign {
             logging::warn!(
                 "{holder:?} holds {:?} under another identity, so this release did nothing: \
@@ -211,7 +220,7 @@ impl Acquire<StickyGrant> {
     /// Those of [`Acquire`], [`Error::HeldByName`] and [`Error::StickyLimit`].
     pub async fn detailed(self) -> Result<StickyGrant, AcquireError> {
         let mut request = self.request;
-        if request.renewal != Renewal::Off {
+        if request.renewal() != Renewal::Off {
             return Err(invalid("a sticky lock is not renewed automatically").into());
         }
         let lease = request.lease.replace(SHORT_LEASE);

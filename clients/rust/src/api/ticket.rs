@@ -16,7 +16,8 @@ use crate::lease::held::{HeldLease, Loss};
 use crate::lease::renewal::{RenewableGrant, Renewer};
 
 /// A lock that this client holds until [`Ticket::remaining`] is zero. If it is dropped without
-/// [`Ticket::release`], it is released in the background and the outcome is not told.
+/// [`Ticket::release`], it is released in the background and the outcome is not reported. For that
+/// release to be sent, await [`Client::close`](crate::Client::close) before the program exits.
 #[must_use = "dropping a ticket releases the lock"]
 pub struct Ticket {
     renewer: Option<Renewer>,
@@ -80,8 +81,8 @@ pub struct Run {
     pub attempt: Option<u32>,
     /// The id of the job's last successful run, if the cluster knows one.
     pub last_success: Option<String>,
-    /// The time at which the job's next run is due, if it has one. It is counted from the call,
-    /// also with [`Once::at`](crate::Once::at).
+    /// The time at which the job's next run is due, if it has one. The due time follows from the
+    /// time of the call, even if [`Once::at`](crate::Once::at) selects an earlier run.
     pub due: Option<SystemTime>,
 }
 
@@ -197,23 +198,22 @@ impl Ticket {
         std::time::Instant::now() + self.remaining()
     }
 
-    /// Returns a future that ends when the lock is [lost](Self::lost), at the latest when the lease
-    /// expires by the client's own clock, so that work can be cancelled in time.
+    /// Returns a future that ends at the *lost signal*, which tells the work to stop, and gives the
+    /// reason.
     ///
-    /// After a sleep of the machine the end is noticed within a second of waking. The future does
-    /// not borrow the ticket, and a release does not end it. It ends at once if no timer is left:
-    /// that is so outside of tokio when the client's runtime has ended.
-    pub fn lease_over(&self) -> impl Future<Output = ()> + Send + use<> {
-        let lost = self.lost();
-        async move {
-            lost.await;
-        }
-    }
-
-    /// Returns a future like [`lease_over`](Self::lease_over) that also tells why. It follows
-    /// renewals and needs no server to end. A loss is permanent, even if a late renewal succeeds.
+    /// With a lease of 30 s and a work budget of 10 s, a ticket that
+    /// [renews](crate::Acquire::renew) is lost 20 s after the last renewal that succeeded. No other
+    /// client can get the lock in the remaining 10 s, so the work can finish a step or clean up. A
+    /// ticket that does not renew is lost after 30 s, when no time is left. If the server refuses a
+    /// renewal, as after a release by force, the signal comes at once, and another client may
+    /// already hold the lock.
     ///
-    /// With automatic renewal it ends a [notice](crate::Acquire::notice) before the lease does.
+    /// A lost ticket stays lost, even if a late renewal succeeds.
+    ///
+    /// The future needs no server, and does not borrow the ticket, so it can move to another task.
+    /// A release does not end the future. After the machine has slept, the future notices a loss
+    /// within a second. It ends at once if no timer is left, which is the case outside of tokio
+    /// when the client's runtime has ended.
     pub fn lost(&self) -> impl Future<Output = Loss> + Send + use<> {
         // Work that never yields can use a new future for each of its checks.
         self.held.check();
@@ -221,14 +221,22 @@ impl Ticket {
         async move { held.lost(&home).await }
     }
 
-    /// Returns why the lock was lost, or `None` while it is held.
+    /// Returns why the lock was lost, or `None` while it is held. This is the same check as
+    /// [`is_lost`](Self::is_lost).
     pub fn loss(&self) -> Option<Loss> {
         self.held.check()
     }
 
-    /// Returns whether the lock is lost. This reads the clock, and is cheap enough for any loop.
-    /// After a stall into the [notice](crate::Acquire::notice), it does not wait for a renewal
-    /// that might still succeed.
+    /// Returns whether the [lost signal](Self::lost) has come. The check sends no request, so you
+    /// can make one before every step. With a lease of 30 s and a work budget of 10 s, a ticket
+    /// that renews is lost once 20 s have passed since the last renewal.
+    ///
+    /// Those 20 s can also pass on a healthy cluster, while the process is paused or its runtime is
+    /// blocked. Renewals are 6.7 s apart, so a pause of 14 s can be enough. A job or a leader
+    /// without a stated budget survives such a pause if its renewal succeeds before the next check.
+    /// A check does not wait for that renewal: the check reports a loss, and the loss is permanent.
+    /// A call of [`loss`](Self::loss) or [`lost`](Self::lost) is a check too. To survive longer
+    /// pauses, choose a longer lease.
     pub fn is_lost(&self) -> bool {
         self.loss().is_some()
     }
@@ -287,7 +295,7 @@ impl Ticket {
     /// - [`Error::Indeterminate`]: there was no answer.
     /// - [`Error::NotConnected`], [`Error::NoLeader`], [`Error::Auth`], [`Error::Protocol`],
     ///   [`Error::UnknownReason`]: the release was not sent.
-    /// - [`Error::Closed`]: the client was closed.
+    /// - [`Error::Closed`], [`Error::RuntimeEnded`]: the client was closed.
     pub async fn release(mut self) -> Result<ReleaseOutcome, Error> {
         if !self.retire() {
             return self.send_release().await;

@@ -132,6 +132,15 @@ impl IntoIterator for TicketSet {
     }
 }
 
+impl<'a> IntoIterator for &'a TicketSet {
+    type Item = &'a Ticket;
+    type IntoIter = std::slice::Iter<'a, Ticket>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.iter()
+    }
+}
+
 /// Returns the keys in the order of acquiring, without duplicates.
 pub(crate) fn order_keys(
     keys: impl Iterator<Item = Result<Key, String>>,

@@ -46,7 +46,8 @@ impl Watch {
     /// # Errors
     ///
     /// [`Error::InvalidInput`], [`Error::Unsupported`], [`Error::Forbidden`], [`Error::Protocol`],
-    /// [`Error::Closed`], and [`Error::Auth`] if no node has ever accepted the client.
+    /// [`Error::Closed`], [`Error::RuntimeEnded`], and [`Error::Auth`] if no node has ever accepted
+    /// the client.
     pub async fn next(&mut self) -> Result<Vec<Holder>, Error> {
         match &mut self.poller {
             Ok(poller) => poller.next(&self.dispatcher, Some(&mut self.contact)).await,

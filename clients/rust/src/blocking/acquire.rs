@@ -142,9 +142,12 @@ impl Acquire {
         })
     }
 
-    /// Asks for the lock, does `work` under it, and releases it. It renews as in
-    /// [`crate::Acquire::run`]. A thread can't be cancelled, so long work must itself stop once the
-    /// lock [is lost](crate::Ticket::is_lost).
+    /// Asks for the lock, does `work` under it, and releases it. The client's own thread renews the
+    /// lock for as long as the work takes, whatever its lease.
+    ///
+    /// A thread cannot be cancelled, so long work must check [`is_lost`](crate::Ticket::is_lost)
+    /// before each step. A step that begins after that check has the work budget to finish. If the
+    /// lock was lost, the call fails with [`Error::LockLost`] when the work has returned.
     ///
     /// # Errors
     ///

@@ -8,12 +8,18 @@ use tokio::runtime;
 use wire::{Claim, Holder, Key, Token};
 
 use super::runtime::SharedRuntime;
-use super::{Acquire, Leaders, Leadership, Ticket, Watch};
+use super::{Acquire, Elect, Leaders, Ticket, Watch};
 use crate::{ClientBuilder, Error, Obstacle, ReleaseOutcome};
 
-/// A client of one server or cluster, see [`crate::Client`]. When the last clone and the last
-/// ticket are dropped, its thread ends at once. If releases may be under way in the background,
-/// call [`Client::close`] before.
+/// A client of one server or cluster, see [`crate::Client`].
+///
+/// A dropped ticket is released in the background. The drop of the last clone or ticket of a client
+/// waits for such releases, so a lock that is held until the end of `main` is free when the program
+/// exits. That takes one round trip, or up to 5 s in an outage.
+///
+/// Inside a tokio runtime the drop does not wait, and the releases continue for as long as the
+/// process lives. A client in a `static` is never dropped, and [`std::process::exit`] drops
+/// nothing. In those cases, release the tickets or call [`Client::close`] before the program exits.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) client: crate::Client,
@@ -40,15 +46,23 @@ impl Client {
             .worker_threads(1)
             .thread_name("ticketing-client")
             .enable_all()
-            .build()?;
-        let client = {
+            .build()
+            .map_err(Error::Io)?;
+        let built = {
             let _inside = runtime.enter();
-            build()?
+            build()
         };
-        Ok(Self {
-            client,
-            runtime: Arc::new(SharedRuntime(Some(runtime))),
-        })
+        match built {
+            Ok(client) => Ok(Self {
+                runtime: Arc::new(SharedRuntime::new(runtime, Arc::clone(client.0.shared()))),
+                client,
+            }),
+            Err(error) => {
+                // An ordinary drop of the runtime would panic in asynchronous code.
+                runtime.shutdown_background();
+                Err(error)
+            }
+        }
     }
 
     /// See [`crate::Client::builder`]. [`ClientBuilder::build_blocking`] builds this client.
@@ -95,23 +109,12 @@ impl Client {
         }
     }
 
-    /// See [`crate::Client::elect`].
-    ///
-    /// # Errors
-    ///
-    /// Those of the asynchronous function.
-    pub fn elect(
-        &self,
-        key: impl TryInto<Key, Error: Display>,
-        label: impl Into<String>,
-        lease: Duration,
-        notice: Duration,
-    ) -> Result<Leadership, Error> {
-        let elected = self.client.elect(key, label, lease, notice);
-        Ok(Leadership {
-            leadership: self.runtime.run(elected)?,
+    /// See [`crate::Client::elect`]. [`Elect::acquire`] waits for the term.
+    pub fn elect(&self, key: impl TryInto<Key, Error: Display>, label: impl Into<String>) -> Elect {
+        Elect {
+            request: self.client.elect(key, label),
             runtime: Arc::clone(&self.runtime),
-        })
+        }
     }
 
     /// See [`crate::Client::leader`].

@@ -2,11 +2,47 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use wire::Holder;
 
 use super::runtime::SharedRuntime;
-use crate::{Error, ReleaseOutcome};
+use crate::{Error, Loss, ReleaseOutcome};
+
+/// A request to lead, see [`crate::Elect`].
+#[derive(Clone, Debug)]
+#[must_use = "nothing is sent before `acquire` is called"]
+pub struct Elect {
+    pub(super) request: crate::Elect,
+    pub(super) runtime: Arc<SharedRuntime>,
+}
+
+impl Elect {
+    /// See [`crate::Elect::lease`].
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.request = self.request.lease(lease);
+        self
+    }
+
+    /// See [`crate::Elect::work_budget`].
+    pub fn work_budget(mut self, budget: Duration) -> Self {
+        self.request = self.request.work_budget(budget);
+        self
+    }
+
+    /// Waits until this process leads. [`Client::close`](super::Client::close) in another thread
+    /// ends the wait.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`crate::Elect`].
+    pub fn acquire(self) -> Result<Leadership, Error> {
+        Ok(Leadership {
+            leadership: self.runtime.run(self.request.into_future())?,
+            runtime: self.runtime,
+        })
+    }
+}
 
 /// The right to lead. It has the functions of [`crate::Leadership`], too.
 #[derive(Debug)]
@@ -26,14 +62,15 @@ impl Leadership {
     /// # Examples
     ///
     /// ```no_run
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(leadership: Leadership) -> Result<(), Error> {
+    /// # use ticketing_client::blocking::*;
+    /// # fn example(leadership: Leadership) -> Result<(), Box<dyn std::error::Error>> {
     /// let mut scheduler = std::process::Command::new("scheduler").spawn()?;
     /// leadership.lost()?;
     /// scheduler.kill()?;
+    /// scheduler.wait()?; // The drop of the leadership lets the successor in, so it comes last.
     /// # Ok(()) }
     /// ```
-    pub fn lost(&self) -> Result<(), Error> {
+    pub fn lost(&self) -> Result<Loss, Error> {
         self.runtime.wait(self.leadership.lost())
     }
 

@@ -6,15 +6,15 @@
 //! use ticketing_client::blocking::Client;
 //!
 //! let client = Client::builder().addresses(["127.0.0.1:5225"]).build_blocking()?;
-//! let ticket = client
-//!     .lock("nightly-report", Duration::from_secs(20))
-//!     .lease(Duration::from_secs(60))
-//!     .retry()
-//!     .acquire()?;
-//! // The work, with `ticket.token()` as the fencing token of every write.
-//! let outcome = ticket.release()?;
-//! client.close()?;
-//! # let _ = outcome;
+//! let request = client.lock("nightly-report", Duration::from_secs(10)).retry();
+//! request.run(|ticket| {
+//!     for page in 0..1000 {
+//!         if ticket.is_lost() {
+//!             break; // `run` reports the loss.
+//!         }
+//!         // One step of at most 10 s, with `ticket.token()` as the fencing token of its writes.
+//!     }
+//! })?;
 //! # Ok(())
 //! # }
 //! ```
@@ -35,7 +35,7 @@ mod watch;
 
 pub use self::acquire::Acquire;
 pub use self::client::Client;
-pub use self::election::{Leaders, Leadership};
+pub use self::election::{Elect, Leaders, Leadership};
 pub use self::ticket::Ticket;
 pub use self::ticket_set::TicketSet;
 pub use self::watch::Watch;

@@ -1,23 +1,39 @@
 //! The runtime on which blocking calls wait.
 
+use std::fmt;
 use std::pin::pin;
+use std::sync::{Arc, mpsc};
 use std::task::{Context, Waker};
 
 use tokio::runtime::{self, Runtime};
 use tokio::task::consume_budget;
 
 use crate::Error;
+use crate::connection::dispatcher::Dispatcher;
 
-/// The runtime that the client's clones and its tickets share.
-#[derive(Debug)]
-pub(crate) struct SharedRuntime(pub(super) Option<Runtime>);
+/// The runtime that the client's clones and its tickets share. Each of them declares it as its last
+/// field, so that a ticket's release has begun when this is dropped.
+pub(crate) struct SharedRuntime {
+    runtime: Option<Runtime>,
+    dispatcher: Arc<Dispatcher>,
+}
 
 impl SharedRuntime {
+    pub(super) fn new(runtime: Runtime, dispatcher: Arc<Dispatcher>) -> Self {
+        Self {
+            runtime: Some(runtime),
+            dispatcher,
+        }
+    }
+
     pub(crate) fn run<T>(
         &self,
         future: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let runtime = self.0.as_ref().expect("only its drop takes the runtime");
+        let runtime = self
+            .runtime
+            .as_ref()
+            .expect("only its drop takes the runtime");
         if is_asynchronous() {
             return Err(Error::InvalidInput(
                 "the blocking client is called by asynchronous code".into(),
@@ -45,9 +61,29 @@ fn is_asynchronous() -> bool {
 
 impl Drop for SharedRuntime {
     fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            // A drop in asynchronous code must not block, so this does not wait for the thread.
-            runtime.shutdown_background();
+        let Some(runtime) = self.runtime.take() else {
+            return;
+        };
+        if self.dispatcher.limits.is_idle() {
+            return runtime.shutdown_background();
         }
+        // A task and a channel, because `block_on` panics inside a runtime, and in the destructor
+        // of a thread-local.
+        let (dispatcher, (ended, end)) = (Arc::clone(&self.dispatcher), mpsc::channel());
+        runtime.handle().clone().spawn(async move {
+            dispatcher.close_ended().await;
+            runtime.shutdown_background();
+            let _ = ended.send(());
+        });
+        // A wait inside a runtime would stop its other tasks.
+        if runtime::Handle::try_current().is_err() {
+            let _ = end.recv();
+        }
+    }
+}
+
+impl fmt::Debug for SharedRuntime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SharedRuntime(..)")
     }
 }

@@ -18,15 +18,6 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Blocks until the lease is over, see [`crate::Ticket::lease_over`].
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidInput`] if this is called by asynchronous code.
-    pub fn lease_over(&self) -> Result<(), Error> {
-        self.runtime.wait(self.ticket.lease_over())
-    }
-
     /// Blocks until a lock is lost, see [`crate::Ticket::lost`].
     ///
     /// # Errors

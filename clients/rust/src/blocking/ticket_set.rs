@@ -70,3 +70,12 @@ impl Deref for TicketSet {
         &self.tickets
     }
 }
+
+impl<'a> IntoIterator for &'a TicketSet {
+    type Item = &'a crate::Ticket;
+    type IntoIter = std::slice::Iter<'a, crate::Ticket>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        (&self.tickets).into_iter()
+    }
+}

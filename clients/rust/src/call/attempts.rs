@@ -186,7 +186,7 @@ impl<C: Carrier> Attempts<'_, C> {
         let is_closed = self.carrier.is_closing() && failure.error.is_temporary();
         failure.error = match state {
             RetryState::Once => return failure,
-            RetryState::Retrying if is_settled && is_closed => Error::Closed,
+            RetryState::Retrying if is_settled && is_closed => self.carrier.limits().closed_error(),
             RetryState::Retrying if is_settled => return failure,
             RetryState::Retrying | RetryState::InDoubt => Error::Indeterminate,
         };

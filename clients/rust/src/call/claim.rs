@@ -92,11 +92,11 @@ impl CallClaim {
         terms: ClaimTerms,
     ) -> Result<Arc<Self>, Error> {
         let mut bytes = [0; CLAIM_BYTES];
-        getrandom::fill(&mut bytes).map_err(std::io::Error::from)?;
+        getrandom::fill(&mut bytes).map_err(|error| Error::Io(error.into()))?;
         let no_randomness = || std::io::Error::other("the random source returned only zeros");
         Ok(Arc::new(Self {
             key,
-            secret: Claim::new(bytes).ok_or_else(no_randomness)?,
+            secret: Claim::new(bytes).ok_or_else(|| Error::Io(no_randomness()))?,
             terms,
             withdrawer,
             state: Mutex::default(),

@@ -4,6 +4,7 @@
 //! bound of its own.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -55,6 +56,7 @@ pub(crate) struct CallLimits {
     ticket_watches: Arc<Semaphore>,
     /// The client's runtime, see [`timeout_at`].
     runtime: Handle,
+    has_runtime_ended: AtomicBool,
 }
 
 impl CallLimits {
@@ -70,6 +72,7 @@ impl CallLimits {
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             ticket_watches: Arc::new(Semaphore::new(TICKET_WATCHES_MAX)),
             runtime,
+            has_runtime_ended: AtomicBool::new(false),
         }
     }
 
@@ -85,12 +88,12 @@ impl CallLimits {
 
     /// Returns a place for one more renewal. It never waits.
     pub(crate) fn admit_renewal(&self) -> Result<Permit, Error> {
-        admit_at_once(&self.renewals)
+        self.admit_at_once(&self.renewals)
     }
 
     /// Does the same for a renewal or the finish of a running job.
     pub(crate) fn admit_for_job(&self) -> Result<Permit, Error> {
-        admit_at_once(&self.for_jobs)
+        self.admit_at_once(&self.for_jobs)
     }
 
     pub(crate) fn is_for_job(&self, permit: &Permit) -> bool {
@@ -116,9 +119,17 @@ impl CallLimits {
         let permit = Arc::clone(places).acquire_owned();
         match timeout_at(&self.runtime, deadline, permit).await {
             Some(Ok(permit)) => Ok(permit),
-            Some(Err(_)) => Err(Error::Closed),
+            Some(Err(_)) => Err(self.closed_error()),
             None => Err(Error::ClientCapacity),
         }
+    }
+
+    fn admit_at_once(&self, places: &Arc<Semaphore>) -> Result<Permit, Error> {
+        let permit = Arc::clone(places).try_acquire_owned();
+        permit.map_err(|_| match places.is_closed() {
+            true => self.closed_error(),
+            false => Error::ClientCapacity,
+        })
     }
 
     /// Returns a place for one more release or withdrawal in the background, if there is one.
@@ -143,6 +154,19 @@ impl CallLimits {
         self.releases.close();
     }
 
+    /// Records that the client is about to close because its runtime has ended.
+    pub(crate) fn runtime_ended(&self) {
+        self.has_runtime_ended.store(true, Ordering::Release);
+    }
+
+    /// Returns the error of a call that a closed client refuses.
+    pub(crate) fn closed_error(&self) -> Error {
+        match self.has_runtime_ended.load(Ordering::Acquire) {
+            true => Error::RuntimeEnded,
+            false => Error::Closed,
+        }
+    }
+
     /// Returns whether any call is in flight.
     pub(crate) fn has_calls(&self) -> bool {
         !self.is_idle()
@@ -157,12 +181,4 @@ impl CallLimits {
             && self.releases.available_permits() == RELEASES_MAX
             && self.background_releases.available_permits() == BACKGROUND_RELEASES_MAX
     }
-}
-
-fn admit_at_once(places: &Arc<Semaphore>) -> Result<Permit, Error> {
-    let permit = Arc::clone(places).try_acquire_owned();
-    permit.map_err(|_| match places.is_closed() {
-        true => Error::Closed,
-        false => Error::ClientCapacity,
-    })
 }

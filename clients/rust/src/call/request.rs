@@ -117,7 +117,6 @@ impl SentFrame {
 
 /// The result of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use = "a grant that had ended before did not protect the end of the work"]
 pub enum ReleaseOutcome {
     /// The release ended the grant: the lock was held until then.
     Released,

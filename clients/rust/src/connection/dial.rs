@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-#[cfg(any(test, feature = "simulation"))]
+#[cfg(any(test, feature = "__internal-simulation"))]
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -25,7 +25,7 @@ use wire::{
 use crate::Tls;
 use crate::connection::credentials::Credential;
 use crate::connection::happy_eyeballs::{RESOLVE_TIMEOUT, connect_to_first, resolve};
-#[cfg(any(test, feature = "simulation"))]
+#[cfg(any(test, feature = "__internal-simulation"))]
 use crate::connection::memory::{MemoryNetwork, MemoryStream};
 use crate::error::{DisconnectReason, Error};
 use crate::logging;
@@ -46,7 +46,7 @@ pub(crate) enum Transport {
     #[cfg(feature = "tls-no-provider")]
     Tls(Credential<Tls>),
     /// Servers in the same process.
-    #[cfg(any(test, feature = "simulation"))]
+    #[cfg(any(test, feature = "__internal-simulation"))]
     Memory(Arc<dyn MemoryNetwork>),
 }
 
@@ -93,14 +93,14 @@ pub(crate) enum Stream {
     Plain(TcpStream),
     #[cfg(feature = "tls-no-provider")]
     Tls(Box<TlsStream<TcpStream>>),
-    #[cfg(any(test, feature = "simulation"))]
+    #[cfg(any(test, feature = "__internal-simulation"))]
     Memory(Box<dyn MemoryStream>),
 }
 
 /// One of the addresses that a name was resolved to.
 enum ResolvedAddress {
     Tcp(SocketAddr),
-    #[cfg(any(test, feature = "simulation"))]
+    #[cfg(any(test, feature = "__internal-simulation"))]
     Memory(Arc<dyn MemoryNetwork>, String),
 }
 
@@ -195,7 +195,7 @@ impl Dialer {
 
     /// Resolves the name. This is done for each dial, as a node that moves gets another address.
     async fn resolve(&self, address: &str) -> io::Result<Vec<ResolvedAddress>> {
-        #[cfg(any(test, feature = "simulation"))]
+        #[cfg(any(test, feature = "__internal-simulation"))]
         if let Transport::Memory(network) = &self.transport {
             let found = network.resolve(address).await.into_iter();
             let found = found.map(|to| ResolvedAddress::Memory(network.clone(), to));
@@ -248,7 +248,7 @@ impl Dialer {
     async fn open(&self, to: ResolvedAddress, address: &str) -> io::Result<Stream> {
         let tcp = match to {
             ResolvedAddress::Tcp(socket) => open_tcp(socket).await?,
-            #[cfg(any(test, feature = "simulation"))]
+            #[cfg(any(test, feature = "__internal-simulation"))]
             ResolvedAddress::Memory(network, to) => {
                 return network.connect(&to).await.map(Stream::Memory);
             }
@@ -320,7 +320,7 @@ impl Stream {
             Self::Plain(tcp) => set_linger(tcp),
             #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => set_linger(tls.get_ref().0),
-            #[cfg(any(test, feature = "simulation"))]
+            #[cfg(any(test, feature = "__internal-simulation"))]
             Self::Memory(memory) => memory.set_reset_on_close(resets),
         }
     }
@@ -331,7 +331,7 @@ impl Stream {
             Self::Plain(tcp) => tcp.poll_write_ready(cx),
             #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => tls.get_ref().0.poll_write_ready(cx),
-            #[cfg(any(test, feature = "simulation"))]
+            #[cfg(any(test, feature = "__internal-simulation"))]
             Self::Memory(_) => Poll::Ready(Ok(())),
         }
     }
@@ -347,7 +347,7 @@ impl AsyncRead for Stream {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
             #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => Pin::new(tls).poll_read(cx, buf),
-            #[cfg(any(test, feature = "simulation"))]
+            #[cfg(any(test, feature = "__internal-simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_read(cx, buf),
         }
     }
@@ -363,7 +363,7 @@ impl AsyncWrite for Stream {
             Self::Plain(tcp) => Pin::new(tcp).poll_write(cx, buf),
             #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => Pin::new(tls).poll_write(cx, buf),
-            #[cfg(any(test, feature = "simulation"))]
+            #[cfg(any(test, feature = "__internal-simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_write(cx, buf),
         }
     }
@@ -373,7 +373,7 @@ impl AsyncWrite for Stream {
             Self::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
             #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => Pin::new(tls).poll_flush(cx),
-            #[cfg(any(test, feature = "simulation"))]
+            #[cfg(any(test, feature = "__internal-simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_flush(cx),
         }
     }
@@ -383,7 +383,7 @@ impl AsyncWrite for Stream {
             Self::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
             #[cfg(feature = "tls-no-provider")]
             Self::Tls(tls) => Pin::new(tls).poll_shutdown(cx),
-            #[cfg(any(test, feature = "simulation"))]
+            #[cfg(any(test, feature = "__internal-simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_shutdown(cx),
         }
     }

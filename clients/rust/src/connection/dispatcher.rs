@@ -177,7 +177,7 @@ impl Dispatcher {
         let mut changed = self.changed.subscribe();
         loop {
             if self.is_closing() {
-                return Err(Error::Closed);
+                return Err(self.limits.closed_error());
             }
             let now = Instant::now();
             let until = match self.state().routes.choose(now) {
@@ -453,7 +453,7 @@ impl Dispatcher {
             }
         }
         for call in ended {
-            fail(call, Error::Closed);
+            fail(call, self.limits.closed_error());
         }
     }
 
@@ -553,7 +553,7 @@ impl Carrier for Dispatcher {
             // end the queued calls. So no call can be queued after that and wait for ever.
             let is_cancelled = matches!(&call, Call::Acquire(acquire) if acquire.is_cancelled());
             let rejected = if is_cancelled || self.lifecycle.phase() >= refused_from {
-                Some((call, Error::Closed))
+                Some((call, self.limits.closed_error()))
             } else if state.queue.is_empty() {
                 state.send_or_queue(call, Instant::now())
             } else {

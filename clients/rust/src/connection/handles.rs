@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::connection::dispatcher::Dispatcher;
+use crate::connection::lifecycle::ClientPhase;
 
 /// Counts one of the tasks that work for a client, until it is dropped.
 ///
@@ -27,6 +28,9 @@ impl TaskGuard {
 impl Drop for TaskGuard {
     fn drop(&mut self) {
         if !self.0.is_closed() {
+            if self.0.lifecycle.phase() == ClientPhase::Open && !std::thread::panicking() {
+                self.0.limits.runtime_ended();
+            }
             self.0.end_all();
         }
         self.0.lifecycle.task_ended();

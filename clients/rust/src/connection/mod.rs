@@ -12,7 +12,7 @@ pub(crate) mod handles;
 pub(crate) mod happy_eyeballs;
 pub(crate) mod holdings;
 pub(crate) mod lifecycle;
-#[cfg(any(test, feature = "simulation"))]
+#[cfg(any(test, feature = "__internal-simulation"))]
 pub(crate) mod memory;
 pub(crate) mod pending;
 pub(crate) mod poller;

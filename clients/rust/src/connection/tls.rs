@@ -80,7 +80,7 @@ impl Tls {
     ///
     /// Those of [`Tls::from_pem`], and [`Error::Io`] if the file cannot be read.
     pub fn from_pem_file(path: impl AsRef<Path>) -> Result<Self, Error> {
-        Self::from_pem(std::fs::read(path)?)
+        Self::from_pem(std::fs::read(path).map_err(Error::Io)?)
     }
 
     /// Does the same as [`Tls::from_pem_file`], with an error that names the file.

@@ -46,13 +46,15 @@ pub(super) const TRY_TICKS: u32 = 5;
 #[non_exhaustive]
 pub enum Loss {
     /// The lease was not renewed in time: by the client's own clock it has expired, or only the
-    /// [notice](crate::Acquire::notice) is left of it.
+    /// work budget is left of it.
     Expired,
     /// The server refused a renewal. The lock was released by force or by its token, the server
     /// lost it in a restart or recovery, or the identity lost its right to it.
     Refused,
     /// The maximum hold was reached: that of the request, or that of the identity.
     MaxHold,
+    /// The leader has resigned. Only a [`Leadership`](crate::Leadership) reports this.
+    Resigned,
 }
 
 impl fmt::Display for Loss {
@@ -61,6 +63,7 @@ impl fmt::Display for Loss {
             Self::Expired => "the lease expired",
             Self::Refused => "the server refused to renew the lease",
             Self::MaxHold => "the maximum hold was reached",
+            Self::Resigned => "the leader has resigned",
         })
     }
 }
@@ -91,6 +94,8 @@ pub(crate) struct HeldLease {
     changed: Notify,
     dispatcher: Arc<Dispatcher>,
     token: Token,
+    /// False for the grant of an old server.
+    is_renewable: bool,
 }
 
 struct LeaseState {
@@ -200,6 +205,7 @@ impl HeldLease {
             changed: Notify::new(),
             dispatcher,
             token: grant.token,
+            is_renewable: grant.claim.is_some(),
         }
     }
 
@@ -286,8 +292,7 @@ impl HeldLease {
         }
         let was_lost = state.loss.is_some();
         if state.signals_release && !was_lost {
-            // Only a leadership does this, and no one can ask it for the reason afterwards.
-            state.loss = Some(Loss::Refused);
+            state.loss = Some(Loss::Resigned);
             drop(state);
             self.changed.notify_waiters();
         }
@@ -415,9 +420,11 @@ impl HeldLease {
         state.loss = Some(loss);
         if let Some(holding) = state.holding.take() {
             let (key, token) = (&holding.1, self.token);
-            let obstacle = self.dispatcher.obstacle();
+            // An obstacle explains only a lease that was to be renewed.
+            let obstacle = self.dispatcher.obstacle().filter(|_| state.is_renewing);
             let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));
             let advice = match loss == Loss::Expired && !state.is_renewing {
+                true if !self.is_renewable => " (an old server cannot renew it)",
                 true => " (work that can outlast its lease needs `.renew()`)",
                 false => "",
             };

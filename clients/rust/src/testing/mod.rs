@@ -5,7 +5,12 @@
 //! identities, and of the limits only the default for the waiters of one key; [`Server::fail_next`]
 //! makes an acquire fail. It counts time with tokio's clock, so a test with paused time needs no
 //! real waiting. Its tokens start at the wall clock in microseconds, so they are greater than those
-//! of an earlier server.
+//! of an earlier server. They are also far above those of a real cluster, so never let a test write
+//! to a database that a real cluster's clients use: its [fences](crate::fencing) would refuse them.
+//!
+//! Paused time does not move the calendar of [`Client::once`], which reads the system's clock.
+//! After `tokio::time::advance` by a day, a daily job still names the same run. To test several
+//! runs, select each with [`Once::at`](crate::Once::at) and [`remember`](crate::Once::remember).
 //!
 //! It checks only that a [schedule](crate::Once::schedule) has five fields or is a known macro. It
 //! then treats it as `* * * * *`, ignores the zone, and does not sleep until a tick.

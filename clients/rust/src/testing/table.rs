@@ -341,9 +341,10 @@ impl LockTable {
 
 impl Lock {
     fn holders(&self) -> Vec<Holder> {
-        let holder = |grant: &Grant| Holder {
-            token: grant.token,
-            label: grant.label.clone(),
+        let holder = |grant: &Grant| {
+            let mut holder = Holder::new(grant.token, grant.label.clone());
+            holder.slot = Some(grant.slot);
+            holder
         };
         self.grants.iter().map(holder).collect()
     }

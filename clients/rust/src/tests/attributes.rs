@@ -161,7 +161,8 @@ async fn a_refused_begin_runs_nothing_and_fails_with_the_servers_message() {
         peer.raw(format!("+cause {cause}\n+message why\n").as_bytes())
             .await;
         let begin = peer.answer_step(Err(Cause::Forbidden)).await;
-        assert_eq!(without_clock(&begin), "+details+due 9+tick 5+next 9+late 3");
+        // Without `late`, the leader does not warn of a late call.
+        assert_eq!(without_clock(&begin), "+details+due 9+tick 5+next 9");
         peer.expect_claimed_release(7).await;
         let error = call.await.unwrap().unwrap_err();
         assert_eq!(error.to_string(), "the leader refused this call: why");

@@ -207,7 +207,12 @@ fn the_blocking_client_elects_watches_renews_and_takes_several_keys() {
     let client = server.blocking_client().unwrap();
     let mut leaders = client.leaders("k");
     assert_eq!(leaders.next().unwrap(), None);
-    let leadership = client.elect("k", "me", ms(250_000), ms(1000)).unwrap();
+    let leadership = client
+        .elect("k", "me")
+        .lease(ms(250_000))
+        .work_budget(ms(1000))
+        .acquire()
+        .unwrap();
     assert_eq!(leaders.next().unwrap().unwrap().label.as_str(), "me");
     server.release_by_force("k");
     leadership.lost().unwrap();

@@ -6,7 +6,7 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn a_campaign_outlasts_failures_and_its_leader_is_told_in_time_to_stop() {
     let (mut server, client, mut peer) = connected4().await;
-    let campaign = client.elect("k", "me", ms(30_000), ms(5000));
+    let campaign = client.elect("k", "me").work_budget(ms(5000));
     let (won, _peer) = tokio::join!(campaign, async {
         let first = peer.attempt().await;
         peer.refuse(first.owner, &first.key, Cause::Limit).await;
@@ -21,7 +21,9 @@ async fn a_campaign_outlasts_failures_and_its_leader_is_told_in_time_to_stop() {
     let (leadership, started) = (won.unwrap(), Instant::now());
     assert_eq!(leadership.token(), Token::new(7));
     assert!(!leadership.is_lost());
-    leadership.lost().await;
+    assert_eq!(leadership.key(), "k");
+    assert_eq!(leadership.remaining(), ms(30_000));
+    assert_eq!(leadership.lost().await, crate::Loss::Expired);
     assert_eq!(started.elapsed(), ms(25_000));
     assert!(leadership.is_lost());
 }
@@ -29,7 +31,14 @@ async fn a_campaign_outlasts_failures_and_its_leader_is_told_in_time_to_stop() {
 #[tokio::test(start_paused = true)]
 async fn a_campaign_that_cannot_be_won_ends() {
     let (_server, client, _peer) = connected4().await;
-    let refusal = async |lease, notice| client.elect("k", "me", lease, notice).await.unwrap_err();
+    let refusal = async |lease, budget| {
+        client
+            .elect("k", "me")
+            .lease(lease)
+            .work_budget(budget)
+            .await
+            .unwrap_err()
+    };
     assert_error!(
         refusal(ms(251_000), ms(0)).await,
         Error::UnsupportedDuration { .. }

@@ -116,10 +116,10 @@ async fn an_answered_release_of_the_same_session_is_as_good_as_a_probe() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lease_over_ends_when_nothing_is_left_of_the_lease() {
+async fn the_lost_signal_comes_when_nothing_is_left_of_the_lease() {
     let (_server, client, mut peer) = connected().await;
     let ticket = ticket(&client, &mut peer, 1).await;
-    let (over, started) = (ticket.lease_over(), Instant::now());
+    let (over, started) = (ticket.lost(), Instant::now());
     let told = tokio::time::timeout(ms(60_000), over).await;
     assert!(told.is_ok(), "it is told at all");
     assert_eq!(ticket.remaining(), ms(0));

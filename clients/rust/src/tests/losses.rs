@@ -75,9 +75,8 @@ async fn the_identitys_maximum_hold_leaves_one_budget_to_a_holder_and_to_a_leade
         let (started, lease, budget) = (Instant::now(), ms(8000), ms(6000));
         let lost = async {
             if is_election {
-                let leadership = client.elect("k", "", lease, budget).await.unwrap();
-                leadership.lost().await;
-                leadership.loss()
+                let request = client.elect("k", "").lease(lease).work_budget(budget);
+                Some(request.await.unwrap().lost().await)
             } else {
                 let ticket = client.lock("k", budget).lease(lease).renew().await.unwrap();
                 Some(ticket.lost().await)
@@ -106,7 +105,7 @@ async fn the_budget_of_several_keys_counts_from_the_last_grant() {
 
 /// Wins an election with a lease of 30 s and the default margin.
 async fn lead(client: &Client, peer: &mut Peer) -> crate::Leadership {
-    let (leadership, ()) = tokio::join!(client.elect("k", "", ms(30_000), ms(0)), async {
+    let (leadership, ()) = tokio::join!(client.elect("k", ""), async {
         let attempt = peer.attempt().await;
         peer.grant_attempt(7, &attempt).await;
     });

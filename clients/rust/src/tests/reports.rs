@@ -201,13 +201,84 @@ async fn only_a_lock_without_renewal_is_advised_to_renew() {
         let (_server, client, mut peer) = connected4().await;
         let request = client.lock(key, ms(0)).lease(ms(30_000));
         let request = if renews { request.renew() } else { request };
-        let (ended, ()) = tokio::join!(request.run(async |_| sleep(ms(600_000)).await), async {
+        let (ticket, ()) = tokio::join!(request, async {
             let attempt = peer.attempt().await;
             peer.grant_attempt(7, &attempt).await;
         });
-        let error = ended.unwrap_err();
-        let said = format!("{error} {}", logged(key).join(" "));
+        ticket.unwrap().lost().await;
+        let said = logged(key).join(" ");
         assert_eq!(said.contains("`.renew()`"), !renews, "{said}");
-        assert_error!(error, Error::LeaseOver);
+    }
+}
+
+#[cfg(feature = "tracing")]
+#[tokio::test(start_paused = true)]
+async fn a_lock_of_an_old_server_is_not_advised_to_renew() {
+    let logged = capture_log();
+    let (_server, client, mut peer) = connected().await;
+    let call = ask(&client, "log-old", 5000);
+    let acquire = peer.acquire().await;
+    peer.grant(7, &acquire).await;
+    outcome(call).await.unwrap().lost().await;
+    let said = logged("log-old").join(" ");
+    assert!(said.contains("an old server cannot renew it"), "{said}");
+}
+
+#[cfg(all(feature = "testing", feature = "tracing"))]
+#[tokio::test(start_paused = true)]
+async fn a_lease_that_expires_between_two_renewals_does_not_blame_the_cluster() {
+    let (logged, client) = (capture_log(), crate::testing::Server::new().client());
+    let request = client.unwrap().lock("log-slow", ms(0)).lease(ms(3000));
+    let ticket = request.await.unwrap();
+    ticket.renew().await.unwrap();
+    sleep(ms(4000)).await;
+    let error = ticket.renew().await.unwrap_err();
+    let said = format!("{error} {}", logged("log-slow").join(" "));
+    assert!(
+        said.contains("expired") && !said.contains("server"),
+        "{said}"
+    );
+}
+
+#[cfg(feature = "tracing")]
+#[tokio::test(start_paused = true)]
+async fn only_a_release_by_name_is_advised_to_repeat_it() {
+    let logged = capture_log();
+    let (_server, client, mut peer) = connected4().await;
+    let (failure, ()) = tokio::join!(client.lock("log-unknown", ms(0)).detailed(), async {
+        peer.attempt().await;
+        drop(peer);
+    });
+    let said = failure.unwrap_err().to_string();
+    assert!(
+        said.contains("`.retry()`") && !said.contains("sticky"),
+        "{said}"
+    );
+
+    let (_server, client, mut peer) = connected4().await;
+    let (released, ()) = tokio::join!(client.release_sticky("log-by-name", "me", None), async {
+        peer.any_request().await;
+        drop(peer);
+    });
+    assert_error!(released, Err(Error::Indeterminate));
+    let said = logged("log-by-name").join(" ");
+    assert!(said.contains("repeat `release_sticky`"), "{said}");
+}
+
+#[cfg(feature = "testing")]
+#[tokio::test(start_paused = true)]
+async fn the_refusal_of_at_gives_no_number_and_both_its_remedies_work() {
+    let client = crate::testing::Server::new().client().unwrap();
+    let run = async |key, once| client.once(key, once, async |_| Ok::<_, Error>(())).await;
+    let daily = Once::schedule("@daily", "UTC");
+    let queued = daily.clone().at(std::time::SystemTime::now());
+    let said = run("a", queued.clone()).await.unwrap_err().to_string();
+    assert!(said.contains("two intervals") && said.contains("needs no `at`"));
+    assert!(
+        !said.contains(|letter: char| letter.is_ascii_digit()),
+        "{said}"
+    );
+    for (key, once) in [("a", queued.remember(ms(3 * 86_400_000))), ("b", daily)] {
+        assert_eq!(run(key, once).await.unwrap(), crate::OnceOutcome::Ran(()));
     }
 }

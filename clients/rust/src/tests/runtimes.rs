@@ -80,7 +80,7 @@ fn calls_that_are_under_way_end_with_the_client_s_runtime() {
         let unsent = ask_elsewhere(&unconnected);
         drop(home);
         assert_error!(sent.join().unwrap(), Error::Indeterminate);
-        assert_error!(unsent.join().unwrap(), Error::Closed);
+        assert_error!(unsent.join().unwrap(), Error::RuntimeEnded);
     }
 }
 
@@ -90,19 +90,28 @@ fn calls_end_at_once_when_the_client_s_runtime_has_ended() {
         let (client, held, _peer) = connected_in(&home);
         drop(home);
         let calls = async {
-            assert_error!(failure(ask(&client, "k", 9000)).await, Error::Closed);
-            assert_error!(held.release().await.unwrap_err(), Error::Closed);
+            assert_error!(failure(ask(&client, "k", 9000)).await, Error::RuntimeEnded);
+            assert_error!(held.release().await.unwrap_err(), Error::RuntimeEnded);
             let released = client.release("k", Token::new(1)).await;
-            assert_error!(released.unwrap_err(), Error::Closed);
+            assert_error!(released.unwrap_err(), Error::RuntimeEnded);
             assert_error!(
                 client.wait_ready(ms(9000)).await.unwrap_err(),
-                Error::Closed
+                Error::RuntimeEnded
             );
             client.close().await;
             assert!(!client.is_connected());
         };
         running().block_on(soon("the end of all calls", calls));
     }
+}
+
+#[test]
+fn a_client_that_was_closed_does_not_blame_the_end_of_its_runtime() {
+    let home = running();
+    let client = unconnected(&home);
+    home.block_on(client.close());
+    drop(home);
+    assert_error!(ask_elsewhere(&client).join().unwrap(), Error::Closed);
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,7 +159,7 @@ fn time_limits_hold_outside_of_any_runtime() {
     let unready = block_on(client.wait_ready(ms(10)));
     assert_error!(unready.unwrap_err(), Error::NotConnected);
     let (_client, held, _peer) = connected_in(&home);
-    let over = held.lease_over();
+    let over = held.lost();
     drop(home);
     block_on(over);
 }

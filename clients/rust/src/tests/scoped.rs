@@ -9,7 +9,7 @@ use super::*;
 
 #[cfg(feature = "testing")]
 #[tokio::test(start_paused = true)]
-async fn work_keeps_its_keys_unless_the_caller_chose_a_lease() {
+async fn work_keeps_its_keys_whatever_its_lease() {
     let client = crate::testing::Server::new().client().unwrap();
     let work = async || {
         sleep(ms(100_000)).await;
@@ -20,15 +20,27 @@ async fn work_keeps_its_keys_unless_the_caller_chose_a_lease() {
     let all = client.lock_all(["j", "k"], ms(10_000));
     all.run(async |_| work().await).await.unwrap();
 
-    let (plain, started) = (client.lock("k", ms(10_000)), Instant::now());
-    let limited = plain.clone().lease(crate::DEFAULT_LEASE);
-    assert_error!(
-        limited.run(async |_| work().await).await,
-        Err(Error::LeaseOver)
-    );
-    assert_eq!(started.elapsed(), ms(30_000));
-    plain.await.unwrap().lost().await;
-    assert_eq!(started.elapsed(), ms(60_000), "a ticket does not renew");
+    let short = client.lock("k", ms(1000)).lease(ms(4000));
+    short.clone().run(async |_| work().await).await.unwrap();
+    let all = client.lock_all(["j", "k"], ms(1000)).lease(ms(4000));
+    all.run(async |_| work().await).await.unwrap();
+
+    let started = Instant::now();
+    short.await.unwrap().lost().await;
+    assert_eq!(started.elapsed(), ms(4000), "a ticket does not renew");
+}
+
+#[cfg(feature = "testing")]
+#[tokio::test(start_paused = true)]
+async fn the_maximum_hold_limits_work_that_hangs() {
+    let client = crate::testing::Server::new().client().unwrap();
+    let request = client.lock("k", ms(1000)).lease(ms(4000));
+    let (started, limited) = (Instant::now(), request.clone().max_hold(ms(10_000)));
+    let ended = limited.run(async |_| pending::<()>().await).await;
+    assert_error!(ended, Err(Error::LeaseOver));
+    assert_eq!(started.elapsed(), ms(9000));
+    drop(request.await.unwrap());
+    assert_eq!(started.elapsed(), ms(9000), "the key is released");
 }
 
 #[tokio::test(start_paused = true)]
@@ -59,9 +71,26 @@ async fn at_level_1_work_gets_a_plain_lease_unless_it_asked_for_renewal() {
     assert_error!(asked, Err(Error::Unsupported));
 }
 
+#[tokio::test(start_paused = true)]
+async fn at_level_1_work_ends_with_its_lease_or_its_maximum_hold() {
+    for (hold_ms, ended_ms) in [(2000, 2000), (9000, 4000)] {
+        let (_server, client, mut peer) = connected().await;
+        let (request, started) = (client.lock("k", ms(0)).lease(ms(4000)), Instant::now());
+        let work = request
+            .max_hold(ms(hold_ms))
+            .run(async |_| pending::<()>().await);
+        let (ended, ()) = tokio::join!(work, async {
+            let acquire = peer.acquire().await;
+            peer.grant(7, &acquire).await;
+        });
+        assert_error!(ended, Err(Error::LeaseOver));
+        assert_eq!(started.elapsed(), ms(ended_ms));
+    }
+}
+
 #[cfg(all(feature = "blocking", feature = "testing"))]
 #[test]
-fn blocking_work_renews_unless_the_caller_chose_a_lease() {
+fn blocking_work_renews_whatever_its_lease() {
     let server = crate::testing::Server::new();
     let client = server.blocking_client().unwrap();
     // With this budget, a renewal is due after a third of a second.
@@ -71,6 +100,6 @@ fn blocking_work_renews_unless_the_caller_chose_a_lease() {
     );
     one.run(|ticket| ticket.renewed()).unwrap().unwrap();
     all.run(|tickets| tickets.renewed()).unwrap().unwrap();
-    let plain = client.lock("k", ms(0)).lease(ms(1000));
-    let _ = plain.run(|ticket| assert_error!(ticket.renewed(), Err(Error::LockLost)));
+    let chosen = client.lock("k", ms(59_000)).lease(ms(60_000));
+    chosen.run(|ticket| ticket.renewed()).unwrap().unwrap();
 }

@@ -1,7 +1,7 @@
 //! The public API as a whole: its traits, and the blocking twin of each method.
 
 use super::*;
-use crate::{Key, Leaders, Leadership, TicketSet, Watch};
+use crate::{Key, Label, LabelError, Leaders, Leadership, TicketSet, Watch};
 
 const BLOCKING: [&str; 7] = [
     include_str!("../blocking/acquire.rs"),
@@ -63,7 +63,7 @@ fn the_blocking_client_has_every_method() {
     for Method { of, name, head } in ASYNCHRONOUS.into_iter().flat_map(methods) {
         // The other methods are those of shared types, or are reached through `Deref`.
         let waits = head.contains("pub async fn") || head.contains("-> impl Future");
-        if waits || matches!(of, "Client" | "Acquire") {
+        if waits || matches!(of, "Client" | "Acquire" | "Elect") {
             let has_twin = blocking
                 .iter()
                 .any(|twin| (twin.of, twin.name) == (of, name));
@@ -81,6 +81,7 @@ async fn types_are_send_and_sync_and_futures_are_send() {
         Client,
         ClientBuilder,
         Acquire,
+        crate::Elect,
         Ticket,
         Leadership,
         TicketSet,
@@ -110,11 +111,7 @@ async fn types_are_send_and_sync_and_futures_are_send() {
             tickets.lost().await,
             tickets.release().await,
         );
-        let _ = client
-            .elect(&key, "me", ms(1), ms(0))
-            .await?
-            .resign()
-            .await?;
+        let _ = client.elect(&key, "me").await?.resign().await?;
         let _ = (client.leader("k").await, client.leaders("k").next().await);
         let _ = client.acquire_sticky("k", "me", ms(1)).await?;
         let _ = client.renew_sticky("k", "me", None).await?;
@@ -124,6 +121,42 @@ async fn types_are_send_and_sync_and_futures_are_send() {
         client.close().await;
         client.lock(key, ms(0)).await
     });
+}
+
+#[test]
+fn tokens_keys_and_labels_convert_and_compare_as_a_new_user_expects() {
+    let token: Token = "7".parse().unwrap();
+    assert_eq!((u64::from(token), i64::try_from(token)), (7, Ok(7)));
+    assert!(i64::try_from(Token::new(u64::MAX)).is_err());
+    assert!("-7".parse::<Token>().is_err());
+    let (key, label) = (Key::try_from("k").unwrap(), Label::try_from("me").unwrap());
+    assert_eq!((key.as_ref(), label.as_ref()), ("k", "me"));
+    let text = String::from("me");
+    assert_eq!([label == "me", "me" == label, label == text], [true; 3]);
+    assert_eq!(
+        [label == "you", key == "j", key == "k"],
+        [false, false, true]
+    );
+    assert_eq!(Label::try_from("\n"), Err(LabelError::Newline));
+}
+
+#[cfg(feature = "testing")]
+#[tokio::test(start_paused = true)]
+#[deny(unused_must_use)]
+async fn several_keys_are_locked_listed_and_released_as_a_new_user_expects() -> Result<(), Error> {
+    let server = crate::testing::Server::new();
+    let (client, keys): (_, &[&str]) = (server.client()?, &["b", "a"]);
+    let first = client.lock("a", ms(0)).shared().await?;
+    let tickets = client.lock_all(keys, ms(0)).shared().await?;
+    let mut listed = Vec::new();
+    for ticket in &tickets {
+        listed.push((ticket.key().as_str(), ticket.slot()));
+    }
+    assert_eq!(listed, [("a", Some(1)), ("b", Some(0))]);
+    assert_eq!(server.holders("a")[1].slot, Some(1));
+    first.release().await?;
+    tickets.release().await?;
+    Ok(())
 }
 
 #[cfg(feature = "serde")]

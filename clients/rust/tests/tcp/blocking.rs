@@ -1,8 +1,12 @@
 //! The blocking client.
 
-use std::time::Duration;
+use std::cell::Cell;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
 
-use ticketing_client::{Client, Error, ReleaseOutcome};
+use ticketing_client::{Client, Error, ReleaseOutcome, blocking};
+use tokio::net::TcpStream;
 use tokio::runtime::{self, Runtime};
 use wire::Token;
 
@@ -72,11 +76,11 @@ fn work_under_a_lock_blocks_too() {
 }
 
 /// Returns the error of a call that reaches no server. It shows whether the call was refused.
-fn call(client: &ticketing_client::blocking::Client) -> Error {
+fn call(client: &blocking::Client) -> Error {
     client.wait_ready(Duration::ZERO).unwrap_err()
 }
 
-fn client() -> ticketing_client::blocking::Client {
+fn client() -> blocking::Client {
     let builder = Client::builder().addresses(["127.0.0.1:1"]);
     builder.build_blocking().unwrap()
 }
@@ -114,4 +118,58 @@ fn threads_that_may_wait_can_call_though_they_belong_to_a_runtime() {
     let runtime = Runtime::new().unwrap();
     let task = runtime.spawn(async { tokio::task::block_in_place(|| call(&client())) });
     served(runtime.block_on(task).unwrap());
+}
+
+/// Holds a lock through a blocking client, and returns the server's end of the connection.
+fn holder(runtime: &Runtime) -> (blocking::Ticket, Peer<TcpStream>) {
+    let (listener, address) = runtime.block_on(listener());
+    let server = runtime.spawn(async move {
+        let mut peer = Peer::handshake(listener.accept().await.unwrap().0).await;
+        let acquire = peer.acquire().await;
+        peer.grant(1, &acquire).await;
+        peer
+    });
+    let builder = Client::builder().addresses([address]).token("secret");
+    let client = builder.probing(false).build_blocking().unwrap();
+    let ticket = client.lock("k", Duration::ZERO).acquire().unwrap();
+    (ticket, runtime.block_on(server).unwrap())
+}
+
+#[test]
+fn the_last_drop_waits_for_the_release_even_in_a_thread_local() {
+    thread_local!(static HELD: Cell<Option<blocking::Ticket>> = const { Cell::new(None) });
+    let runtime = Runtime::new().unwrap();
+    let ends: [fn(blocking::Ticket); 2] = [drop, |ticket| HELD.set(Some(ticket))];
+    for end in ends {
+        let (ticket, mut peer) = holder(&runtime);
+        let (reported, report) = mpsc::channel();
+        runtime.spawn(async move {
+            let release = peer.release().await;
+            reported.send(()).unwrap();
+            peer.released(&release).await;
+            peer.closed().await;
+        });
+        thread::spawn(move || end(ticket)).join().unwrap();
+        assert!(report.try_recv().is_ok(), "the server has the release");
+    }
+}
+
+#[test]
+fn the_last_drop_inside_a_runtime_does_not_wait_and_still_releases() {
+    let runtime = Runtime::new().unwrap();
+    let (ticket, mut peer) = holder(&runtime);
+    runtime.block_on(async {
+        let started = Instant::now();
+        drop(ticket);
+        // The server has not answered, so a wait would have taken 5 s.
+        assert!(started.elapsed() < Duration::from_secs(4));
+        peer.expect_release(1).await;
+        peer.closed().await;
+    });
+}
+
+#[tokio::test]
+async fn invalid_settings_are_an_error_in_asynchronous_code_too() {
+    let built = Client::builder().build_blocking();
+    assert!(matches!(built, Err(Error::InvalidInput(_))));
 }

@@ -179,7 +179,7 @@ async fn release_by_token(stage: &Stage, call: &Call) {
 async fn resigned(stage: &Stage) {
     let client = stage.client();
     for is_dropped in [false, true] {
-        let leadership = client.elect("k", "me", LEASE, Duration::ZERO).await;
+        let leadership = client.elect("k", "me").lease(LEASE).await;
         let leadership = leadership.expect("it wins");
         let work = tokio::spawn(leadership.lost());
         let (mut lost, leadership) = (pin!(leadership.lost()), Some(leadership));
@@ -192,7 +192,7 @@ async fn resigned(stage: &Stage) {
         // It is polled before the connection's task can have written the release.
         let signal = poll_fn(|context| Poll::Ready(lost.as_mut().poll(context)));
         assert!(tokio::join!(biased; resigned, signal).1.is_ready());
-        work.await.expect("the work ends");
+        assert_eq!(work.await.expect("the work ends"), client::Loss::Resigned);
     }
 }
 
@@ -283,7 +283,7 @@ async fn checked_after_a_stall(stage: &Stage) {
         assert_lost(stage, &mut call).await;
     }
 
-    let leadership = stage.client().elect("k", "me", LEASE, Duration::ZERO).await;
+    let leadership = stage.client().elect("k", "me").lease(LEASE).await;
     let leadership = leadership.expect("it wins");
     stage::stall(170 * SECOND);
     assert!(leadership.is_lost());
