@@ -7,6 +7,7 @@ every example of its README unchanged, and those of the last release's README, w
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import re
 import shutil
@@ -17,6 +18,7 @@ import zipfile
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import IO
 
 from servers import BINARY, ROOT, await_that, free_port, read_metric, running
 
@@ -27,7 +29,13 @@ LICENCES = ("LICENSE-APACHE", "LICENSE-MIT")
 RELEASED = "1d87a8e5"
 
 #: The text in its examples that no longer works, and its replacement. Each has an upgrade step in the changelog.
-DIFFERENCES: dict[str, dict[str, str]] = {}
+DIFFERENCES: dict[str, dict[str, str]] = {
+    "rust": {
+        "signal(SignalKind::terminate())?": "signal(SignalKind::terminate()).map_err(Error::Io)?",
+        '"host-7", Duration::from_secs(30), Duration::ZERO)': '"host-7").lease(Duration::from_secs(30))',
+        "() = term.lost()": "_ = term.lost()",
+    },
+}
 
 #: Seconds that a command, or one test of a suite, may take: the machine may be busy.
 COMMAND_TIMEOUT = 300
@@ -246,6 +254,54 @@ def check_rust(project: Project) -> None:
         if "SignalKind::terminate" in code:
             command = ["bash", "-c", UNTIL_FIRST_LINE, "bash", *command]
         project.run_example(code, "example.rs", *command)
+    check_changed_rust(project)
+
+
+@contextlib.contextmanager
+def rust_service(project: Project, name: str, key: str, changes: dict[str, str]) -> Iterator[IO[str]]:
+    """Yields the output of the README's example with this function, after a reader's changes. TERM must free `key`."""
+    blocks = re.findall(r"(?ms)^```rust,no_run\n(.*?)^```", (source("rust") / "README.md").read_text())
+    [code] = [block for block in blocks if f"async fn {name}(" in block]
+    for old, new in changes.items():
+        if old not in code:
+            sys.exit(f"the example `{name}` lacks {old!r}")
+        code = code.replace(old, new)
+    (project.folder / "example.rs").write_text(code)
+    project.run("cargo", "build", "--quiet", "--target-dir", project.cache)
+    with follower() as address:
+        variables = {**os.environ, "TICKETING_ADDRS": address, "TICKETING_FOLLOW": "true"}
+        # `timeout` ends a service that never prints, and passes TERM on.
+        command = ["timeout", "--foreground", f"--kill-after={COMMAND_TIMEOUT}", str(COMMAND_TIMEOUT)]
+        command.append(str(project.cache / "debug/example"))
+        with subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, text=True) as service:
+            assert service.stdout
+            try:
+                yield service.stdout
+            finally:
+                service.terminate()
+        if service.returncode != 0:
+            sys.exit(f"the example `{name}` ended with {service.returncode} at TERM")
+        # A key that is still held fails this, because no lease has had the time to expire.
+        probe = [BINARY, "lock", "--wait=5", key, "--", "true"]
+        project.run(*probe, TICKETING_ADDRS=address, TICKETING_FOLLOW="true")
+
+
+def check_changed_rust(project: Project) -> None:
+    """A leader gets TERM, and each run of a job lasts past the end of its day, which has 6 s here."""
+    with rust_service(project, "lead", "scheduler", {}) as output:
+        if not output.readline().startswith("leading"):
+            sys.exit("the example `lead` did not lead")
+    slow_work = """
+        let day: u64 = ticket.run().unwrap().id.parse().unwrap();
+        println!("{day}");
+        let end = UNIX_EPOCH + Duration::from_millis((day + 1) * 6000 + 200);
+        tokio::time::sleep(end.duration_since(std::time::SystemTime::now()).unwrap_or_default()).await;
+        let ledger ="""
+    changes = {"86_400": "6", ', "cleanup"': "", "let ledger =": slow_work}
+    with rust_service(project, "nightly", "report", changes) as output:
+        first, second = itertools.islice((int(line) for line in output if line.strip().isdigit()), 2)
+    if second != first + 1:
+        sys.exit(f"the example `nightly` ran on day {first}, and then not before day {second}")
 
 
 CHECKS = {"go": check_go, "java": check_java, "python": check_python, "rust": check_rust, "typescript": check_typescript}
