@@ -6,6 +6,7 @@ import textwrap
 import unittest
 
 from .server import Server, until
+from .test_messages import NEEDS_SERVER, real_server
 from .test_runtime import finish, start
 
 #: The collector is off, so that a reference cycle through a client fails the test.
@@ -52,6 +53,22 @@ class Dropped(unittest.IsolatedAsyncioTestCase):
             assert len(warned) == 100 and warned[0].startswith("ResourceWarning: a Ticketing client"), warned
         """)
         self.assertEqual(len(server.released), 100)
+
+    @NEEDS_SERVER
+    async def test_a_timeout_does_not_keep_its_client_open(self) -> None:
+        with real_server() as port:
+            await self.run_program(f"""
+                def new():
+                    return ticketing.blocking.Client(["127.0.0.1:{port}"], auth_token="secret")
+                with new() as holder, holder.lock("a", wait=60):
+                    assert new().try_acquire("a", lease=30) is None
+                    try:
+                        with new().lock("a", wait=0):
+                            sys.exit("a second holder entered")
+                    except ticketing.LockTimeout:
+                        pass
+                until(lambda: usage() == idle)
+            """)
 
     async def test_every_use_of_a_client_lets_it_close(self) -> None:
         await self.run_program("""

@@ -28,7 +28,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
 from . import _eager, _forks, _threads
-from ._errors import Closed, Indeterminate
+from ._errors import Closed, Error, Indeterminate
 from ._loop import Loop
 
 Result = TypeVar("Result")
@@ -222,7 +222,13 @@ class Call(Generic[Result]):
     def result(self) -> Result:
         if not hasattr(self, "_flow") or not self._flow.done() or self._flow.cancelled():
             raise Closed(self._runner._refusal or _CLOSED)
-        return self._flow.result()
+        try:
+            return self._flow.result()
+        except Error as error:
+            # The flow and the frames of the client's thread refer to the error, and the error will refer to the
+            # caller's frames. That cycle would keep a dropped client open until the next full garbage collection.
+            del self._flow
+            raise error.with_traceback(None)
 
     def _begin(self) -> None:
         flow = self._flow = _eager.Flow(self._start(), asyncio.get_running_loop())
