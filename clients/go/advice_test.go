@@ -27,14 +27,10 @@ func expectAdvice(t *testing.T, log *warnings, err error, option string, isSet b
 func TestRenewIsAdvisedOnlyIfItIsMissing(t *testing.T) {
 	for _, isSet := range []bool{false, true} {
 		client, log := loggedInMemory(t)
-		var loss error
-		err := client.WithLock(background, "k", Options{Lease: time.Minute, Renew: isSet}, func(_ context.Context, ticket *Ticket) error {
-			client.Expire("k")
-			loss = ticket.Err()
-			return nil
-		})
-		expect(t, loss == ErrLeaseOver && err == ErrLockLost, true)
-		expectAdvice(t, log, withCause(loss, err), "Options.Renew", isSet)
+		ticket, _ := client.Acquire(background, "k", Options{Lease: time.Minute, Renew: isSet})
+		client.Expire("k")
+		expect(t, ticket.Err() == ErrLeaseOver, true)
+		expectAdvice(t, log, ticket.Err(), "Options.Renew", isSet)
 	}
 }
 
@@ -48,6 +44,21 @@ func TestRetryIsAdvisedOnlyIfItIsMissing(t *testing.T) {
 			expectAdvice(t, log, err, "Options.Retry", isSet)
 		})
 	}
+}
+
+func TestTheRefusalOfAtAdvisesNoNumber(t *testing.T) {
+	client, _ := loggedInMemory(t)
+	once := func(options OnceOptions) error {
+		return errorOf(client.Once(background, "k", options, func(context.Context, *Ticket) error { return nil }))
+	}
+	err := once(OnceOptions{Schedule: "@monthly", TZ: "UTC", At: time.Now()})
+	expectError(t, err, ErrInvalidInput)
+	expect(t, strings.ContainsAny(err.Error(), "0123456789"), false)
+	for _, advice := range []string{"two intervals", "longest backlog", "keeps a place", "needs no At"} {
+		expect(t, strings.Contains(err.Error(), advice), true)
+	}
+	expectError(t, once(OnceOptions{Schedule: "@monthly", TZ: "UTC"}), nil)
+	expectError(t, once(OnceOptions{Schedule: "@monthly", TZ: "UTC", At: time.Now(), Remember: 70 * 24 * time.Hour}), nil)
 }
 
 func TestADurationWithoutAUnitIsRefused(t *testing.T) {

@@ -190,7 +190,7 @@ func TestABeginThatIsRefusedWithACauseFailsWithTheServersMessage(t *testing.T) {
 		call := startOnce(client, options, nil)
 		node.nextWith('u', "schedule", "tz", "now").with("id x", "remember 300", "due 900", "tick 5", "next 8", "late 3").noRecord()
 		node.next('a').grant(7)
-		node.nextWith('u', "due 8", "tick 5", "next 8", "late 3", "now ").with("cause "+cause, "message why").refuse(causeForbidden)
+		node.nextWith('u', "due 8", "tick 5", "next 8", "now ").with("cause "+cause, "message why").refuse(causeForbidden)
 		node.next('w').released()
 		got := await(t, call)
 		expectError(t, got.err, ErrUnsupported)
@@ -221,6 +221,25 @@ func TestAnOlderRunKeepsTheLastSuccessAndAWarningIsLoggedOnce(t *testing.T) {
 	lastSuccess(perMinute, 1_800_000_000_000)
 	lastSuccess(perMinute, 1_800_000_000_000)
 	expect(t, log.count("what was meant [record k@30000000000 warning this run's tick"), 1)
+}
+
+func TestALateCallIsSkippedWithoutAWarningButAnotherScheduleGetsOne(t *testing.T) {
+	t.Parallel()
+	client, log := ofRealServer(t), &warnings{}
+	client.log = log
+	now := time.Now().UTC()
+	hasRun := func(hoursAgo int) bool {
+		tick := now.Add(-time.Duration(hoursAgo) * time.Hour)
+		daily := OnceOptions{Schedule: tick.Format("4 15 * * *"), TZ: "UTC"}
+		result, err := client.Once(background, "k", daily, func(context.Context, *Ticket) error { return nil })
+		expectError(t, err, nil)
+		return result.Ran
+	}
+	expect(t, hasRun(12), true)
+	expect(t, hasRun(12), false)
+	expect(t, log.count("what was meant"), 0)
+	expect(t, hasRun(6), true)
+	expect(t, log.count("schedule does not fit"), 1)
 }
 
 func TestAnUnknownCauseIsDefinitiveAndAttributesAreBounded(t *testing.T) {

@@ -5,6 +5,7 @@ package ticketing
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 )
@@ -38,37 +39,109 @@ func enter(t *testing.T, client *Client, options Options, grant func()) *block {
 
 func (s *script) grantNext() { (<-s.requests).grant(7) }
 
-func TestABlockWithoutALeaseRenews(t *testing.T) {
-	node, client := scripted(t)
-	b := enter(t, client, Options{Wait: patience}, node.grantNext)
-	defer close(b.leave)
-	expect(t, b.ticket.grant.margin, 10*time.Second)
-	age(b.ticket, 7*time.Second)
-	renewal := node.next('r')
-	expect(t, renewal.header[0], 30)
-	renewal.refuse(causeEnded)
-	await(t, b.ctx.Done())
+func TestABlockRenewsWhateverItsLease(t *testing.T) {
+	for _, c := range []struct {
+		options Options
+		lease   time.Duration
+	}{
+		{Options{Wait: patience}, 30 * time.Second},
+		{Options{Wait: patience, Lease: longLease}, longLease},
+		{Options{Wait: patience, Lease: longLease, Renew: true}, longLease},
+		{Options{Wait: patience, Lease: longLease, MaxHold: time.Hour}, longLease},
+	} {
+		c := c
+		t.Run(fmt.Sprint(c.options), func(t *testing.T) {
+			node, client := scripted(t)
+			b := enter(t, client, c.options, node.grantNext)
+			defer close(b.leave)
+			expect(t, b.ticket.grant.margin, c.lease/3)
+			age(b.ticket, c.lease/4)
+			renewal := node.next('r')
+			expect(t, time.Duration(renewal.header[0])*time.Second, c.lease)
+			renewal.refuse(causeEnded)
+			await(t, b.ctx.Done())
+		})
+	}
 }
 
-func TestABlockWithALeaseAndABareAcquireDoNotRenew(t *testing.T) {
-	client := NewMemoryClient().Client
-	b := enter(t, client, Options{Lease: longLease}, func() {})
-	expect(t, b.ticket.renewals == nil, true)
-	expectSignalIn(t, b.ticket, longLease, ErrLeaseOver)
+func TestABlockOutlastsItsLeaseAndKeepsRivalsOut(t *testing.T) {
+	t.Parallel()
+	onBoth(t, map[string]func(*testing.T, *Client){"a lease of 4 s": func(t *testing.T, client *Client) {
+		t.Parallel()
+		// A machine that stands still can cost so short a lease, which the block then reports.
+		eventually(t, "work of 10 s succeeds", func() bool {
+			var hasRivalEntered bool
+			err := client.WithLock(background, "k", Options{Wait: patience, Lease: 4 * time.Second},
+				func(ctx context.Context, _ *Ticket) error {
+					rival, err := client.Acquire(ctx, "k", Options{Wait: 10 * time.Second, Lease: time.Second})
+					if hasRivalEntered = err == nil; hasRivalEntered {
+						_, _ = rival.Release(background)
+					}
+					return nil
+				})
+			return err == nil && !hasRivalEntered
+		})
+	}})
+}
+
+func TestMaxHoldLimitsABlockWithALease(t *testing.T) {
+	b := enter(t, NewMemoryClient().Client, Options{Lease: 9 * tick, MaxHold: 4 * tick}, func() {})
+	expectSignalIn(t, b.ticket, 2*tick, ErrMaxHold)
 	close(b.leave)
 	expectError(t, await(t, b.done).err, ErrLockLost)
+}
+
+func TestABareAcquireNeedsALeaseAndDoesNotRenewIt(t *testing.T) {
+	client := NewMemoryClient()
 	expectError(t, errorOf(client.Acquire(background, "k", Options{})), ErrInvalidInput)
+	ticket, err := client.Acquire(background, "k", Options{Lease: longLease})
+	expectError(t, err, nil)
+	expect(t, ticket.renewals == nil, true)
+	expectSignalIn(t, ticket, longLease, ErrLeaseOver)
 }
 
 func TestAtLevel1ABlockGetsAPlainLeaseUnlessItAskedForRenewal(t *testing.T) {
-	client := serve(t)
-	b := enter(t, client, Options{Wait: patience}, func() {})
-	expect(t, b.ticket.renewals == nil && b.ticket.grant.margin == 0 && b.ticket.grant.lease == 30*time.Second, true)
-	close(b.leave)
-	expectError(t, await(t, b.done).err, nil)
+	client, log := serve(t), &warnings{}
+	client.log = log
+	for lease, granted := range map[time.Duration]time.Duration{0: 30 * time.Second, longLease: longLease} {
+		b := enter(t, client, Options{Wait: patience, Lease: lease}, func() {})
+		expect(t, b.ticket.renewals == nil && b.ticket.grant.margin == 0 && b.ticket.grant.lease == granted, true)
+		close(b.leave)
+		expectError(t, await(t, b.done).err, nil)
+	}
 	for _, asked := range []Options{{Wait: patience, Renew: true}, {Wait: patience, MaxHold: time.Hour}} {
 		expectError(t, client.WithLock(background, "k", asked, nil), ErrUnsupported)
 	}
+	// So a loss must not advise Renew.
+	b := enter(t, client, Options{Wait: patience, Lease: longLease}, func() {})
+	defer close(b.leave)
+	expectSignalIn(t, b.ticket, longLease, ErrLeaseOver)
+	expect(t, log.count("Options.Renew"), 0)
+}
+
+func TestABlockUnderAnotherLocksContextLeavesThatLossToItsErr(t *testing.T) {
+	client := NewMemoryClient()
+	outer, _ := client.Acquire(background, "outer", renewing)
+	err := client.WithLock(outer.Context(background), "k", options, func(ctx context.Context, _ *Ticket) error {
+		client.Expire("outer")
+		await(t, ctx.Done())
+		return nil
+	})
+	expectError(t, err, nil)
+	expectError(t, outer.Err(), ErrLockLost)
+}
+
+// An obstructed is a backend in which one node has refused the client's auth token.
+type obstructed struct{ backend }
+
+func (obstructed) obstacle() error { return ErrAuth }
+
+func TestALossAfterAPauseDoesNotBlameTheCluster(t *testing.T) {
+	client := clientOf(obstructed{NewMemoryClient().backend}, noLogger{})
+	ticket, err := client.Acquire(background, "k", renewing)
+	expectError(t, err, nil)
+	age(ticket, longLease)
+	expect(t, ticket.Err() == ErrLeaseOver, true)
 }
 
 func TestARenewedLockLeavesAThirdOfItsLeaseToStop(t *testing.T) {

@@ -14,6 +14,7 @@ package ticketing
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -89,7 +90,7 @@ type Client struct {
 
 func clientOf(backend backend, log Logger) *Client {
 	return &Client{
-		backend: backend, log: log, ownKeys: ownKeys{byKey: map[string]*ownKey{}},
+		backend: backend, log: log, ownKeys: ownKeys{warningDelay: ownKeyWarningDelay, byKey: map[string][]ownGrant{}},
 		closed: make(chan struct{}), finishAfterClose: finishTimeout,
 	}
 }
@@ -110,8 +111,10 @@ func New(config Config) (*Client, error) {
 // Acquire acquires the lock key. A deadline of ctx shortens the wait, on the server too. The end of ctx withdraws the
 // request; a grant that comes all the same is given back. Nothing is sent if ctx has already ended.
 //
-// Locks are not reentrant: a call for a key that this client holds waits like any other. It logs a warning after a second,
-// and its timeout names that cause.
+// Acquire needs options.Lease, and renews the lease only with options.Renew. The caller must release the ticket.
+//
+// Locks are not reentrant: a call for a key that this client holds waits like any other. If the call has waited 30 s, and
+// the client has held the key under one grant all that time, the client logs a warning.
 func (c *Client) Acquire(ctx context.Context, key string, options Options) (*Ticket, error) {
 	if err := options.check(key); err != nil {
 		return nil, err
@@ -144,8 +147,8 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 	if isShortened {
 		r.deadline = ctxDeadline
 	}
-	if own := c.ownKeys.blocking(r); own != nil {
-		defer time.AfterFunc(ownKeyWarningDelay, func() { c.warnOfOwnKey(r, own) }).Stop()
+	if c.ownKeys.blocks(r) {
+		defer time.AfterFunc(c.ownKeys.warningDelay, func() { c.ownKeys.warn(r, c.log) }).Stop()
 	}
 	granted, err := c.backend.acquire(ctx, r)
 	switch {
@@ -161,8 +164,8 @@ func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
 		// A failover fails all waiters at once.
 		c.retryWarning.Do(func() { c.log.Warn("ticketing: an acquire got no reply", "key", r.key, "remedy", retryRemedy) })
 	}
-	if (errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded)) && c.ownKeys.blocking(r) != nil {
-		err = &causedError{errOwnKey, err}
+	if (errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded)) && c.ownKeys.blocks(r) {
+		err = fmt.Errorf("%w; %s", err, ownKeyHint)
 	}
 	return grant{}, err
 }
@@ -178,16 +181,31 @@ func (c *Client) TryAcquire(ctx context.Context, key string, options Options) (*
 	return ticket, err == nil, err
 }
 
-// WithLock acquires a lock, does work under it, and releases it. Without options.Lease it renews a lease of 30 s for as
-// long as the work runs, unless the leader is at protocol level 1. A Lease without Renew limits the work.
+// WithLock acquires the lock key, calls work, and releases the lock when work returns or panics. The work cannot release
+// the lock earlier. If the acquire fails, WithLock returns that error and does not call work.
 //
-// Unless the lock was lost, WithLock returns what the work returned, even if ctx has ended meanwhile. The lock ends with
-// the work, which cannot release it earlier.
+// WithLock renews the lease for as long as the work runs. With a Lease of 10 s, work of an hour keeps its lock, and a
+// process that dies blocks the key for at most 10 s. The default is 30 s. To limit the work, set options.MaxHold.
+// A server that is too old to renew grants a single lease instead, and refuses Renew and MaxHold with ErrUnsupported.
 //
-// The context of the work ends with ctx, so a deadline limits the work too; options.Wait limits only the wait. It also ends
-// when the lock is lost, and from Go 1.20 on its context.Cause is then the ticket's Err. After a loss the error matches
-// ErrLockLost, and any error of the work: another client may have held the lock before the work ended. If ctx is the
-// Context of another lock, check that lock's Err yourself.
+// If the lock is lost, as when no renewal succeeds for 20 s of the default lease, WithLock cancels the work's context and
+// waits for the work to return. From Go 1.20 on, context.Cause gives the reason. WithLock then returns an error that
+// matches ErrLockLost, even if the work returned nil, because another client may have held the lock before the work ended.
+// The error also matches any error that the work returned.
+//
+// If the lock was not lost, WithLock returns exactly what the work returned. That holds even if ctx has ended meanwhile,
+// or if the release gets no reply within 5 s.
+//
+// The work's context also ends with ctx, so a deadline of ctx limits both the wait and the work. To limit only the wait,
+// use options.Wait. The lock stays held and renewed until the work has returned.
+//
+// WithLock reports only the loss of its own lock. If ctx is the Context of another Ticket, TicketSet or Leadership, and
+// that lock is lost, work that returns nil makes WithLock return nil. So also return the outer lock's Err:
+//
+//	if err := client.WithLock(outer.Context(ctx), key, options, work); err != nil {
+//		return err
+//	}
+//	return outer.Err()
 func (c *Client) WithLock(
 	ctx context.Context, key string, options Options, work func(context.Context, *Ticket) error,
 ) error {

@@ -17,10 +17,16 @@ type LeaderUpdate struct {
 	Err    error
 }
 
-// Elect waits until this candidate leads the election key, or until ctx ends. Candidates queue like other
-// waiters. The label tells others who leads, for example by its address. If a leader dies, the next one takes over
-// within the lease; choose one that outlasts a failover of the cluster, such as 10 s. The leadership counts as lost a
-// third of the lease before that ends.
+// Elect waits until this candidate leads the election key, or until ctx ends. Candidates queue like other waiters, and keep
+// waiting through an outage. The label tells others who leads, for example by its address.
+//
+// The Leadership is one term, which is renewed until Resign. ctx limits only the wait, and does not end the term. Close does
+// not resign either. So at a shutdown, stop the leader's work and call Resign, or the successor must wait for the lease.
+//
+// The lease is how soon a dead leader is replaced. Choose one that outlasts a failover of the cluster, such as 10 s.
+// With 10 s, the term is lost once 6.7 s have passed since the last renewal: Done is closed, the contexts are cancelled,
+// and the work has 3.3 s to stop before a successor can start. An outage of a few seconds can thus end a term, and a lost
+// term never resumes. So call Elect in a loop.
 func (c *Client) Elect(ctx context.Context, key, label string, lease time.Duration) (*Leadership, error) {
 	options := Options{Wait: Forever, Lease: lease, Label: label, Renew: true, Retry: true}
 	for {

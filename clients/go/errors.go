@@ -25,7 +25,7 @@ var (
 	ErrForbidden error = &subError{
 		ErrBusy, "forbidden: the identity lacks a right for this key (sticky, for a lease or record above 250 s), or the " +
 			"lease exceeds its maximum hold, which for a name that holds the key counts from that name's grant"}
-	// ErrUnsupported: the call needs protocol level 4, or a feature that the leader does not offer, as a single server
+	// ErrUnsupported: the call needs a newer server, or a feature that the leader does not offer, as a single server
 	// offers no sticky locks and runs. The request had no effect.
 	ErrUnsupported = errors.New("the leader does not offer protocol level 4, which this call needs")
 	// ErrIndeterminate: the request may have reached a server, and its outcome is unknown. Once also fails with it if

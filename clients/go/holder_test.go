@@ -225,7 +225,13 @@ func TestARenewalAndALastingWaitSurviveTheRotationOfTheToken(t *testing.T) {
 	token.Store("newer")
 	queued.say('E', "auth_failed")
 	eventually(t, "it is refused again", func() bool { return log.count(ErrAuth.Error()) > 1 })
-	age(ticket, longLease)
+	age(ticket, longLease/2)
+	eventually(t, "a renewal is tried", func() bool {
+		ticket.mu.Lock()
+		defer ticket.mu.Unlock()
+		return ticket.triedAt != (reading{})
+	})
+	age(ticket, longLease/2)
 	if err := ticket.Err(); !errors.Is(err, ErrLockLost) || !errors.Is(err, ErrAuth) {
 		t.Errorf("got %v", err)
 	}

@@ -84,13 +84,13 @@ func hold(c *Client, g grant) *holding {
 	t.lost, t.ended = make(chan struct{}), make(chan struct{})
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c.ownKeys.add(g)
+	now := readClocks()
+	c.ownKeys.add(g, now)
 	t.letGo = c.backend.hold(g, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.end(ErrLeaseOver)
 	})
-	now := readClocks()
 	t.check = newAlarm(now, g.lease-g.margin-now.since(g.since), func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -151,7 +151,8 @@ func (t *holding) remainingUntil(lostIn func(deadlineIn time.Duration) time.Dura
 	}
 	if t.isAtMaxHold() {
 		t.end(ErrMaxHold)
-	} else if obstacle := t.client.backend.obstacle(); obstacle != nil && t.stopRenewals != nil {
+	} else if obstacle := t.client.backend.obstacle(); obstacle != nil && t.triedAt != (reading{}) {
+		// The obstacle explains the loss only if a renewal was tried. After a pause of this process, none was.
 		t.end(&causedError{ErrLeaseOver, obstacle})
 	} else {
 		t.end(ErrLeaseOver)
@@ -185,7 +186,8 @@ func (t *holding) end(loss error) {
 
 func (t *holding) logLoss(loss error) {
 	details := []any{"key", t.grant.key, "token", t.grant.token, "error", loss}
-	if loss == ErrLeaseOver && !t.grant.renews {
+	// A block always asks for renewal, so it lacks that only on a server that would refuse the option.
+	if loss == ErrLeaseOver && !t.grant.renews && !t.grant.isBlock {
 		details = append(details, "remedy", renewRemedy)
 	}
 	t.client.log.Warn("ticketing: a lock was lost", details...)

@@ -46,24 +46,39 @@ type Run struct {
 	Attempt int
 	// LastSuccess is the id of the job's last successful run, or empty if the cluster knows none.
 	LastSuccess string
-	// Due is when the next run is due: the next tick, or the end of the next period. It counts from the time of the
-	// call, even with At. It is zero with an ID.
+	// Due is when the next run is due: the first tick after the call, or the end of the period after the call's. At does
+	// not change Due. With an ID, Due is zero.
 	Due time.Time
 }
 
-// Once does work under the lock key, as WithLock does, unless the run has a record. Other callers wait, and then skip the
-// run, or take over if the runner died.
+// Once runs a job on one of its callers. Once starts nothing by itself: each replica calls it, from a scheduler or at its
+// start, with the same key and options.
 //
-// The run is recorded when the work returns, also with an error, which Once passes on. Work that may have stopped early is
-// left to the next caller: if the lock was lost, if it panics, if it fails after Close, or if ctx has ended. If it returns
-// nil although ctx has ended, Once cannot know whether it is complete, and its error matches both ErrIndeterminate and that
-// of ctx. A crash between the work and its record repeats the work too, unless AtMostOnce is set.
+// Suppose that three replicas call at 01:30 with the Schedule "30 1 * * *". One gets the lock key, and does the work as in
+// WithLock. The other two wait. When the work returns, the cluster records the run, and the two return nil with Ran false.
+// If the runner dies instead, one of the two starts the work from the beginning, once the runner's lease has expired.
+// A caller whose Wait ends first fails with ErrTimeout.
 //
-// To let a running job finish at a shutdown, keep the cancellation from it. Or call Close, which ends the calls that wait,
-// but also fails the job's own further calls. Either way, let Once return before main does.
+// A late call belongs to the schedule's latest tick. So a call at 09:00 runs the job of 01:30 if that run has no record,
+// and otherwise skips it, without a warning. Such a call needs neither At nor Remember.
 //
-// During an outage the record is sent until a leader answers: for ten minutes, or for the wait if that is longer. The call
-// gives up 5 s after ctx has ended, and ten minutes after Close. It then fails with ErrNotRecorded.
+// Work that returns an error is recorded as failed, and Once returns that error. The other callers skip the run and return
+// nil, with the Outcome RunFailed, unless RetryFailed is set.
+//
+// Work that may have stopped early gets no record, so the next caller repeats it, unless AtMostOnce is set:
+//
+//   - The lock was lost. Once returns an error that matches ErrLockLost.
+//   - ctx ended during the work. If the work still returned nil, Once cannot know whether the work is complete, and returns
+//     an error that matches both ErrIndeterminate and ctx.Err().
+//   - The work returned an error after Close.
+//   - The work panicked, or the process died before the record was written.
+//
+// To let a running job finish at a shutdown, pass a ctx that the shutdown does not cancel, and call Close. Close makes the
+// waiting calls fail with ErrClosed, while the running job keeps its lock and is recorded. Close does not wait for the job,
+// so let Once return before main does. A closed client grants no more locks, so a job that takes locks needs a second client.
+//
+// If the work ends during an outage, Once resends the record for ten minutes, or for the Wait if that is longer. Once gives
+// up 5 s after ctx has ended, and ten minutes after Close. It then fails with ErrNotRecorded, and the work may run again.
 func (c *Client) Once(
 	ctx context.Context, key string, options OnceOptions, work func(context.Context, *Ticket) error,
 ) (OnceResult, error) {

@@ -104,10 +104,8 @@ func readName(named attributes, now time.Time) (runName, error) {
 		name.early = time.Unix(start, 0).Sub(now)
 	}
 	name.wait = name.due.Sub(now) - name.early
+	// The reply's "late" is not passed on, or a service that calls its job at each start would be warned of a late call.
 	name.ticks = tickAttributes(tick, next, next)
-	if late, isLate := named.number("late"); isLate {
-		name.ticks += attribute("late", late)
-	}
 	return name, nil
 }
 

@@ -19,33 +19,35 @@ type OnceOptions struct {
 	Per time.Duration
 	// ID names the run, such as a release. It needs Remember, has no space or '@', and "key@ID" has at most 128 bytes.
 	ID string
-	// Remember is the time for which the record is kept, up to 366 days. 0 is two periods or ticks, but at least
-	// 5 minutes; ID and At have no default. A call that has waited this long and finds no record fails with ErrTimeout,
-	// because one may have expired.
+	// Remember is the time for which a run's record is kept, up to 366 days. A call after that time repeats the run.
+	// Leave it 0 with a Schedule or Per: the record then lasts two intervals of the job, and at least 5 minutes. ID and At
+	// require a value. A call that has waited this long and finds no record fails with ErrTimeout, because a record may
+	// have expired meanwhile.
 	Remember time.Duration
 	// AtMostOnce writes the record before the work starts, so a run that crashes is not repeated.
 	AtMostOnce bool
 	// RetryFailed leaves a run whose work returns an error to the next caller.
 	RetryFailed bool
-	// Wait limits the wait for another runner. 0 is until the next tick, one period, or no limit with ID.
-	// A negative one is one try. The record of a finished run is sent for this long too, but at least for ten minutes.
+	// Wait limits the wait for another runner. 0 waits until the Schedule's next tick, for one period with Per, and without
+	// a limit with ID. A negative value makes one try.
 	Wait time.Duration
 	// Lease is the time after which a waiting caller takes over from a runner that died. 0 is 30 s.
 	Lease time.Duration
 	// Label names the runner. Empty is the host name and the process id.
 	Label string
-	// At selects the period or tick of this time, instead of the current one. Pass the time that a queued or retried
-	// task was scheduled for. It needs a Remember that covers the longest backlog, and has no effect with ID.
+	// At is for a queued or retried task: pass the time that the task was scheduled for, and the call belongs to that
+	// time's tick or period. A call for the latest run needs no At, however late the call is. At needs a Remember that
+	// covers two intervals of the job and the longest backlog. At has no effect with ID.
 	At time.Time
-	// WorkBudget is the time that the work needs to stop, as in Options: its context ends this long before the lease does.
-	// 0 is a third of the lease, but at most half of MaxHold. A negative one is none.
+	// WorkBudget is the time that the work needs to stop, as in Options: the work's context ends this long before the lease
+	// does. 0 is a third of the lease, but at most half of MaxHold. A negative value leaves no time.
 	WorkBudget time.Duration
-	// MaxHold limits the run, as in Options. A run that reaches it is lost and not recorded, and its lease expires even if
-	// the work hangs. 0 is no maximum.
+	// MaxHold limits the run, as in Options. A run that reaches the limit has lost its lock, and is not recorded. The key
+	// becomes free even if the work hangs. 0 is no limit.
 	MaxHold time.Duration
-	// Schedule is five cron fields, or a macro such as "@daily". The run is its latest tick by this host's clock; a call
-	// up to 30 s early sleeps until its tick. The leader evaluates it, which is tried within
-	// Wait, or else for 5 minutes. An invalid one fails with ErrInvalidInput.
+	// Schedule is five cron fields, or a macro such as "@daily". A call belongs to the latest tick by this host's clock,
+	// but a call up to 30 s before a tick sleeps until that tick. The server evaluates the schedule, and an invalid one fails
+	// with ErrInvalidInput. During an outage, that request is retried for the Wait, or for 5 minutes if Wait is 0.
 	Schedule string
 	// TZ is the time zone that Schedule requires, such as "Europe/Berlin" or "UTC".
 	TZ string
@@ -66,8 +68,9 @@ func (o OnceOptions) lock(key string) (Options, error) {
 		return lock, invalid("ID needs Remember, because the run is repeated once its record has expired: " +
 			"for example, add Remember: 30 * 24 * time.Hour")
 	case !o.At.IsZero() && o.Remember == 0:
-		return lock, invalid("At needs Remember, because a duplicate that arrives after the record has expired runs again: " +
-			"cover the longest backlog, for example with Remember: 7 * 24 * time.Hour")
+		return lock, invalid("At needs Remember, the time for which the run's record is kept. It must cover two intervals " +
+			"of the job and the longest backlog, and each run keeps a place on the cluster for that long. " +
+			"A call for the latest run needs no At")
 	case lacksUnit(o.Remember, longDurationMin):
 		return lock, unitError("Remember", o.Remember)
 	case lacksUnit(o.Grace, longDurationMin):

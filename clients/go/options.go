@@ -19,31 +19,36 @@ const longestWait = 100 * 365 * 24 * time.Hour
 // Options say how a lock is acquired and held. Fractions of a second in Wait and Lease are rounded up.
 // A duration under a millisecond, such as Lease: 30, lacks its unit and is refused, except in Wait.
 //
-// Renew, Shared and more than one permit need protocol level 4. A leader that offers less counts as level 1, and
-// makes the call fail with ErrUnsupported.
+// A server that is too old for Renew, MaxHold, Shared or Permits makes the call fail with ErrUnsupported.
 type Options struct {
-	// Wait is the time limit of the whole call, connecting included: up to 255 s, or any time with Retry. The server
+	// Wait is the time limit of the acquire, connecting included: up to 255 s, or any time with Retry. The server
 	// counts whole seconds, so the call can end up to a second later. 0 is one immediate try.
 	Wait time.Duration
-	// Lease is the duration of the grant, and of each renewal: 1 s to 250 s. AcquireSticky takes longer ones.
-	// Only WithLock and Once do without it: they then renew a lease of 30 s.
+	// Lease is how long the lock lasts after its grant, and after each renewal: 1 s to 250 s. So it is also how long a
+	// holder that has died blocks the key. In WithLock, 0 selects 30 s. Acquire, TryAcquire and LockAll require a Lease.
+	// AcquireSticky takes longer ones.
 	Lease time.Duration
-	// WorkBudget is what must be left of the lease when the grant comes. Otherwise the lock is given back. With Renew,
-	// it is also the time to stop: the lock counts as lost this long before the lease ends, at most half a lease.
-	// With Renew, 0 is a third of the lease, but at most half of MaxHold. A negative one leaves no time to stop: when the
-	// work learns of the loss, another client may hold the lock already.
+	// WorkBudget is the time that the work needs to finish a step or to stop. With a renewed lease of 30 s and a
+	// WorkBudget of 5 s, the lock counts as lost 25 s after the last renewal, while the cluster still keeps others out for
+	// 5 s. The loss is never signalled more than half a lease, or half of MaxHold, ahead.
 	//
-	// With 0, a process that was paused until then first tries to renew: see Ticket.Done. The work of WithLock and Once
-	// always gets its first WorkBudget, unless the server refuses a renewal.
+	// For a renewed lock, 0 selects a third of the lease. A negative value leaves no time to stop: when the work learns of
+	// the loss, another client may already hold the lock. A lock that is not renewed counts as lost when its lease ends.
+	//
+	// A WorkBudget that you state has three more effects. A grant that arrives with less than that left of its lease is
+	// given back, with ErrInsufficientLease. The work of WithLock and Once gets no lost signal during its first WorkBudget,
+	// unless the server refuses a renewal. And after a pause of the process, Ticket.Done does not wait for a renewal.
 	WorkBudget time.Duration
-	// Label describes the holder to those who watch the key: up to 128 bytes without a newline. A leader at protocol
-	// level 1 does not get it.
+	// Label describes the holder to those who watch the key: up to 128 bytes without a newline. A server that is too old
+	// for labels does not get it.
 	Label string
-	// Renew renews the lease until the ticket is released or the client is closed, even if the program drops the ticket.
+	// Renew makes Acquire, TryAcquire and LockAll renew the lease until the ticket is released or the client is closed,
+	// even if the program drops the ticket. WithLock renews without this option.
 	Renew bool
-	// MaxHold, which needs Renew, is the time after the grant at which the lease ends. 0 is no maximum. The lock counts as
-	// lost up to one WorkBudget earlier, but not before one WorkBudget has passed since the grant. The same goes for the
-	// identity's maximum hold.
+	// MaxHold limits how long a renewed lock is held, counted from its grant. 0 is no limit. With a MaxHold of 60 s and the
+	// default lease, the lock counts as lost after 50 s, which leaves the work its budget of 10 s to stop. The work always
+	// gets one full budget before that signal. The maximum hold of the client's identity works in the same way.
+	// Outside WithLock, MaxHold needs Renew.
 	MaxHold time.Duration
 	// Shared makes this a reader, which holds the key together with other readers.
 	Shared bool
@@ -92,14 +97,16 @@ func (o Options) check(key string) error {
 	case o.Wait < 0 || o.Wait > waitSecondsMax*time.Second && !o.Retry:
 		return invalid("the wait must be 0 to %d seconds, or longer with Retry", waitSecondsMax)
 	case o.Lease <= 0 || o.Lease > leaseSecondsMax*time.Second:
-		return invalid("the lease must be 1 to %d seconds, or longer with AcquireSticky; "+
-			"for longer work, set Renew (Once, Elect and WithLock without a Lease always renew)", leaseSecondsMax)
+		return invalid("the lease must be 1 to %d seconds, or longer with AcquireSticky. Work can outlast a lease that is "+
+			"renewed: WithLock, Once and Elect always renew, and Acquire and LockAll do with Renew", leaseSecondsMax)
 	case o.WorkBudget > wholeSeconds(o.Lease):
 		return invalid("the lease does not cover the work budget")
 	case len(o.Label) > labelBytesMax || strings.Contains(o.Label, "\n") || !utf8.ValidString(o.Label):
 		return invalid("a label has up to %d bytes of UTF-8 and no newline: %q", labelBytesMax, o.Label)
-	case o.MaxHold < 0 || o.MaxHold > 0 && !o.Renew:
-		return invalid("MaxHold must not be negative, and needs Renew")
+	case o.MaxHold < 0:
+		return invalid("MaxHold must not be negative")
+	case o.MaxHold > 0 && !o.Renew:
+		return invalid("MaxHold needs Renew, except in WithLock")
 	case o.MaxHold > 0 && o.MaxHold < o.WorkBudget:
 		return invalid("the maximum hold does not cover the work budget")
 	case o.Permits < 0 || o.Permits > holdersMax:
@@ -112,9 +119,10 @@ func (o Options) check(key string) error {
 
 // blockRequest checks the options of WithLock, and starts the wait.
 func (o Options) blockRequest(key string) (request, error) {
-	isRenewalOptional := o.Lease == 0 && !o.Renew && o.MaxHold == 0
+	isRenewalOptional := !o.Renew && o.MaxHold == 0
+	o.Renew = true
 	if o.Lease == 0 {
-		o.Lease, o.Renew = defaultLease, true
+		o.Lease = defaultLease
 	}
 	r := o.request(key)
 	r.isBlock = true

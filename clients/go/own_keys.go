@@ -1,63 +1,86 @@
 package ticketing
 
 // Handles: work that waits for its own key, and so for itself. The client cannot tell that from another goroutine's turn at
-// the key, so it never ends such a wait. It only names the cause, in the log and in the error of a timeout.
+// the key, so it never ends such a wait. It only names the possibility, in the log and in the error of a timeout.
 
 import (
-	"errors"
+	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
-// ownKeyWarningDelay keeps the warning from goroutines that take quick turns at a key.
-const ownKeyWarningDelay = time.Second
+// ownKeyWarningDelay is far longer than the usual turn of a goroutine at a key, so ordinary contention logs nothing.
+const ownKeyWarningDelay = 30 * time.Second
 
-var errOwnKey = errors.New("this client itself holds the key, and locks are not reentrant")
+const ownKeyHint = "this client holds the key itself, perhaps in another goroutine. " +
+	"If the call is nested inside that lock: locks are not reentrant"
 
-// ownKeys has the keys for which a client has tickets that have not ended.
+// ownKeys has the grants of a client's tickets that have not ended.
 type ownKeys struct {
-	mu    sync.Mutex
-	byKey map[string]*ownKey
+	// warningDelay is ownKeyWarningDelay, except in tests.
+	warningDelay time.Duration
+
+	mu sync.Mutex
+	// byKey has the oldest grant first.
+	byKey map[string][]ownGrant
 }
 
-// An ownKey lasts for as long as the client holds its key without a break.
-type ownKey struct {
-	tickets     int
+type ownGrant struct {
+	token       uint64
+	since       reading
 	isExclusive bool
-	hasWarned   atomic.Bool
+	hasWarned   bool
 }
 
-func (o *ownKeys) add(g grant) {
+func (o *ownKeys) add(g grant, now reading) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.byKey[g.key] == nil {
-		o.byKey[g.key] = &ownKey{isExclusive: g.limit == 1}
-	}
-	o.byKey[g.key].tickets++
+	o.byKey[g.key] = append(o.byKey[g.key], ownGrant{token: g.token, since: now, isExclusive: g.limit == 1})
 }
 
 func (o *ownKeys) remove(g grant) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.byKey[g.key].tickets--; o.byKey[g.key].tickets == 0 {
+	grants := o.byKey[g.key]
+	if len(grants) == 1 {
 		delete(o.byKey, g.key)
+		return
+	}
+	for index := range grants {
+		if grants[index].token == g.token {
+			o.byKey[g.key] = append(grants[:index], grants[index+1:]...)
+			return
+		}
 	}
 }
 
-// blocking returns the client's own hold if the request must wait for that, and otherwise nil.
-func (o *ownKeys) blocking(r request) *ownKey {
+// blocks reports whether the request must wait for one of the client's own grants.
+func (o *ownKeys) blocks(r request) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if own := o.byKey[r.key]; own != nil && !r.isTry && (own.isExclusive || own.tickets >= int(r.limit)) {
-		return own
+	return o.oldestBlocking(r) != nil
+}
+
+// oldestBlocking returns nil if the client's own grants leave room for the request. The caller has mu.
+func (o *ownKeys) oldestBlocking(r request) *ownGrant {
+	if grants := o.byKey[r.key]; len(grants) > 0 && !r.isTry && (grants[0].isExclusive || len(grants) >= int(r.limit)) {
+		return &grants[0]
 	}
 	return nil
 }
 
-// warnOfOwnKey logs one warning for a hold, however many calls wait for it.
-func (c *Client) warnOfOwnKey(r request, own *ownKey) {
-	if c.ownKeys.blocking(r) == own && !own.hasWarned.Swap(true) {
-		c.log.Warn("ticketing: a call is waiting, because "+errOwnKey.Error(), "key", r.key)
+// warn is called once a request has waited for warningDelay. It logs one warning for a grant, however many calls wait for it.
+func (o *ownKeys) warn(r request, log Logger) {
+	o.mu.Lock()
+	own := o.oldestBlocking(r)
+	// A younger grant means that the key has changed hands during the wait, so the queue is moving.
+	isDue := own != nil && !own.hasWarned && readClocks().since(own.since) >= o.warningDelay
+	if isDue {
+		own.hasWarned = true
+	}
+	o.mu.Unlock()
+	if isDue {
+		log.Warn(fmt.Sprintf("ticketing: waited %g s for a key that this client holds itself. If the call is nested inside "+
+			"that lock, it cannot succeed, because locks are not reentrant", o.warningDelay.Seconds()), "key", r.key)
 	}
 }

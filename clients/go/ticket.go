@@ -50,14 +50,15 @@ func (t *holding) Key() string { return t.grant.key }
 func (t *holding) Token() uint64 { return t.grant.token }
 
 // Slot returns which permit this is: the lowest number from 0 that no other holder of the key had. It is below Permits.
-// Below protocol level 4 it returns -1 and false. A lost lock's slot is given away, so fence what it stands for.
+// On a server that is too old for slots, it returns -1 and false. A lost lock's slot is given away, so fence what it stands for.
 func (t *holding) Slot() (slot int, ok bool) { return t.grant.slot.get() }
 
 // Run returns the run if this is the ticket of Once, and otherwise nil.
 func (t *Ticket) Run() *Run { return t.jobRun }
 
-// Remaining returns the time for which the lock is surely still held, which renewals extend up to the maximum hold. It is 0
-// once the lock is lost, which it checks as Err does, or a release has started.
+// Remaining returns the time for which the lock is surely still held. Renewals extend that time, up to the maximum hold.
+// Remaining checks for a loss as Err does, and returns 0 once the lock is lost or its release has started. So with the
+// default lease and no renewal that succeeds, the result falls from 30 s to 10 s, and then drops to 0.
 func (t *holding) Remaining() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,17 +66,26 @@ func (t *holding) Remaining() time.Duration {
 	return t.remainingUntil(t.marginIn)
 }
 
-// Done returns a channel that is closed when the lock is lost: when the lease expires, on a clock that continues while
-// the machine sleeps, when a renewal is refused, or at the maximum hold. With Renew, it is closed one WorkBudget before
-// the lease expires; Options has the exceptions. A release leaves it open, unless that is a Resign.
+// Done returns a channel that is closed when the lock is lost. That is the lost signal, which tells the work to stop.
 //
-// If the process was paused into the default margin, Done and the contexts first wait for a renewal, for at most half of
-// the time that is left. So before a step that cannot be interrupted, call Err, which does not wait.
+// With a renewed lease of 30 s, the signal comes 20 s after the last renewal that succeeded, which leaves the work its
+// budget of 10 s. The signal also comes one work budget before the maximum hold, and at once if the server refuses a
+// renewal. For a lock that is not renewed, the signal comes when the lease ends. Time in which the machine sleeps counts.
+// A release does not close the channel, but a leader's Resign does.
+//
+// Suppose that the process is paused, and wakes 24 s after its last renewal. The cluster may well be healthy, so the
+// client first tries to renew, for half of the 6 s that are left. If the renewal succeeds, Done stays open and the work
+// continues. The contexts that the work already has wait likewise. With a stated WorkBudget, the signal comes at once.
 func (t *holding) Done() <-chan struct{} { return t.lost }
 
-// Err returns nil unless the lock was lost, and then the reason, which matches ErrLockLost: ErrLeaseOver,
-// ErrRenewalRefused or ErrMaxHold. After a Resign it returns ErrReleased. Inside the margin it always reports a loss, and
-// the ticket stays lost. It reads the clock and allocates nothing, so a loop may call it at each step.
+// Err checks for a loss. It returns nil unless the lock was lost, and then an error that matches ErrLockLost and gives the
+// reason: ErrLeaseOver, ErrRenewalRefused or ErrMaxHold. After a leader's Resign, Err returns ErrReleased.
+//
+// Err sends no request and allocates nothing, so call it before each step that cannot be interrupted. With a renewed lease
+// of 30 s, Err reports a loss once 20 s have passed since the last renewal, because the next step would have less than the
+// work budget of 10 s. Unlike Done, Err does not wait for a renewal after a pause of the process.
+//
+// A loss is final. Once Err has reported one, Done is closed, the contexts are cancelled, and renewal has stopped.
 func (t *holding) Err() error {
 	if t.Remaining() > 0 {
 		return nil
@@ -91,8 +101,9 @@ func (t *holding) signalled() error {
 	return t.loss
 }
 
-// Context returns a context that is cancelled when the lock is lost or released. It has no deadline of its own, because
-// renewals move the end of the lease. From Go 1.20 on its context.Cause after a loss is Err.
+// Context returns a child of parent that is cancelled when the lock is lost or released. The child has no deadline of its
+// own, because renewals move the end of the lease. From Go 1.20 on, its context.Cause after a loss is the ticket's Err.
+// Each call of Context checks for a loss, as Err does.
 func (t *holding) Context(parent context.Context) context.Context {
 	return t.contexts.until(parent, t.ended, t.Err)
 }

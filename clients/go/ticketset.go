@@ -33,9 +33,11 @@ type holdings struct {
 }
 
 // LockAll acquires all keys, or none. It takes them in order of their bytes under one deadline, so callers that name
-// them in different orders cannot deadlock. It renews the earlier ones while it waits, so more than one key needs
-// protocol level 4. If one of those is lost meanwhile, it fails with the reason of the loss. MaxHold counts from
-// each key's own grant, and WorkBudget from the last one.
+// them in different orders cannot deadlock. It renews the earlier keys while it waits, and if one of those is lost
+// meanwhile, it fails with the reason of the loss. MaxHold counts from each key's own grant, and WorkBudget from the last one.
+//
+// Like Acquire, LockAll needs options.Lease, and the set that it returns is renewed only with options.Renew. The caller
+// must release the set.
 func (c *Client) LockAll(ctx context.Context, keys []string, options Options) (*TicketSet, error) {
 	keys, err := sortedKeys(keys, options)
 	if err != nil {
@@ -159,7 +161,7 @@ func (s *holdings) Remaining() time.Duration {
 // Done returns a channel that is closed when any lock is lost. It stays open if the set is released before.
 func (s *holdings) Done() <-chan struct{} { return s.lost }
 
-// Err returns nil unless a lock was lost, and then its key and its ticket's Err.
+// Err checks each lock for a loss, as Ticket.Err does. The error names the first key that was lost, and matches its reason.
 func (s *holdings) Err() error { return s.firstLoss((*holding).Err) }
 
 func (s *holdings) signalled() error { return s.firstLoss((*holding).signalled) }
