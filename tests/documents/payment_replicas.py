@@ -22,18 +22,18 @@ GO_MODULES = {
 }
 
 
-def python_service() -> list[str]:
+def python_service(sources: Path = SOURCES) -> list[str]:
     """Returns the command that starts a replica, without the port."""
     require("psycopg or APScheduler", importlib.util.find_spec("psycopg") and importlib.util.find_spec("apscheduler"))
-    return [sys.executable, str(SOURCES / "payments.py")]
+    return [sys.executable, str(sources / "payments.py")]
 
 
-def go_service(folder: Path) -> list[str]:
+def go_service(folder: Path, sources: Path = SOURCES) -> list[str]:
     """Likewise. The file has no module of its own, so the linters of Go run here too."""
     require("Go, lib/pq or robfig/cron", shutil.which("go") and all(map(Path.is_dir, GO_MODULES.values())))
     module, library = folder / "go", ROOT / "clients/go"
     module.mkdir()
-    shutil.copy(SOURCES / "payments.go", module)
+    shutil.copy(sources / "payments.go", module)
     options = {"cwd": module, "env": os.environ | {"GOPROXY": "off"}}
     said("go", "mod", "init", "payments", **options)
     for version, path in (GO_MODULES | {f"{(library / 'go.mod').read_text().split()[1]}@v0.0.0": library}).items():

@@ -6,13 +6,15 @@ import json
 import os
 import re
 import shutil
+import sys
 import unittest
 from collections.abc import Callable
 from subprocess import PIPE, STDOUT
 
-from harness import PATIENCE, ROOT, ServerTest, await_that, block, free_port, function, listens, require, run, running, said
+from harness import BINARY, PATIENCE, ROOT, ServerTest, await_that, block, free_port, function, listens, require, run, running, said
 
 S3 = block("guide/FENCING.md", "S3")
+REPAIR = "Tokens from dev or a test"
 MYSQL_WAITING = "SELECT count(*) FROM performance_schema.data_lock_waits;"
 
 
@@ -62,6 +64,33 @@ class Fencing(ServerTest):
         written = said(*client, input="SELECT token FROM writes ORDER BY token;").split()
         self.assertEqual(written, [str(token) for token in (self.late, self.current, self.current)])
         commit(begin(self.late, key="Order-1"))  # That is another key.
+        self.check_repair(client, transaction)
+
+    def token_of_a_test(self) -> int:
+        code = "import ticketing.testing as t\nwith t.BlockingMemoryClient() as c, c.lock('order-1') as it: print(it.token)"
+        return int(said(sys.executable, "-B", "-c", code, env={"PYTHONPATH": ROOT / "clients/python/src"}))
+
+    def last_token(self) -> int:
+        operator = {
+            "TICKETING_ADMIN_ADDRS": ",".join(f"127.0.0.1:{port}" for port in self.cluster.admin_ports),
+            "TICKETING_ADMIN_TOKEN_FILE": self.cluster.node(0) / "admin-token",
+        }
+        shown = await_that("status has a token", lambda: re.search(r"last token (\d+)", run(BINARY, "status", env=operator).stdout))
+        return int(shown[1])
+
+    def check_repair(self, client: list[str], transaction: str) -> None:
+        """A test's write locks the cluster out of one key. The page's statement repairs that fence, and keeps the other."""
+
+        def is_accepted(token: int, key: str = "order-1") -> bool:
+            ended = run(*client, input=transaction.replace("42", str(token)).replace("order-1", key))
+            self.assertEqual(ended.returncode != 0, "stale fencing token" in ended.stderr, ended)
+            return ended.returncode == 0
+
+        self.assertTrue(is_accepted(self.current, "order-2"))
+        self.assertEqual([is_accepted(token) for token in (self.token_of_a_test(), self.current)], [True, False])
+        said(*client, input=block("guide/FENCING.md", REPAIR).replace("98765", str(self.last_token())))
+        self.assertEqual([is_accepted(token) for token in (self.current, self.late)], [True, False])
+        self.assertFalse(is_accepted(self.late, "order-2"))
 
     def test_postgresql_refuses_a_late_holder(self):
         self.check_sql("PostgreSQL", self.start_postgresql(), "SELECT count(*) FROM pg_locks WHERE NOT granted;")
@@ -183,6 +212,14 @@ class Fencing(ServerTest):
             update(s3, "orders", key, self.current, lambda value: value + " again")
             stored = json.load(s3.get_object(Bucket="orders", Key=key)["Body"])
             self.assertEqual((stored["token"], stored["value"]), (self.current, "same again"))
+
+        # After a test's write, the page's repair lets the cluster in again. It leaves the other object's token alone.
+        update(s3, "orders", "old", self.token_of_a_test(), lambda _: "test")
+        self.assertRaises(PermissionError, update, s3, "orders", "old", self.current, str)
+        for key in ("old", "new"):
+            function(block("guide/FENCING.md", REPAIR, 1), "repair")(s3, "orders", key, self.last_token())
+        update(s3, "orders", "old", self.current, lambda value: self.assertEqual(value, "test"))
+        self.assertRaises(PermissionError, update, s3, "orders", "new", self.late, str)
 
         # The page's warning: a token in the metadata does not change the entity tag.
         writes = [s3.put_object(Bucket="orders", Key="tag", Body="same", Metadata={"token": n}) for n in "12"]

@@ -10,6 +10,7 @@ package main
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -29,6 +30,9 @@ import (
 	"ticketing"
 )
 
+// In a zone with summer time, the schedule must avoid the hour in which the clocks change.
+const zone = "UTC"
+
 var (
 	errRefused  = errors.New("refused")
 	errDatabase = errors.New("the database failed")
@@ -43,8 +47,8 @@ type service struct {
 }
 
 type change struct {
-	account string
-	amount  int64
+	Account string `json:"account"`
+	Amount  int64  `json:"amount"`
 }
 
 func (s *service) pay(ctx context.Context, payment, account string, amount int64, wait time.Duration) error {
@@ -94,22 +98,18 @@ func (s *service) fenced(ctx context.Context, tokens map[string]uint64, work fun
 // book fails with errRefused or errDatabase, so that its errors can be told from those of an acquire.
 func (s *service) book(ctx context.Context, payment string, tokens map[string]uint64, changes ...change) error {
 	err := s.fenced(ctx, tokens, func(tx *sql.Tx) error {
-		result, err := tx.Exec("INSERT INTO payments VALUES ($1) ON CONFLICT DO NOTHING", payment)
-		if err != nil {
-			return err
-		}
-		if rows, err := result.RowsAffected(); err != nil || rows == 0 {
+		if isNew, err := insertPayment(tx, payment, changes); !isNew {
 			return err // Without an error, an earlier attempt has booked it.
 		}
 		for _, c := range changes {
 			var balance int64
-			err := tx.QueryRow("SELECT balance FROM accounts WHERE name = $1", c.account).Scan(&balance)
-			if errors.Is(err, sql.ErrNoRows) || err == nil && balance+c.amount < 0 {
-				return fmt.Errorf("%w: %s is unknown or has too little money", errRefused, c.account)
+			err := tx.QueryRow("SELECT balance FROM accounts WHERE name = $1", c.Account).Scan(&balance)
+			if errors.Is(err, sql.ErrNoRows) || err == nil && balance+c.Amount < 0 {
+				return fmt.Errorf("%w: %s is unknown or has too little money", errRefused, c.Account)
 			} else if err != nil {
 				return err
 			}
-			if _, err := tx.Exec("UPDATE accounts SET balance = $1 WHERE name = $2", balance+c.amount, c.account); err != nil {
+			if _, err := tx.Exec("UPDATE accounts SET balance = $1 WHERE name = $2", balance+c.Amount, c.Account); err != nil {
 				return err
 			}
 		}
@@ -119,6 +119,23 @@ func (s *service) book(ctx context.Context, payment string, tokens map[string]ui
 		return fmt.Errorf("%w: %v", errDatabase, err)
 	}
 	return err
+}
+
+// insertPayment reports whether the id is new. It fails with errRefused if the id belongs to another payment.
+func insertPayment(tx *sql.Tx, payment string, changes []change) (bool, error) {
+	entry, err := json.Marshal(changes)
+	if err != nil {
+		return false, err
+	}
+	inserted, err := column(tx.Query("INSERT INTO payments VALUES ($1, $2) ON CONFLICT DO NOTHING RETURNING id", payment, string(entry)))
+	if err != nil || len(inserted) == 1 {
+		return err == nil, err
+	}
+	same, err := column(tx.Query("SELECT id FROM payments WHERE id = $1 AND changes = $2", payment, string(entry)))
+	if err == nil && len(same) == 0 {
+		return false, fmt.Errorf("%w: this id belongs to another payment", errRefused)
+	}
+	return false, err
 }
 
 func answer(err error) (status int, text string) {
@@ -155,18 +172,23 @@ func (s *service) chargeFees(ctx context.Context, ticket *ticketing.Ticket) erro
 	return nil
 }
 
-// nightly runs the job for the latest tick before at, or for the current one if at is zero.
-func (s *service) nightly(stopping context.Context, at time.Time) {
-	options := ticketing.OnceOptions{
-		Schedule: s.schedule, TZ: "UTC", At: at, Remember: 48 * time.Hour,
-		Wait: 3 * time.Hour, MaxHold: 2 * time.Hour, RetryFailed: true,
-	}
+// nightly runs the job for the schedule's latest tick, unless that run has a record.
+func (s *service) nightly(stopping context.Context) {
+	options := ticketing.OnceOptions{Schedule: s.schedule, TZ: zone, Wait: 3 * time.Hour, MaxHold: 2 * time.Hour, RetryFailed: true}
 	// Not stopping: a cancelled job gets no record, and would run again on a standby.
 	result, err := s.jobs.Once(context.Background(), "fees", options, s.chargeFees)
 	// The shutdown ends a standby's wait with an error.
 	if err != nil && (result.Ran || stopping.Err() == nil) {
 		log.Print("the fees failed: ", err)
 	}
+}
+
+// startScheduler gives each call a goroutine of its own, so a standby's wait blocks no other job.
+func (s *service) startScheduler(stopping context.Context) *cron.Cron {
+	scheduler := cron.New(cron.WithLocation(must(time.LoadLocation(zone))))
+	must(scheduler.AddFunc(s.schedule, func() { s.nightly(stopping) }))
+	scheduler.Start()
+	return scheduler
 }
 
 func (s *service) isLeader() bool {
@@ -193,26 +215,38 @@ func (s *service) serveTerm(stopping context.Context, name string) error {
 	s.term.Store(term)
 	log.Print("leading")
 	ctx := term.Context(context.Background())
-	for {
-		select {
-		case <-stopping.Done():
-			return nil
-		case <-term.Done():
-			return term.Err()
-		case <-time.After(time.Second):
-			if err := s.fenced(ctx, map[string]uint64{term.Key(): term.Token()}, sendReceipts); err != nil {
-				return err
+	for stopping.Err() == nil && term.Err() == nil {
+		sent, err := s.sendReceipts(ctx, map[string]uint64{term.Key(): term.Token()})
+		if err != nil {
+			return err
+		}
+		if sent == 0 {
+			select {
+			case <-stopping.Done():
+			case <-time.After(time.Second):
 			}
 		}
 	}
+	return term.Err()
 }
 
-func sendReceipts(tx *sql.Tx) error {
-	payments, err := column(tx.Query("UPDATE payments SET receipt_sent = true WHERE NOT receipt_sent RETURNING id"))
-	for _, payment := range payments {
-		log.Print("receipt for ", payment) // A real service would send mail.
-	}
-	return err
+// sendReceipts sends a small batch, because a transaction that is rolled back has all its receipts sent again.
+func (s *service) sendReceipts(ctx context.Context, tokens map[string]uint64) (sent int, err error) {
+	err = s.fenced(ctx, tokens, func(tx *sql.Tx) error {
+		batch, err := column(tx.Query("SELECT id FROM payments WHERE NOT receipt_sent LIMIT 10"))
+		if err != nil {
+			return err
+		}
+		for _, payment := range batch {
+			log.Printf("receipt for %q", payment) // A real service would send mail.
+			if _, err := tx.Exec("UPDATE payments SET receipt_sent = true WHERE id = $1", payment); err != nil {
+				return err
+			}
+		}
+		sent = len(batch)
+		return nil
+	})
+	return sent, err
 }
 
 // column reads the result of a query for one column of text.
@@ -286,16 +320,13 @@ func main() {
 		s.schedule = "30 1 * * *"
 	}
 
-	// Each call gets a goroutine of its own, so a standby's wait blocks no other job.
-	scheduler := cron.New(cron.WithLocation(time.UTC))
-	must(scheduler.AddFunc(s.schedule, func() { s.nightly(stopping, time.Time{}) }))
-	scheduler.Start()
+	scheduler := s.startScheduler(stopping)
 	var background sync.WaitGroup
 	background.Add(2)
 	go func() {
 		defer background.Done()
 		// Makes up a night that no replica was there for, or joins it as a standby.
-		s.nightly(stopping, time.Now())
+		s.nightly(stopping)
 	}()
 	go func() {
 		defer background.Done()

@@ -6,13 +6,13 @@ It needs ticketing-client, psycopg and APScheduler 3. The PG variables name a da
 """
 
 import contextlib
+import json
 import logging
 import os
 import signal
 import socket
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator, Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, urlsplit
@@ -22,7 +22,9 @@ import ticketing.blocking
 from apscheduler.schedulers.background import BackgroundScheduler
 from apscheduler.triggers.cron import CronTrigger
 
+# Write weekdays as names, such as mon-fri. In a zone with summer time, avoid the hour in which the clocks change.
 SCHEDULE = os.environ.get("FEE_SCHEDULE", "30 1 * * *")
+ZONE = "UTC"
 
 log = logging.getLogger("payments")
 stopping = threading.Event()
@@ -55,7 +57,10 @@ def fenced(tokens: Mapping[str, int]) -> Iterator[psycopg.Connection]:
 
 def book(payment: str, tokens: Mapping[str, int], changes: list[tuple[str, int]]) -> None:
     with fenced(tokens) as db:
-        if db.execute("INSERT INTO payments VALUES (%s) ON CONFLICT DO NOTHING", [payment]).rowcount == 0:
+        entry = [payment, json.dumps(changes)]
+        if db.execute("INSERT INTO payments VALUES (%s, %s) ON CONFLICT DO NOTHING", entry).rowcount == 0:
+            if db.execute("SELECT FROM payments WHERE id = %s AND changes = %s", entry).rowcount == 0:
+                raise Refused("this id belongs to another payment")
             return  # An earlier attempt has booked it.
         for account, change in changes:
             row = db.execute("SELECT balance FROM accounts WHERE name = %s", [account]).fetchone()
@@ -81,9 +86,8 @@ def answer(attempt: Callable[[], None]) -> tuple[int, str]:
 jobs = ticketing.blocking.Client.from_env()
 
 
-@jobs.once("fees", schedule=SCHEDULE, tz="UTC", at=lambda at: at, remember=2 * 86_400,
-           wait=3 * 3600, max_hold=2 * 3600, retry_failed=True)
-def charge_fees(at: float | None) -> None:
+@jobs.once("fees", schedule=SCHEDULE, tz=ZONE, wait=3 * 3600, max_hold=2 * 3600, retry_failed=True)
+def charge_fees() -> None:
     ticket = ticketing.blocking.current_ticket()
     assert ticket.run is not None
     log.info("charging the fees of %s", ticket.run.id)
@@ -96,19 +100,19 @@ def charge_fees(at: float | None) -> None:
             pay(f"fee/{ticket.run.id}/{account}", account, 1, wait=60)
 
 
-def nightly(at: float | None = None) -> None:
+def nightly() -> None:
     try:
-        charge_fees(at)
+        charge_fees()
     except ticketing.Error:
         if not stopping.is_set():  # The shutdown ends a standby's wait with an error.
             raise
 
 
 def start_scheduler() -> BackgroundScheduler:
-    scheduler = BackgroundScheduler(timezone="UTC", job_defaults={"misfire_grace_time": None, "max_instances": 3})
+    scheduler = BackgroundScheduler(timezone=ZONE, job_defaults={"misfire_grace_time": None, "max_instances": 3})
     scheduler.start()
-    scheduler.add_job(nightly, CronTrigger.from_crontab(SCHEDULE, "UTC"))
-    scheduler.add_job(nightly, args=[time.time()])  # Runs now.
+    scheduler.add_job(nightly, CronTrigger.from_crontab(SCHEDULE, ZONE))
+    scheduler.add_job(nightly)  # Runs now.
     return scheduler
 
 
@@ -125,18 +129,22 @@ def lead(name: str) -> None:
         try:
             with locks.elect("receipts", name) as term:
                 log.info("leading")
-                while not stopping.wait(1) and not term.loss:
-                    send_receipts({term.key: term.token})
+                while not stopping.is_set() and not term.loss:
+                    if send_receipts({term.key: term.token}) == 0:
+                        stopping.wait(1)
         except Exception:
             if not stopping.is_set():
                 log.exception("not leading")
                 stopping.wait(1)
 
 
-def send_receipts(tokens: Mapping[str, int]) -> None:
+def send_receipts(tokens: Mapping[str, int]) -> int:
     with fenced(tokens) as db:
-        for (payment,) in db.execute("UPDATE payments SET receipt_sent = true WHERE NOT receipt_sent RETURNING id"):
-            log.info("receipt for %s", payment)  # A real service would send mail.
+        batch = db.execute("SELECT id FROM payments WHERE NOT receipt_sent LIMIT 10").fetchall()
+        for (payment,) in batch:
+            log.info("receipt for %r", payment)  # A real service would send mail.
+            db.execute("UPDATE payments SET receipt_sent = true WHERE id = %s", [payment])
+    return len(batch)
 
 
 class Handler(BaseHTTPRequestHandler):

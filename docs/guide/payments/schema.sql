@@ -1,5 +1,5 @@
 CREATE TABLE accounts (name text PRIMARY KEY, balance bigint NOT NULL);
-CREATE TABLE payments (id text PRIMARY KEY, receipt_sent boolean NOT NULL DEFAULT false);
+CREATE TABLE payments (id text PRIMARY KEY, changes jsonb NOT NULL, receipt_sent boolean NOT NULL DEFAULT false);
 CREATE INDEX ON payments (id) WHERE NOT receipt_sent;
 INSERT INTO accounts VALUES ('ann', 100), ('bob', 100);
 
