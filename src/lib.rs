@@ -17,8 +17,8 @@
 //! are defined in [`cli::exit`].
 //!
 //! Most subcommands are thin wrappers around the other crates. The main exception is
-//! `cli/locks/lock`, which runs the command of `lock` and `once`. That command must stop before its
-//! lease expires, even if the process that talks to the servers is stuck or killed. So a separate
-//! supervisor process watches the deadline, and stops the command and its descendants.
+//! `cli/locks/lock`, which runs the command of `lock` and `once` on Linux. That command must stop
+//! before its lease expires, even if the process that talks to the servers is stuck or killed. So a
+//! separate supervisor process watches the deadline, and stops the command and its descendants.
 
 pub mod cli;

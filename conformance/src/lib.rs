@@ -12,8 +12,9 @@
 //! - [`result`] is the result of one case. It includes everything that happened, so that a failure
 //!   can be understood from the report.
 //!
-//! In both directions the cases are data: lists of steps that one interpreter runs. Users run them
-//! with `ticketing conformance`, which `docs/reference/CONFORMANCE.md` describes.
+//! The cases are data: lists of steps, which `client` and `server` each run with their own
+//! interpreter. Users run them with `ticketing conformance`, which `docs/reference/CONFORMANCE.md`
+//! describes.
 
 pub mod client;
 mod clock;

@@ -76,11 +76,11 @@
 //! Suppose that a lease of 30 s is granted at stamp 100 s, and the leader dies 10 s later without
 //! another entry. The new leader continues from the last stamp in the log, and adds the time that
 //! has passed on its own monotonic clock since it applied that entry. It can only have applied the
-//! entry after the old leader stamped it. So its next stamp is at most 110 s plus the duration of
-//! the election. Cluster time can fall behind real time, which lengthens leases, but it never runs
-//! ahead. The client started counting before stamp 100 s was read, so the client's deadline comes
-//! first. This assumes only that clocks run at about the same rate. [`engine::applier`] has the
-//! full argument.
+//! entry after the old leader stamped it. So if the election takes 1 s, the new leader's cluster
+//! time is then at most 111 s, and the lease has at least 19 s left. Cluster time can fall behind
+//! real time, which lengthens leases, but it never runs ahead. The client started counting before
+//! stamp 100 s was read, so the client's deadline comes first. This assumes only that clocks run at
+//! about the same rate. [`engine::applier`] has the full argument.
 //!
 //! # Why a deposed leader grants nothing
 //!
@@ -97,7 +97,8 @@
 //! after the request arrived. That commit proves that the node was still the leader, without
 //! relying on any clock. Under load it costs nothing, because batches are always in flight.
 //!
-//! The old leader must also let its clients go, so that they can find the new one. So a process
+//! The old leader could still give stale answers that need no commit, such as the holders that a
+//! watch reports. It must also let its clients go, so that they can find the new one. So a process
 //! serves only during a *leader epoch* ([`LeaderEpoch`](engine::LeaderEpoch)). An epoch starts when
 //! the process applies an entry that it proposed itself in its current term, because by then it has
 //! applied everything that was committed earlier (paper, section 8). The epoch ends permanently
@@ -156,7 +157,8 @@
 //!   majority has seen the same, they elect a new leader within milliseconds.
 //! - **The leader is silent** (`silence`), because its host lost power, froze or was cut off. When
 //!   a heartbeat is overdue, each voter probes the leader. If a majority gets neither a heartbeat
-//!   nor a reply, the election starts, after about 450 ms on a fast network.
+//!   nor a reply, the election starts, by default after about 450 ms if the network and the disks
+//!   are fast.
 //! - **There is no leader**, because all nodes have restarted (`first_election`), or an outage has
 //!   just ended (`leaderless`).
 //!

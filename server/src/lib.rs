@@ -34,15 +34,15 @@
 //!   its replies are unsent, and is closed if its socket stays blocked. Everything that a client
 //!   can make the server store has a limit.
 //! - **Holders keep working under overload.** Renewals and releases have their own queue, the
-//!   *lane*, and spare connections above the limit. So a crowd of waiters cannot make a holder lose
-//!   its lock.
+//!   *lane*, and spare connections above the limit. So a renewal does not wait behind a crowd of
+//!   acquires, and a holder can still connect when waiters have taken every ordinary connection.
 //! - **Closing a connection does not release its locks,** because the holder may still be working.
 //!   The server drops the session's waiters, and releases only those grants that certainly never
 //!   reached the client.
 //!
 //! Sessions, the HTTP API and the driver share one thread, because waking another thread costs more
 //! than handling a request. Raft, the log writer and the admin endpoint have threads of their own,
-//! so a flood of clients delays neither heartbeats nor disk writes.
+//! so heartbeats and disk writes do not queue behind a flood of requests.
 //!
 //! # The other modules
 //!

@@ -36,12 +36,12 @@ pub const REMEMBER_MIN: Duration = Duration::from_secs(5 * 60);
 /// The longest lifetime of a record.
 pub const REMEMBER_MAX: Duration = Duration::from_secs(STICKY_SECONDS_MAX as u64);
 
-/// A call this far ahead of a tick belongs to that tick. The allowance is limited to a quarter of
-/// the time since the previous tick.
+/// A call up to this long before a tick belongs to that tick. The allowance is at most a quarter of
+/// the interval between that tick and the previous one.
 const EARLY_MAX: SignedDuration = SignedDuration::from_secs(30);
 
-/// A call this far ahead of a period belongs to that period. The allowance is limited to a tenth of
-/// the period.
+/// A call up to this long before a period starts belongs to that period. The allowance is at most a
+/// tenth of the period.
 const PERIOD_EARLY_MAX: Duration = Duration::from_secs(5);
 
 /// Zones that have the name of a standard time but never switch to summer time, each with the
@@ -167,7 +167,8 @@ impl Schedule {
         let latest = self.0.find_previous_occurrence(&now, true);
         let mut tick = latest.map_err(|_| ScheduleError::NeverFires)?;
         let mut next = after(&tick)?;
-        // A host whose clock is slightly behind calls just before the tick that it means.
+        // A call just before a tick is meant for that tick. The scheduler may have fired early, or
+        // its clock may be ahead of this host's.
         if next.duration_since(&now) <= EARLY_MAX.min(next.duration_since(&tick) / 4) {
             tick = next;
             next = after(&tick)?;

@@ -70,8 +70,8 @@ pub(crate) trait DiskFile: Debug + Send + Sync {
     fn drop_cache(&self) -> io::Result<()>;
 }
 
-/// Opens or creates a file, and appends zeros until it has `bytes` bytes. Syncs any zeros that it
-/// added.
+/// Opens or creates a file, and appends zeros until it has `bytes` bytes. Syncs the directory if it
+/// created the file, and the file if it added zeros.
 ///
 /// It allocates the blocks even if the file is long enough. The system may write the end of a file
 /// first, and a power cut then leaves a hole before it.

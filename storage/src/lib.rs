@@ -20,9 +20,9 @@
 //!
 //! The log is our own write-ahead log (WAL): checksummed records in preallocated files, called
 //! segments. Every lock operation waits for it, so it has to be fast, and we found no library that
-//! can also distinguish a torn write from corruption. One thread takes everything that is queued,
-//! and makes it durable with one write and one fdatasync. After each sync it records how far the
-//! log is durable in a small file, the *watermark*.
+//! can also distinguish a torn write from corruption. One thread takes the queued operations as a
+//! batch, and normally makes them durable with one write and one fdatasync. After each sync it
+//! records how far the log is durable in a small file, the *watermark*.
 //!
 //! Small values that rarely change, such as the ids of the node and its cluster, are in the
 //! *metadata*. Snapshots have files of their own. The log and the metadata check each other, so
@@ -101,7 +101,6 @@
 //! log. Corruption that is found at startup is not repaired, because a wrong guess could break
 //! Raft's guarantees, and the peers have the data anyway.
 //!
-//! [`save_vote`]: openraft::storage::RaftLogStorage::save_vote
 //! [`save_vote`]: openraft::storage::RaftLogStorage::save_vote
 
 mod data_directory;

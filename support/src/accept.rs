@@ -1,7 +1,7 @@
 //! Accepts connections for as long as the process runs, whatever fails meanwhile.
 //!
-//! Handles: a process that has no file descriptor left. Each accept then fails at once, and a loop
-//! that only tries again takes a whole processor and fills the log.
+//! Handles: *a process that has run out of file descriptors.* Each accept then fails at once, so a
+//! loop that simply retried would use a whole core and fill the log.
 
 use std::io;
 use std::net::SocketAddr;

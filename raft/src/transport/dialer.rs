@@ -190,8 +190,8 @@ impl Dialer {
             .unwrap_or(Err(Error::Timeout(DIAL_TIMEOUT)));
         match &dialled {
             Ok(_) => self.own.set_outdated(address, None),
-            // The peer writes a version that this build cannot read. In this refusal, `own` is the
-            // peer's side.
+            // The peer writes a version that this build cannot read. The peer made this refusal, so
+            // `own` holds the peer's versions.
             Err(Error::Refused(Refusal::Version { own, .. })) if own.writes > VERSION_MAX => {
                 self.own.set_outdated(address, Some(own.writes));
             }

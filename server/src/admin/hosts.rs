@@ -1,11 +1,13 @@
 //! Keeps web pages away from the endpoint.
 //!
-//! Handles: *a page in the browser of an operator*, which reaches loopback and private networks. If
-//! the page asks another site, the browser names the page in `Origin`, or hides the answer from it.
-//! The endpoint's own page only reads from its own origin, for which a browser sends no `Origin`.
-//! So each request with that field is foreign. If the page points its own name at this machine (DNS
-//! rebinding), the browser sends that name as `Host`. So only known names are answered. An IP
-//! address can't be rebound, and a request without `Host` is no browser's.
+//! Handles: *a web page in an operator's browser*, which can reach loopback and private networks.
+//! When a page sends a request to another site, the browser either names the page in `Origin`, or
+//! hides the response from the page. The endpoint's own page only reads from its own origin, for
+//! which a browser sends no `Origin`. So any request with that field comes from a foreign page.
+//!
+//! A page can also point its own name at this machine (DNS rebinding). The browser then sends that
+//! name as `Host`, so the endpoint accepts only known names. An IP address cannot be rebound, and a
+//! request without `Host` is not from a browser.
 //!
 //! Any name will do for a request with the admin token, which a page does not have, and for health:
 //! a load balancer's probe under an unforeseen name must not take a node out of service.

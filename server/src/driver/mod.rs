@@ -107,8 +107,9 @@ const FEEDS_PER_ROUND_MAX: usize = 64;
 /// The capacity of the driver's inbox. When it is full, sessions wait.
 const MESSAGES_MAX: usize = 1024;
 
-/// The capacity of the release lane: the maximum number of releases, renewals, withdrawals and
-/// steps of runs in flight, across all sessions (PROTOCOL.md, section 7).
+/// The capacity of the release lane: the maximum number of releases, renewals, withdrawals,
+/// requests about sticky grants, and steps of runs in flight, across all sessions (PROTOCOL.md,
+/// section 7).
 pub(crate) const RELEASES_IN_FLIGHT_MAX: usize = 512;
 
 /// The longest that the driver sleeps. Waking without an event is harmless.
@@ -293,8 +294,8 @@ impl<C: Consensus> Driver<C> {
             self.handle(now, Event::Tick);
         }
         self.propose();
-        // Record the waits before waking the sessions. Once a client knows of its grant it can
-        // release it, and the history needs the wait by then.
+        // Record the acquires' waiting times before any session is woken. Once a client knows of
+        // its grant it can release it, and the history of that grant includes its wait.
         match &self.history {
             Some(history) if !self.waits.is_empty() => history.waited(now, &mut self.waits),
             _ => self.waits.clear(),

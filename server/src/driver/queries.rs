@@ -1,10 +1,10 @@
 //! Queries to the driver for health, status and metrics, and operators' requests to release a lock
 //! or retire a job.
 //!
-//! Queries have a short queue of their own. So busy sessions cannot delay them, and a caller that
-//! sends too many delays only other queries. The driver answers one per round, in a time that does
-//! not depend on the number of sessions, waiters or locks. Listings of the lock table are left to
-//! the consensus. Any answer also shows that the driver is running.
+//! Queries have a short queue of their own. So they never wait behind the sessions' backlog, and a
+//! caller that sends too many delays only other queries. The driver answers one per round, in a
+//! time that does not depend on the number of sessions, waiters or locks. Listings of the lock
+//! table are left to the consensus. Any answer also shows that the driver is running.
 
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
 use engine::lock_table::{Census, JobListing, Listing, Lock, Summary};

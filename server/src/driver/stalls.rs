@@ -4,8 +4,8 @@
 //! But a thousand sessions, each with its own version of a long list of holders, could still
 //! exhaust the node's memory. So the driver adds up the replies behind stalled sockets, and closes
 //! sessions until the total is within the limit. The client sees a lost connection, and keeps its
-//! grants. Other sessions need no limit here, because they write their replies as soon as the
-//! driver yields.
+//! grants. Sessions that are not stalled need no limit here, because they write their replies as
+//! soon as the driver yields.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -52,8 +52,9 @@ impl DriverTask {
         self.queries.clone()
     }
 
-    /// Stops proposing, and waits up to [`QUIESCE_TIMEOUT`] until no batch is in flight. After that
-    /// no request is indeterminate: each has its reply, or can safely be refused.
+    /// Stops proposing, and waits up to [`QUIESCE_TIMEOUT`] until no batch is in flight. Unless
+    /// that wait times out, no request is then indeterminate: each has its reply, or can safely be
+    /// refused.
     pub(crate) async fn quiesce(&self) {
         self.advance(StopPhase::Quiescing);
         let mut quiet = self.quiet.clone();

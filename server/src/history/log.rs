@@ -1,4 +1,5 @@
-//! Logs a line for each ended grant under the configured prefixes, as a permanent record.
+//! Logs a line for each ended grant under the configured prefixes, as a record that outlives the
+//! process.
 //!
 //! Every node writes its own line. If only the leader did, a failover would lose the grants that
 //! were committed just before it, and no node could know which. The copies have the same token.

@@ -56,7 +56,8 @@ impl Fields {
                 b' '..=b'~' => char::from(byte),
                 _ => '?',
             });
-            // Surrogates are D800 to DFFF. This turns them into other characters beyond ASCII.
+            // JSON rejects a lone surrogate, `\uD800` to `\uDFFF`. Changing the first digit turns
+            // it into a valid character that is still outside ASCII.
             let ascii = String::from_iter(ascii)
                 .replace("\\ud", "\\u1")
                 .replace("\\uD", "\\u1");

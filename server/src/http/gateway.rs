@@ -160,7 +160,8 @@ impl Gateway {
         }));
     }
 
-    /// Retries until the leader replies, or until `patience` has run out.
+    /// Retries until the leader replies. No new try starts after `patience` has run out, but one
+    /// that is in progress may continue.
     async fn retry(
         &self,
         caller: &Caller,

@@ -3,7 +3,7 @@
 //! HTTP connections share the slots of the client port, so `MAX_CONNECTIONS` limits both together.
 //! A connection can be evicted until its first request with a valid token, by the rules of
 //! [`support::admission`]. A full node still reads one request on a spare slot. It serves a
-//! renewal, a release or a finish, and responds to an acquire with 429.
+//! renewal, a release or a finish, and responds with 429 to any other authenticated request.
 
 use std::net::SocketAddr;
 use std::pin::pin;

@@ -166,7 +166,8 @@ async fn acquire(
     loop {
         let delay = started.elapsed();
         request.wait = wait_after(wait, delay);
-        // The attribute makes a cluster below level 4 refuse now, and not after the wait.
+        // Attributes need protocol level 4. Sending one makes an older cluster refuse the request
+        // now, instead of refusing the begin after the wait.
         let details = Attributes::default().with(name::DETAILS, "");
         let sent = Envelope::new(Request::Claim(request.clone()), details);
         let answer = gateway.call_with(caller, sent, request.wait).await;

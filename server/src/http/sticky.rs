@@ -74,7 +74,8 @@ pub(super) async fn acquire(
     for _ in 0..ROUNDS_MAX {
         let (delay, request) = (started.elapsed(), in_form(StickForm::Acquire(limit)));
         match gateway.call_with(caller, request, wait_left()).await {
-            // The name does not hold the key, so queue for it.
+            // The name does not hold the key, or its grant does not count because the cluster is in
+            // quarantine. So queue for the key.
             (outcome, _) if is_refused(&outcome, Cause::Ended) => {}
             answer => return acquired(answer, delay),
         }
@@ -121,7 +122,9 @@ pub(super) async fn acquire(
         if matches!(outcome, Ok(Reply::Sticky { .. })) {
             short.withdrawal = None;
         }
-        // `Ended` means that the short grant was gone before the conversion, so start over.
+        // `Ended` asks the caller to start over. The short grant may have ended, or a release by
+        // name may have barred its conversion, or the name may have got another grant meanwhile
+        // that does not satisfy this request.
         if !is_refused(&outcome, Cause::Ended) {
             return acquired((outcome, attributes), delay);
         }

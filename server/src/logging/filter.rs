@@ -1,9 +1,9 @@
 //! The filter of the log, from `RUST_LOG`.
 //!
-//! Handles: *a value that silently turns the log off.* The library takes every word that is no
-//! level for the name of a module, and then logs that module alone. So the levels of other logging
-//! systems are translated, and a filter that selects nothing of this program is reported and
-//! completed by the default.
+//! Handles: *a value that silently turns the log off.* The library treats any word that is not a
+//! level as a module name, and then logs only that module. So the level names of other logging
+//! systems are translated. A filter that selects nothing in this program is reported, and the
+//! default filter is added to it.
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{Directive, LevelFilter};

@@ -1,9 +1,9 @@
 //! The log of a server: which lines are written, and how they reach standard error.
 //!
-//! Handles: *a standard error that takes no more bytes*, such as a full pipe to a log collector
-//! that hangs. A thread that wrote a line itself would stop there, with the leadership or the
-//! signal handling that it runs. So all lines go through a bounded `queue`, and one thread does
-//! nothing but write them. Lines that find no room are dropped and counted.
+//! Handles: *a blocked standard error*, such as a full pipe to a log collector that hangs. A thread
+//! that wrote a line itself would block, and stop sending heartbeats or handling signals. So all
+//! lines go through a bounded `queue` to one thread that only writes them. If the queue is full,
+//! lines are dropped and counted.
 //!
 //! A panic message and the error that ends the process take the same way. They have reserved room,
 //! and the process waits for them, but only for a bounded time.

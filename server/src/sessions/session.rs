@@ -14,7 +14,8 @@
 //! - The driver has not yet handled several earlier reads, whose replies are therefore still to
 //!   come.
 //! - A request is waiting for a permit of the *release lane*, the queue for releases, renewals,
-//!   withdrawals and the steps of runs. A full lane delays such a request instead of refusing it.
+//!   withdrawals, requests about sticky grants, and the steps of runs. A full lane delays such a
+//!   request instead of refusing it.
 //! - The driver's inbox is full.
 //!
 //! # How a session ends
@@ -279,8 +280,9 @@ impl<T: ClientStream> Session<T> {
                 }
                 SessionEvent::TimedOut(SessionTimeout::Quiet) => {
                     self.probes.check(&self.stream);
-                    // A reply to a dead host would restart the kernel's timeout, and keep the
-                    // session's other waiters queued. Keep-alives prevent that; see `probes`.
+                    // If the client's host has died, a later reply would restart the kernel's
+                    // timeout, and keep the session's other waiters queued for longer. Writing a
+                    // keep-alive now starts that timeout early; see `probes`.
                     if !self.sends_pings && self.waiters + usize::from(self.watches) > 1 {
                         self.write_buffer.add_keep_alive();
                     }
@@ -447,8 +449,9 @@ impl<T: ClientStream> Session<T> {
         }
         match self.timeouts.next(too_many_unsent) {
             // A client that sends without pause uses up the task's tokio budget, and timers do not
-            // fire without budget. These two timeouts must fire regardless. The others must not,
-            // because they may expire only after the socket has been tried.
+            // fire without budget. These two timeouts must fire regardless. The others must wait
+            // for budget, because without it the socket has not really been polled, and the client
+            // would be blamed unfairly.
             Some((at, timeout @ (SessionTimeout::Spare | SessionTimeout::Flush))) => {
                 let reached = pin!(unconstrained(self.timer.wait(Some(at)))).poll(cx);
                 reached.map(|()| SessionEvent::TimedOut(timeout))

@@ -219,7 +219,7 @@ impl Shared {
         while !requests.closed {
             let has_spare = spares.iter().any(Option::is_some);
             // Prepare the next segment before recycling purged ones. Otherwise a purged file might
-            // find the reserve full and be deleted, and a full disk has no room for a new one.
+            // be deleted as one spare too many, and a full disk has no room for a new one.
             let is_next_made =
                 requests.ready.is_some() || (requests.wanted.is_some() && !has_spare);
             if is_next_made && let Some(segment) = requests.released.pop_front() {
@@ -349,8 +349,9 @@ impl Shared {
         segment.transpose().map_err(failed)
     }
 
-    /// Moves a segment's file into the reserve, or deletes it if the reserve is full. An error is
-    /// harmless, because the next startup finds the file and tries again.
+    /// Keeps a segment's file as a spare. Deletes it instead if it has the wrong size, or if the
+    /// maximum number of spare files is reached. An error is harmless, because the next startup
+    /// finds the file and tries again.
     fn recycle(&self, segment: Segment, spares: &mut SpareFiles) {
         let name = segment::name(segment.number);
         let place = spares.iter().position(Option::is_none);

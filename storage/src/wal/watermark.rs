@@ -16,7 +16,8 @@
 //! The file has two checksummed slots, in different disk blocks. A power cut may leave garbage in
 //! any block that has unsynced writes. So updates stay in one slot until a sync has covered the
 //! last of them, and only then move to the other slot. One slot is therefore always intact. A slot
-//! has no version of its own, because every startup rewrites it.
+//! has no version of its own. Every startup rewrites it, so it has the layout version of the data
+//! directory.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -50,7 +50,8 @@ pub struct LogMetrics {
 pub(crate) struct LiveSegments {
     pub(crate) index: Index,
     pub(crate) segments: BTreeMap<u64, Arc<Segment>>,
-    /// No more records are added to this segment or to earlier ones, because it is corrupt.
+    /// The number of the newest segment that was found to be corrupt, or 0. No more records are
+    /// added to it, or to earlier ones.
     pub(crate) abandoned: u64,
 }
 
@@ -136,7 +137,8 @@ impl Writer {
         if is_abandoned
             || self.offset() + cut_bytes + op.record_bytes() > self.segment.bytes as usize
         {
-            // Recovery takes a segment's head as proof that everything before it is durable.
+            // Flush first, because recovery takes a segment's head as proof that everything before
+            // it is durable.
             self.flush()?;
             let segment = self.pool.take(self.segment.number + 1)?;
             self.begin(segment)?;

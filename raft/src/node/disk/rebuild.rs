@@ -1,8 +1,8 @@
 //! Decides whether a node that finds corrupt data at startup may discard it, and rebuild from its
 //! peers.
 //!
-//! Such a node does not know what it has acknowledged or whom it has voted for, so it must not
-//! speak under its id again. With an empty directory it has a new id, and joins like a node that
+//! Such a node does not know what it has acknowledged or whom it has voted for, so it must not take
+//! part under its old id again. With an empty directory it has a new id, and joins like a node that
 //! lost its disk ([`membership`](crate::node::membership)). Handles:
 //!
 //! - *Damage on a majority*, or a defect that calls all data damaged. Empty nodes could then

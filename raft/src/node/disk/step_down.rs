@@ -3,7 +3,7 @@
 //! Handles: *a leader that keeps sending heartbeats but does not serve its clients.* Its followers
 //! see no reason for an election. So every node measures its own progress
 //! ([`stall`](crate::node::shared::stall)). After three election timeouts without any, it raises a
-//! notice, reports that it is not ready, and declines leadership transfers.
+//! notice, reports that it is not ready, and refuses to take over leadership in a transfer.
 //!
 //! - *One slow sync* is no reason: all of the newest ones must be slow here.
 //! - *All disks are slow, hung or full.* The successor must have no such stall, and its syncs must

@@ -1,8 +1,8 @@
 //! Decides whether this node has applied what the cluster has committed.
 //!
-//! Handles: a node that counts as ready while it still replays or receives what it missed. During a
-//! rolling update the next node would then be stopped too early, and the cluster would be without a
-//! quorum that has everything.
+//! Handles: *a node that reports ready while it is still catching up.* During a rolling upgrade the
+//! next node would then be stopped too early, and the cluster would have no quorum of nodes that
+//! are up to date.
 //!
 //! A leader says in every message how far the log is committed. When contact with a leader begins,
 //! the first index that it names becomes the goal, and the node has caught up when that is applied.

@@ -17,11 +17,11 @@
 //! - *All followers at once.* They act in order of their ids, some milliseconds apart, so that the
 //!   votes are not split.
 //!
-//! What it can't tell is a dead process from a firewall that rejects, or a dead proxy, before a
-//! leader that is well. If a majority is refused there, that leader is replaced, and for up to an
-//! election timeout it does not know. It can't do harm meanwhile: all that a leader says of a lock,
-//! a `T` included, follows an entry that was committed after the request came. Nothing may ever be
-//! answered on the strength of the leader's lease alone.
+//! A follower cannot distinguish a dead process from a rejecting firewall or a dead proxy in front
+//! of a healthy leader. If a majority is refused in that way, the leader is replaced, and may not
+//! notice for up to an election timeout. That is harmless, because every grant, renewal, release
+//! and timeout follows an entry that was committed after the request arrived. None of them may ever
+//! rely on the leader's lease alone.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

@@ -4,9 +4,9 @@
 //! term for which it was made. [`leadership`](super) explains why the order matters.
 //!
 //! Raft responds to each proposal when it has been applied or lost. Only the failures matter here,
-//! because outcomes reach the coordinator through the feed. A failure ends the proposal's epoch.
-//! During a leadership transfer Raft refuses all proposals, so that failure gives up the whole
-//! term.
+//! because outcomes reach the coordinator through the feed, in log order. A failure ends the
+//! proposal's epoch. During a leadership transfer Raft refuses all proposals, so that failure gives
+//! up the whole term.
 //!
 //! A proposal waits here while the log has no room for it ([`DiskReserve::has_room`]). To the
 //! coordinator, that looks like a slow disk.

@@ -51,10 +51,10 @@
 //! # Rotating the secret
 //!
 //! The secret is changed on one node after another, while the cluster runs. During the rotation a
-//! node knows both secrets, or only one if it has another version of the file. An acceptor accepts
-//! a proof under any secret that it knows, and continues with that one. A dialer tries the oldest
-//! first, because all nodes know that one until the first node drops it. If it is refused, it tries
-//! the next.
+//! node knows both secrets. One that has not reached this step yet, or has already finished it,
+//! knows only the old or the new one. An acceptor accepts a proof under any secret that it knows,
+//! and continues with that one. A dialer tries the oldest first, because all nodes know that one
+//! until the first node drops it. If it is refused, it tries the next.
 //!
 //! # What this does not protect
 //!

@@ -52,8 +52,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Slots for connections in their handshake that authenticated ones can't take.
 const HANDSHAKES_MIN: usize = 128;
 
-/// How long a connection in its handshake is safe from eviction. A healthy peer needs a few
-/// milliseconds, and the rest allows for busy ones.
+/// How long a connection in its handshake is safe from eviction by a newcomer of equal priority. A
+/// healthy peer needs a few milliseconds, and the rest allows for busy ones.
 const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// The maximum number of connections that are being sent a `Busy` refusal at one time. Further ones
@@ -263,7 +263,8 @@ where
         }
         let is_raft_ready = || self.raft.get().is_some() && self.own.takes_part();
         let admit = |node_id| {
-            // With TLS, knowing the secret is not enough to claim any node id.
+            // With TLS, the certificate must match the host of the node that the dialer claims to
+            // be.
             if let Some(certificate) = &certificate {
                 let addresses = self.handler.peer_addresses(node_id);
                 let addresses = addresses.ok_or(Refusal::NotReady)?;

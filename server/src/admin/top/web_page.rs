@@ -1,7 +1,7 @@
 //! The files of the web page. They hold no data, so they need no permission.
 //!
-//! Handles: *a key that is markup*. The script sets what the node says only as text, and the policy
-//! lets the browser run no other script and connect to no other place.
+//! Handles: *a key that contains HTML.* The script inserts the node's data only as text, and the
+//! content security policy forbids other scripts and connections to other sites.
 
 use axum::Router;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};

@@ -1,10 +1,11 @@
 //! Works out from the flags when the command must be stopped, before any server is contacted.
 //!
-//! Handles: a command that still works when its lease is over and another holds the lock. The end
-//! takes time: the command gets TERM, has [`EndPolicy::kill_after`] to clean up, gets KILL, and
-//! killed processes need some time to be gone ([`KILL_TIME_MAX`]). All of that has to lie *before*
-//! the end of the lease, so it is counted backwards from there. Flags that leave no time for the
-//! work itself are an error; nothing is clamped.
+//! Handles: *a command that is still running after its lease has expired,* when another client may
+//! hold the lock. Stopping takes time: the command gets TERM, has [`EndPolicy::kill_after`] to
+//! clean up, and then gets KILL, after which its processes need some time to exit
+//! ([`KILL_TIME_MAX`]). All of that must happen *before* the lease expires, so the times are
+//! counted backwards from its deadline. Flags that leave no time for the work itself are an error,
+//! and are never clamped.
 
 use std::time::Duration;
 

@@ -1,13 +1,15 @@
 //! The exit code of `ticketing lock`, decided from the command's end and the answer to the release.
 //!
-//! Handles: a command that ran to its end while its lock was already gone. The token was released
-//! from outside, or the command was allowed to outlive its lease. Scripts act on the exit code
-//! alone, so a success of the command must not stand for a success under the lock. The release is
-//! the proof: it names the token and the claim, so it succeeds only if this very grant was current
-//! until then. A loss that is already known overrides it: the client reports a lost ticket as not
-//! current, whatever the servers reply. Any other answer is a loss too, unless the lease still ran
-//! and the proof is missing: no answer came at all, or one was lost and the next try found that the
-//! grant is over, which the first one may have caused.
+//! Handles: *a command that finishes after its lock was lost,* because the token was released from
+//! outside, or the command was allowed to outlive its lease. Scripts act on the exit code alone, so
+//! the command's success must not be reported as a success under the lock.
+//!
+//! The release is the proof. It names the token and the claim, so it succeeds only if this grant
+//! was current until then. A loss that is already known overrides it: the client reports a lost
+//! ticket as not current, whatever the servers reply. Any other result is a loss too, unless the
+//! lease had not expired and only the proof is missing. That is the case if no reply came at all,
+//! or if a reply was lost and the retry found that the grant had ended, which the first try may
+//! have caused.
 
 use std::time::Duration;
 

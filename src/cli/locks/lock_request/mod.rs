@@ -1,9 +1,9 @@
 //! How `lock` and `acquire` wait for a lock.
 //!
-//! Handles: scripts that act on "others hold the lock" where no server could say so. With no quorum
-//! nothing is known of the lock, and a job that is skipped because another host runs it must not be
-//! skipped by all. So only the answer of a server that leads ends in exit code 75. That answer is
-//! waited for, up to 1.5 s after the wait. If the leader crashes the request is repeated on the
+//! Handles: *an outage that a script mistakes for a held lock.* Without a quorum nothing is known
+//! about the lock. If each host then assumed that another one runs the job, all of them would skip
+//! it. So only a reply from the leader leads to exit code 75. The command waits for that reply for
+//! up to 1.5 s after its wait has expired. If the leader crashes the request is repeated on the
 //! next one, and a busy server is retried until the wait has expired.
 
 #[cfg(target_os = "linux")]
