@@ -140,7 +140,7 @@ class Functions(unittest.TestCase):
     def test_at_needs_remember(self) -> None:
         for options in ({"per": 60}, {"schedule": "@daily", "tz": "UTC"}):
             for at in (0, lambda: 0):
-                with self.assertRaisesRegex(ValueError, "at needs remember.*remember=86_400"):
+                with self.assertRaisesRegex(ValueError, "at needs remember.*two intervals"):
                     self.client.once("job", at=at, **options)
             self.assertEqual(self.client.once("job", at=0, remember=3600, **options)(lambda: 1)(), 1)
             self.client.once("job", at=None, **options)
