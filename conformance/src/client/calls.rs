@@ -375,7 +375,7 @@ impl Call {
         level: Level,
         now: Duration,
     ) -> Self {
-        let renew = given.renew || given.lease_s.is_none() && level >= Level::Two;
+        let renew = given.renew || level >= Level::Two;
         let lease_s = given.lease_s.unwrap_or(DEFAULT_LEASE_S);
         Self::new(key, Some(WAIT_S), lease_s, Options { renew, ..PLAIN }, now)
     }

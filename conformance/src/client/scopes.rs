@@ -1,7 +1,7 @@
 //! How the official clients keep a lock while its work runs, and tell the work before they let go.
 //!
 //! The protocol only recommends this, so these cases run on request. A call's acquire must have the
-//! lease of its block, and `calls` fails a renewal by a block that should not renew.
+//! lease of its block.
 
 use super::case::Answer::{Grant, WaitOver};
 use super::case::Outcome::{Granted, Lost, Released, TimedOut};
@@ -12,7 +12,7 @@ use super::case::Step::{
     Runs,
 };
 use super::case::{BlockOptions, Case, Op};
-use super::level2::words::{acquire, asked, releasing, renewing, says};
+use super::level2::words::{acquire, asked, pause, releasing, renewing, says};
 
 const NO_OPTIONS: BlockOptions = BlockOptions {
     lease_s: None,
@@ -52,19 +52,23 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "3/block-with-a-lease",
-        duty: "A block that is given only a lease does not renew it, and is lost when it expires.",
+        duty: "A block that is given only a lease renews that lease, and so outlasts it.",
         nodes: &[Single],
         steps: &[
-            Block("a", lease(3)),
+            Block("a", lease(6)),
             asked("a", 1),
             Answer(&[Grant("a", 7)]),
             says("a", &[Granted]),
-            says("a", &[Lost]),
+            renewing("a", 1),
+            pause(6000),
+            Release("a"),
+            says("a", &[Released]),
         ],
     },
     Case {
         name: "3/block-at-level-1",
-        duty: "A block without options gets a plain lease from a server that cannot renew.",
+        duty: "A block that does not ask for renewal gets a plain lease from a server that cannot \
+               renew.",
         nodes: &[Single],
         steps: &[
             Runs(1, Old),
@@ -74,10 +78,16 @@ pub(super) const CASES: &[Case] = &[
             says("a", &[Granted]),
             Release("a"),
             says("a", &[Released]),
+            Block("b", lease(60)),
+            asked("b", 1),
+            Answer(&[Grant("b", 8)]),
+            says("b", &[Granted]),
+            Release("b"),
+            says("b", &[Released]),
         ],
     },
     Case {
-        name: "3/default-margin",
+        name: "3/default-budget",
         duty: "With renewal and no work budget, the lost signal is a third of the lease early.",
         nodes: &[Single],
         steps: &[
@@ -96,7 +106,7 @@ pub(super) const CASES: &[Case] = &[
         ],
     },
     Case {
-        name: "3/margin-of-zero",
+        name: "3/budget-of-zero",
         duty: "With an explicit work budget of 0, the lost signal comes at the deadline.",
         nodes: &[Single],
         steps: &[

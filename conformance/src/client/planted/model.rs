@@ -115,7 +115,7 @@ impl Call {
         json!({ "remaining_ms": until.saturating_sub(now).as_millis() as u64 })
     }
 
-    fn margin(&self) -> Duration {
+    fn work_budget(&self) -> Duration {
         let budget_s = self.told["work_budget_s"].as_u64();
         Duration::from_secs(budget_s.filter(|_| self.told["renew"] == true).unwrap_or(0))
     }
@@ -208,15 +208,19 @@ impl Model {
 
     /// Fills in the options that a block or an election was not given.
     fn with_defaults(&self, mut told: Value) -> Value {
-        let has_lease = told["lease_s"].is_u64() && !self.has(Bug::BlockAlwaysRenews);
-        let is_unasked = told["renew"] != true && !has_lease && !self.has(Bug::BlockNeverRenews);
-        told["may_fall_back"] = (is_unasked && !self.has(Bug::BlockNeedsLevel2)).into();
-        told["renew"] = (told["renew"] == true || told["do"] == "elect" || is_unasked).into();
+        let has_lease = told["lease_s"].is_u64();
+        let is_asked = told["renew"] == true || told["do"] == "elect";
+        let is_off =
+            self.has(Bug::BlockNeverRenews) || has_lease && self.has(Bug::LeaseTurnsRenewalOff);
+        let needs_level_2 =
+            self.has(Bug::BlockNeedsLevel2) || has_lease && self.has(Bug::LeaseNeedsLevel2);
+        told["may_fall_back"] = (!is_asked && !needs_level_2).into();
+        told["renew"] = (is_asked || !is_off).into();
         let lease_s = told["lease_s"].as_u64().unwrap_or(30);
         let given = told["work_budget_s"].as_u64();
         told["work_budget_s"] = match given {
-            Some(0) if self.has(Bug::ZeroMarginAsDefault) => lease_s / 3,
-            None if !self.has(Bug::NoDefaultMargin) => lease_s / 3,
+            Some(0) if self.has(Bug::ZeroBudgetAsDefault) => lease_s / 3,
+            None if !self.has(Bug::NoDefaultBudget) => lease_s / 3,
             _ => given.unwrap_or(0),
         }
         .into();
@@ -469,7 +473,7 @@ impl Model {
         if call.has_ended {
             return;
         }
-        let stop_by = self.now + call.margin();
+        let stop_by = self.now + call.work_budget();
         if call.is_granted && call.locks.iter().any(|lock| stop_by >= lock.until) {
             return self.lose(call);
         }
