@@ -13,8 +13,8 @@
 //! Handles: *a match that counts as none.* `grep -q` exits at its first match, and the writer then
 //! dies of PIPE. Under `pipefail`, `if zcat log | grep -q X` is false once the log is long enough.
 //!
-//! The time is linear in the line's length, because no word is compared with all before it, and
-//! [`DEPTH_MAX`] bounds how often a character is read.
+//! The time is linear in the line's length, because no word is compared with all before it, looking
+//! ahead skips only [`SPACES`], and [`DEPTH_MAX`] bounds how often a character is read.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -67,6 +67,10 @@ const IDLE_COMMANDS: [&str; 7] = ["}", "done", "fi", "esac", "disown", "echo", "
 
 /// The characters that end a word.
 const SEPARATORS: [char; 10] = [' ', '\t', '\n', ';', '&', '|', '<', '>', '(', ')'];
+
+/// The white space of a shell. `str::trim` also skips a carriage return or an em space, which are
+/// words to a shell, so each such word would look ahead past all the others.
+const SPACES: [char; 3] = [' ', '\t', '\n'];
 
 /// The maximum depth of quotes and substitutions, which bounds the stack.
 pub(super) const DEPTH_MAX: usize = 64;
@@ -239,7 +243,7 @@ impl<'a> Scanner<'a> {
                 return Continue(());
             }
             // The definition of a function.
-            [] if self.rest.trim_start().starts_with("()") => {
+            [] if self.rest.trim_start_matches(SPACES).starts_with("()") => {
                 self.defined.insert(word);
             }
             ["function", _] if word == "{" => {
@@ -381,9 +385,9 @@ impl<'a> Scanner<'a> {
             self.nested(Self::arithmetic)
         } else if self.eat("(") {
             // `$(<file)` is the file's content.
-            let file = self.rest.trim_start().strip_prefix('<');
+            let file = self.rest.trim_start_matches(SPACES).strip_prefix('<');
             let file = file.and_then(|file| file.split(')').next());
-            self.bash_if(file.is_some_and(|file| !file.trim().contains(SEPARATORS)));
+            self.bash_if(file.is_some_and(|file| !file.trim_matches(SPACES).contains(SEPARATORS)));
             self.subshell()
         } else if self.eat("{") {
             let is_indirect = self.eat("!");

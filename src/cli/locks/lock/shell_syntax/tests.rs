@@ -243,6 +243,18 @@ fn a_script_is_read_past_its_comments_and_here_documents() {
     assert!(needs_bash(&format!("{script}source x")));
 }
 
+/// Skipping such words would take quadratic time in a script that has one on each line.
+#[test]
+fn looking_ahead_stops_at_white_space_that_is_a_word_to_a_shell() {
+    let is_definition = |gap: char| !needs_bash(&format!("source {gap} () {{ :; }}; source x"));
+    let is_file = |gap: char| needs_bash(&format!("echo $( {gap} <file)"));
+    for gap in (char::MIN..='\u{3000}').filter(|it| it.is_whitespace()) {
+        let is_skipped = matches!(gap, ' ' | '\t' | '\n');
+        assert_eq!(is_definition(gap), is_skipped, "{gap:?}");
+        assert_eq!(is_file(gap), is_skipped, "{gap:?}");
+    }
+}
+
 #[test]
 fn a_line_that_is_cut_anywhere_or_deeply_nested_is_read_to_an_end() {
     for line in [FOR_SH, FOR_BASH, HIDES_FAILURE, IS_SOUND].concat().lines() {
