@@ -118,6 +118,11 @@ fn value_of_switch(subcommand: &Command, words: &[String]) -> Option<String> {
         let (switch, value) = (&pair[0], &pair[1]);
         let advice = match value.as_str() {
             "true" => format!("Write only {switch}"),
+            "false" if switch == "--renew" => {
+                "The lease is always renewed, and --max-hold limits the command. Leave out both \
+                 --renew and false"
+                    .to_owned()
+            }
             "false" => format!("Leave out both {switch} and false"),
             _ => return None,
         };
@@ -238,7 +243,8 @@ mod tests {
         ("once --per 1d k --retry-failed true ./a.sh", Refused("Write only --retry-failed")),
         ("once --per 1d k --retry-failed true -- ./a.sh", Refused("Write only --retry-failed")),
         ("once --per 1d k --retry-failed true --remember=2d ./a.sh", Refused("Write only")),
-        ("lock k --renew false --wait 5 ./a.sh", Refused("Leave out both --renew and false")),
+        ("lock k --renew false --wait 5 ./a.sh", Refused("always renewed, and --max-hold limits")),
+        ("lock k --shared false --wait 5 ./a.sh", Refused("Leave out both --shared and false")),
         ("lock k -q true -c ./a.sh", Refused("because -q takes no value")),
         ("lock k --follow true -- ./a.sh", Refused("Write only --follow")),
         ("lock k --renew true -n lib", Refused("Write only --renew")),

@@ -37,9 +37,9 @@ pub(super) fn parse_lease(text: &str) -> Result<Duration, String> {
     match parse_wait(text).map_err(|_| EXPECTED)? {
         lease if !lease.is_zero() && lease <= SHORT_LEASE_MAX => Ok(lease),
         _ => Err(format!(
-            "it must be 1 to {LEASE_SECONDS_MAX} seconds. Without it, the lock is held for as long \
-             as the command runs, and --max-hold limits that. A longer lease needs a name \
-             (`acquire --holder NAME`)"
+            "it must be 1 to {LEASE_SECONDS_MAX} seconds. The lease is renewed for as long as the \
+             command runs, so leave it out, and use --max-hold to limit the command. A longer \
+             lease needs a name (`acquire --holder NAME`)"
         )),
     }
 }

@@ -16,8 +16,8 @@ use crate::harness::{Frame, PATIENCE, Raw, Server, acquire, eventually, release}
 /// The line about a lock that was lost first.
 const LOST: &str = "was lost while the command ran";
 
-/// A lease that leaves 4.5 s for the work and 2 s to clean up, so that both outlast a stall.
-const SHORT: [&str; 4] = ["--lease", "7", "--kill-after", "2"];
+/// One lease that leaves 4.5 s for the work and 2 s to clean up, so that both outlast a stall.
+const SHORT: [&str; 3] = ["--lease=7", "--max-hold=7", "--kill-after=2"];
 
 fn short(server: &Server, script: &str) -> Command {
     let mut rest = SHORT.to_vec();
@@ -124,8 +124,8 @@ fn a_command_that_may_outlive_its_lease_is_warned_about() {
         go_on.display()
     );
     let rest = [
-        "--lease",
-        "5",
+        "--lease=5",
+        "--max-hold=5",
         "--on-lease-end",
         "warn",
         "job",

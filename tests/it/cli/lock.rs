@@ -108,7 +108,7 @@ fn exit_codes_tell_what_happened() {
         // The end of the command does not fit, or the work does not.
         &["--lease", "5", "--kill-after", "5", "job", "--", "true"],
         &["--lease", "10", "--kill-after", "9.5", "job", "--", "true"],
-        &["--lease", "10", "--work-budget", "7.6", "job", "--", "true"],
+        &["--max-hold=10", "--work-budget=7.6", "job", "--", "true"],
         &["--kill-after", "-1", "job", "--", "true"],
         &["--kill-after", "soon", "job", "--", "true"],
         &["--on-lease-end", "shrug", "job", "--", "true"],

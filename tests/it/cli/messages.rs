@@ -214,7 +214,7 @@ fn a_lock_is_kept_after_a_short_command() {
     assert_eq!(code_of(lock(&server.address, &rest)), 127);
     let mut next = Raw::connect(&server.address);
     next.ask(acquire("free", 0, 1, 1)).token();
-    let too_long = ["--lease=30", "--hold-at-least", "30", "job", "--", "true"];
+    let too_long = ["--max-hold=30", "--hold-at-least=30", "job", "--", "true"];
     assert_eq!(code_of(lock(&server.address, &too_long)), code::USAGE);
 }
 

@@ -4,9 +4,10 @@ use std::fs;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
+use rustix::process::Signal;
 use tempfile::TempDir;
 
-use super::{Running, client, code, code_of, lock};
+use super::{Running, client, code, code_of, gone, lock};
 use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::http::{get, request};
 use crate::harness::metrics::Page;
@@ -55,7 +56,7 @@ fn is_held(server: &Server) -> bool {
     get(&server.admin, "/v1/locks").json()["locks"][0]["key"] == "job"
 }
 
-const WARN: [&str; 5] = ["--renew", "--lease", "6", "--on-lease-end", "warn"];
+const WARN: [&str; 4] = ["--lease", "6", "--on-lease-end", "warn"];
 
 #[test]
 fn a_command_that_may_outlive_its_lease_renews_again_after_an_outage() {
@@ -77,14 +78,23 @@ fn a_holder_from_before_a_restart_leaves_its_successor_alone() {
     for flags in [&["--lease", "250"][..], &WARN] {
         let mut server = Server::single(&[]);
         let mut old = holding(lock(&server.address, flags));
+        let supervisor = old.supervisor();
+        // Otherwise it might notice the restart, and release before there is a successor.
+        old.process.signal(Signal::STOP);
         server.kill();
         server.start();
         let mut new = holding(lock(&server.address, &["--lease", "250"]));
         assert_eq!(old.said("token "), new.said("token "));
         if flags == WARN {
+            old.process.signal(Signal::CONT);
             old.said("ticketing: a renewal of \"job\" was refused");
         }
-        assert_eq!(finish(&mut old), code::LOCK_LOST);
+        old.process.type_in("done\n");
+        gone(&[supervisor]);
+        if flags != WARN {
+            old.process.signal(Signal::CONT);
+        }
+        assert_eq!(old.code(), code::LOCK_LOST);
         assert_eq!(finish(&mut new), 0);
     }
 }

@@ -22,13 +22,7 @@ use crate::harness::{PATIENCE, SETTLE, Server, eventually};
 const LEASE: [&str; 4] = ["--lease", "6", "--kill-after", "0.5"];
 
 fn renewing(address: &str, flags: &[&str], script: &str) -> Running {
-    let rest = [
-        &["--renew"],
-        &LEASE[..],
-        flags,
-        &["job", "--", "sh", "-c", script],
-    ]
-    .concat();
+    let rest = [&LEASE[..], flags, &["job", "--", "sh", "-c", script]].concat();
     Running::start(lock(address, &rest))
 }
 
@@ -128,7 +122,6 @@ fn a_forced_release_stops_the_command_long_before_the_next_renewal() {
     let server = Server::single(&["--admin-token", "operator"]);
     let script = "trap 'echo asked' TERM; echo command $$; while :; do sleep 0.05; done";
     let rest = [
-        "--renew",
         "--lease",
         "250",
         "--kill-after",
@@ -201,35 +194,75 @@ fn what_acquire_took_is_renewed_only_with_its_claim_file() {
     assert_eq!(code(&own), Some(code::NOT_CURRENT));
 }
 
-/// Without a renewal, these stop a command 7.5 s into the default lease.
-const EARLY_STOP: [&str; 4] = ["--kill-after", "22", "--work-budget", "0"];
+#[test]
+fn a_command_with_only_a_lease_outlasts_it_and_no_rival_enters() {
+    let server = Server::single(&[]);
+    // Only a lease that is not renewed would be too short for these.
+    let demands = ["--work-budget=10", "--hold-at-least=10"];
+    let cases: [(&str, &[&str]); 3] = [
+        ("plain", &[]),
+        ("warn", &["--on-lease-end=warn"]),
+        ("demanding", &demands),
+    ];
+    let folder = TempDir::new().expect("a directory");
+    let start = |words: &[&str]| {
+        let mut command = lock(&server.address, words);
+        command.current_dir(&folder);
+        Running::start(command)
+    };
+    let runs = cases.map(|(key, flags)| {
+        let work = "echo begun; sleep 10; touch $TICKETING_KEY";
+        let holder = start(&[flags, &["--lease=4", key, "-c", work]].concat());
+        holder.said("begun");
+        let rival = start(&["--wait=forever", key, "--", "test", "-e", key]);
+        (holder, rival)
+    });
+    for (mut holder, mut rival) in runs {
+        assert_eq!((holder.code(), &*holder.process.log()), (0, "begun\n"));
+        assert_eq!(rival.code(), 0, "it entered before the work was done");
+    }
+}
 
 #[test]
-fn a_lock_is_renewed_unless_its_lease_is_given() {
+fn the_key_of_a_killed_holder_is_free_within_its_lease() {
     let server = Server::single(&[]);
-    let start = |words: &[&str]| {
-        let rest = [&EARLY_STOP[..], words, &["--", "sleep", "9"]].concat();
-        Running::start(lock(&server.address, &rest))
-    };
-    let (mut renewed, mut limited) = (start(&["a"]), start(&["--lease", "30", "b"]));
-    assert_eq!((renewed.code(), &*renewed.process.log()), (0, ""));
-    assert_eq!(limited.code(), code::LEASE_OVER);
-    assert!(limited.process.log().contains("leave out --lease"));
+    let rest = ["--lease=4", "job", "-c", &stubborn("command")];
+    let mut holder = Running::start(lock(&server.address, &rest));
+    let next = successor(&server.address, holder.pid("command "));
+    await_renewal(&server);
+    holder.process.kill();
+    // By the server's clock, so that a slow test changes nothing.
+    let locks = get(&server.admin, "/v1/locks").json();
+    let is_successors = locks["locks"][0]["token"] != 1;
+    let left = locks["locks"][0]["remaining_ms"].as_u64();
+    assert!(is_successors || left <= Some(4_000), "{locks}");
+    assert_eq!(next.said("next "), "alone");
 }
 
 #[test]
 fn a_server_at_level_1_grants_a_plain_lease_instead() {
-    let server = Silent::new();
-    let line = "trap 'echo stopped; exit' TERM; while :; do sleep 0.05; done";
-    let rest = [&EARLY_STOP[..], &["job", "-c", line]].concat();
-    let mut holder = Running::start(lock(&server.address(), &rest));
-    let (mut stream, owner) = server.acquire();
-    let grant = [b"A", &7_u64.to_be_bytes()[..], &owner, b"job\n"].concat();
-    stream.write_all(&grant).expect("it reads");
-    holder.said("stopped");
-    answer_release(&mut stream);
-    assert_eq!(holder.code(), code::LEASE_OVER);
-    assert!(holder.process.log().contains("this server cannot renew"));
+    // Each stops the command 4.5 s into its lease.
+    let cases = [&["--kill-after=25"][..], &["--lease=7", "--kill-after=2"]];
+    let runs = cases.map(|flags| {
+        let server = Silent::new();
+        let line = "trap 'echo stopped; exit' TERM; while :; do sleep 0.05; done";
+        let rest = [flags, &["--work-budget=0", "job", "-c", line]].concat();
+        let holder = Running::start(lock(&server.address(), &rest));
+        let (mut stream, owner) = server.acquire();
+        let grant = [b"A", &7_u64.to_be_bytes()[..], &owner, b"job\n"].concat();
+        stream.write_all(&grant).expect("it reads");
+        (server, holder, stream)
+    });
+    thread::scope(|scope| {
+        for (_server, mut holder, mut stream) in runs {
+            scope.spawn(move || {
+                holder.said("stopped");
+                answer_release(&mut stream);
+                assert_eq!(holder.code(), code::LEASE_OVER);
+                assert!(holder.process.log().contains("this server cannot renew"));
+            });
+        }
+    });
 }
 
 #[test]

@@ -109,7 +109,7 @@ const COMMANDS: &[&str] = &[
     "lock c -- env",
     "lock d -- ./wrong-token",
     "lock e -- ./missing",
-    "lock --lease 4 --kill-after 1 f -- sleep 60",
+    "lock --lease 4 --max-hold 4 --kill-after 1 f -- sleep 60",
     "lock --wait 0 held -- true",
     "bench --operations 20 --tasks 2",
     "bench --operations 20 --tasks 2 --json",

@@ -81,32 +81,35 @@ impl EndPolicy {
         }
     }
 
-    /// Returns how much of the lease must be left when the grant arrives: for the work and its end.
+    /// Checks that `lease` is longer than the end of the command.
+    pub(super) fn check_lease(&self, lease: Duration) -> Result<(), CliError> {
+        if lease > self.end_duration() {
+            return Ok(());
+        }
+        Err(CliError::usage(format!(
+            "--lease is \"{}\": it must be more than {}, which is --kill-after and {} to kill the \
+             command",
+            lease.as_secs_f64(),
+            seconds(self.end_duration()),
+            seconds(KILL_TIME_MAX)
+        )))
+    }
+
+    /// Returns how much must be left of a lease that the server cannot renew: enough for the work
+    /// and its end, and for keeping the lock for `hold`. Returns `None` if `lease` is too short.
     /// Without a `work_budget` the work needs half of the time that the command could have at most.
-    pub(super) fn budget(
+    pub(super) fn plain_budget(
         &self,
         lease: Duration,
         work_budget: Option<Duration>,
-    ) -> Result<Duration, CliError> {
+        hold: Duration,
+    ) -> Option<Duration> {
         let end = self.end_duration();
-        let Some(usable) = lease.checked_sub(end).filter(|time| !time.is_zero()) else {
-            return Err(CliError::usage(format!(
-                "--lease is \"{}\": it must be more than {}, which is --kill-after and {} to kill \
-                 the command",
-                lease.as_secs_f64(),
-                seconds(end),
-                seconds(KILL_TIME_MAX)
-            )));
-        };
-        let work = work_budget.unwrap_or(usable / 2);
-        if work > usable {
-            return Err(CliError::usage(format!(
-                "--work-budget is \"{}\": --lease and --kill-after leave {} for the work",
-                work.as_secs_f64(),
-                seconds(usable)
-            )));
+        let mut needed = work_budget.unwrap_or(lease.checked_sub(end)? / 2) + end;
+        if !hold.is_zero() {
+            needed = needed.max(hold + RELEASE_TIME_MAX);
         }
-        Ok(work + end)
+        (needed <= lease).then_some(needed)
     }
 
     /// Checks that `max_hold` leaves time for the end of the command, and `needed` before that.
@@ -137,28 +140,11 @@ impl EndPolicy {
     }
 }
 
-/// Returns how much of the lease must be left when the grant arrives for a lock that is kept for
-/// `hold` after it, whatever the command does.
-pub(super) fn hold_budget(lease: Duration, hold: Duration) -> Result<Duration, CliError> {
-    let budget = hold + RELEASE_TIME_MAX;
-    if hold.is_zero() {
-        Ok(hold)
-    } else if budget <= lease {
-        Ok(budget)
-    } else {
-        Err(CliError::usage(format!(
-            "--hold-at-least is \"{}\": --lease leaves {} for it",
-            hold.as_secs_f64(),
-            seconds(lease.saturating_sub(RELEASE_TIME_MAX))
-        )))
-    }
-}
-
 fn seconds(time: Duration) -> String {
     format!("{} s", time.as_secs_f64())
 }
 
-/// Parses a duration that has to fit into a lease.
+/// Parses a duration of at most the longest lease.
 pub(super) fn parse_seconds(text: &str) -> Result<Duration, String> {
     let duration = parse_max_hold(text)?;
     if duration > Duration::from_secs(LEASE_SECONDS_MAX.into()) {
@@ -209,40 +195,38 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_must_cover_the_work_and_the_end_of_it() {
+    fn a_plain_lease_must_cover_the_work_its_end_and_the_minimum_hold() {
         let five = policy(OnLeaseEnd::Term, ms(5_000));
-        assert_eq!(five.budget(ms(30_000), Some(ms(10_000))), Ok(ms(15_500)));
-        assert_eq!(five.budget(ms(30_000), Some(ms(24_500))), Ok(ms(30_000)));
-        assert_eq!(five.budget(ms(30_000), None), Ok(ms(12_250 + 5_500)));
         let none = policy(OnLeaseEnd::Term, ms(0));
-        assert_eq!(none.budget(ms(1_000), None), Ok(ms(750)));
         let warn = policy(OnLeaseEnd::Warn, ms(5_000));
-        assert_eq!(warn.budget(ms(1_000), None), Ok(ms(500)));
-        assert_eq!(warn.budget(ms(1_000), Some(ms(0))), Ok(ms(0)));
+        for (policy, lease, work, hold, needed) in [
+            (five, 30_000, Some(10_000), 0, Some(15_500)),
+            (five, 30_000, Some(24_500), 0, Some(30_000)),
+            (five, 30_000, Some(24_501), 0, None),
+            (five, 30_000, None, 0, Some(12_250 + 5_500)),
+            (five, 30_000, None, 29_000, Some(30_000)),
+            (five, 30_000, None, 29_001, None),
+            (none, 1_000, None, 0, Some(750)),
+            (warn, 1_000, None, 0, Some(500)),
+            (warn, 1_000, Some(0), 0, Some(0)),
+        ] {
+            let budget = policy.plain_budget(ms(lease), work.map(ms), ms(hold));
+            assert_eq!(budget, needed.map(ms), "{lease}, {work:?}, {hold}");
+        }
     }
 
     #[test]
     fn flags_that_leave_no_time_are_refused_by_name() {
         let five = policy(OnLeaseEnd::Term, ms(5_000));
         assert_eq!(
-            five.budget(ms(5_000), None),
+            five.check_lease(ms(5_000)),
             Err(CliError::usage(
                 "--lease is \"5\": it must be more than 5.5 s, which is --kill-after and 0.5 s to \
                  kill the command"
             ))
         );
-        assert_eq!(
-            five.budget(ms(30_000), Some(ms(24_501))),
-            Err(CliError::usage(
-                "--work-budget is \"24.501\": --lease and --kill-after leave 24.5 s for the work"
-            ))
-        );
         // A lease that is just used up by the end leaves nothing either.
-        assert!(
-            policy(OnLeaseEnd::Term, ms(500))
-                .budget(ms(1_000), None)
-                .is_err()
-        );
+        assert!(five.check_lease(ms(5_500)).is_err());
     }
 
     #[test]
@@ -255,20 +239,8 @@ mod tests {
         assert_eq!(given.kill_after, ms(4_000));
         assert!(
             EndPolicy::new(OnLeaseEnd::Term, None, ms(1_000))
-                .budget(ms(1_000), None)
+                .check_lease(ms(1_000))
                 .is_ok()
-        );
-    }
-
-    #[test]
-    fn a_lock_is_kept_no_longer_than_its_lease() {
-        assert_eq!(hold_budget(ms(30_000), ms(0)), Ok(ms(0)));
-        assert_eq!(hold_budget(ms(30_000), ms(29_000)), Ok(ms(30_000)));
-        assert_eq!(
-            hold_budget(ms(30_000), ms(30_000)),
-            Err(CliError::usage(
-                "--hold-at-least is \"30\": --lease leaves 29 s for it"
-            ))
         );
     }
 

@@ -56,7 +56,6 @@ impl CommandEnd {
 /// Why the lease ended, if it did before the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopCause {
-    NoRenewal,
     NotRenewable,
     NotRenewed,
     Refused,
@@ -66,9 +65,6 @@ pub(super) enum StopCause {
 impl StopCause {
     fn as_str(self) -> &'static str {
         match self {
-            Self::NoRenewal => {
-                "leave out --lease, or add --renew, to hold the lock while the command runs"
-            }
             Self::NotRenewable => "this server cannot renew, because it offers only level 1",
             Self::NotRenewed => {
                 "it could not be renewed in time, or this identity's maximum hold was reached"
@@ -156,7 +152,7 @@ mod tests {
             has_killed_leftovers: false,
             held: Duration::from_millis(3_120),
             lease_over: lease_over_ms.map(Duration::from_millis),
-            cause: StopCause::NoRenewal,
+            cause: StopCause::NotRenewed,
         }
     }
 
@@ -165,7 +161,7 @@ mod tests {
         let released = Ok(ReleaseOutcome::Released);
         for code in [0, 7, 143] {
             assert_eq!(exit_code(KEY, end(code, None), &released), (code, None));
-            // Under `--on-lease-end warn --renew` the grant may outlast the lease on this side.
+            // Under `--on-lease-end warn` the grant may outlast the lease on this side.
             assert_eq!(exit_code(KEY, end(code, Some(20)), &released), (code, None));
         }
     }

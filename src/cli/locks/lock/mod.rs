@@ -46,7 +46,7 @@ use tokio::time::sleep;
 
 pub(super) use self::channel::Ending;
 pub(super) use self::clock::SharedInstant;
-use self::end_policy::{EndPolicy, OnLeaseEnd, hold_budget, parse_max_hold, parse_seconds};
+use self::end_policy::{EndPolicy, OnLeaseEnd, parse_max_hold, parse_seconds};
 pub(super) use self::exit_code::CommandEnd;
 use self::exit_code::{StopCause, exit_code};
 use self::launch::CommandArgs;
@@ -67,17 +67,13 @@ const KEEP_TICK: Duration = Duration::from_millis(200);
 /// The arguments of `lock`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = crate::cli::exit::help())]
-#[command(mut_arg("lease", |lease| lease.help(
-    "Hold the lock for this long, 1 to 250 seconds, and stop the command in time. With --renew or \
-     --max-hold it is renewed [default: 30, renewed for as long as the command runs]"
-)))]
 #[command(override_usage = "ticketing lock [OPTIONS] <KEY> (-c <LINE> | -- <COMMAND>...)")]
 pub struct LockArgs {
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     request: LockRequestArgs,
-    /// Renew a --lease too, for as long as the command runs and under the same token
+    /// Fail if the server is too old to renew a lease. Any other server renews it without this flag
     #[arg(long)]
     renew: bool,
     #[command(flatten)]
@@ -89,9 +85,9 @@ pub struct LockArgs {
     /// host with a slow clock from running the same job again
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     hold_at_least: Option<Duration>,
-    /// Minimum time that the command needs. If less of the lease remains, the lock is
-    /// released and the command does not start [default: half of the lease that remains after the
-    /// time to stop the command]
+    /// Minimum time that the command needs. It does not start if less remains of --max-hold, or of
+    /// a lease that the server is too old to renew [default: 0, or for such a lease half of what
+    /// remains after the time to stop the command]
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     work_budget: Option<Duration>,
     /// Check the arguments, the line's syntax, the connection and this identity's rights except
@@ -107,8 +103,8 @@ pub struct LockArgs {
 /// The flags about stopping a command that is still running.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct StopArgs {
-    /// Renew, but hold the lock for at most this long after the grant of the first key: seconds, or
-    /// a duration such as 10m or 2h. The command is stopped in time, unless --on-lease-end is warn.
+    /// Hold the lock for at most this long after the grant of the first key: seconds, or a
+    /// duration such as 10m or 2h. The command is stopped in time, unless --on-lease-end is warn.
     /// Work that it starts through docker or ssh is not stopped, and needs a limit of its own
     #[arg(long, value_name = "DURATION", value_parser = parse_max_hold)]
     max_hold: Option<Duration>,
@@ -154,20 +150,15 @@ impl LockArgs {
         self.hold_at_least.unwrap_or_default()
     }
 
-    fn renews(&self) -> bool {
-        self.renew || self.stop.max_hold.is_some() || !self.request.has_lease()
-    }
-
     /// Returns true if no flag asks for renewal, or needs more time than one lease has.
     fn can_do_without_renewal(&self) -> bool {
-        !self.renew && self.stop.max_hold.is_none() && self.plain_budget().is_ok()
+        !self.renew && self.stop.max_hold.is_none() && self.plain_budget().is_some()
     }
 
     fn renewal(&self) -> Renewal {
-        match (self.renews(), self.stop.on_lease_end) {
-            (false, _) => Renewal::Never,
-            (true, OnLeaseEnd::Term) => Renewal::UntilExpired,
-            (true, OnLeaseEnd::Warn) => Renewal::UntilRefused,
+        match self.stop.on_lease_end {
+            OnLeaseEnd::Term => Renewal::UntilExpired,
+            OnLeaseEnd::Warn => Renewal::UntilRefused,
         }
     }
 
@@ -183,37 +174,33 @@ impl LockArgs {
     /// Returns how much of the lease must be left when the grant arrives.
     fn budget(&self) -> Result<Duration, CliError> {
         let (lease, policy) = (self.request.lease(), self.policy());
-        if !self.renews() {
-            return self.plain_budget();
-        }
         if let Some(max_hold) = self.stop.max_hold {
             let work = self.work_budget.unwrap_or_default();
             policy.check_max_hold(max_hold, work.max(self.hold()))?;
         }
         // Renewals provide the time for the work, so only its end must fit into a lease.
-        policy.budget(lease, Some(Duration::ZERO))
+        policy.check_lease(lease)?;
+        Ok(policy.end_duration())
     }
 
-    /// Returns the budget of a grant that may not be renewed.
-    fn plain_budget(&self) -> Result<Duration, CliError> {
-        let lease = self.request.lease();
-        let work = self.policy().budget(lease, self.work_budget)?;
-        Ok(work.max(hold_budget(lease, self.hold())?))
+    /// Returns how much must be left of a lease that the server cannot renew, or `None` if the
+    /// whole lease is too short.
+    fn plain_budget(&self) -> Option<Duration> {
+        self.policy()
+            .plain_budget(self.request.lease(), self.work_budget, self.hold())
     }
 
     /// Checks that a plain lease in place of a renewed one has enough time left.
     fn check_lease_left(&self, tickets: &TicketSet) -> Result<(), CliError> {
         let left = tickets.remaining();
         match self.plain_budget() {
-            Ok(needed) if self.renews() && !tickets.is_renewed() && left < needed => {
-                Err(CliError::new(
-                    EXIT_NOT_ACQUIRED,
-                    format!(
-                        "the command was not started: it needs {needed:.1?}, and {left:.1?} are \
+            Some(needed) if !tickets.is_renewed() && left < needed => Err(CliError::new(
+                EXIT_NOT_ACQUIRED,
+                format!(
+                    "the command was not started: it needs {needed:.1?}, and {left:.1?} are \
                          left of a lease that this server cannot renew"
-                    ),
-                ))
-            }
+                ),
+            )),
             _ => Ok(()),
         }
     }
@@ -247,7 +234,6 @@ impl LockArgs {
             {
                 StopCause::MaxHold
             }
-            _ if !self.renews() => StopCause::NoRenewal,
             _ if !tickets.is_renewed() => StopCause::NotRenewable,
             _ => StopCause::NotRenewed,
         }
@@ -340,7 +326,7 @@ impl<'a> LockedJob<'a> {
             label: args.request.label(std::process::id(), None),
             budget: self.budget,
             renewal: args.renewal(),
-            is_renewal_optional: args.renews() && args.can_do_without_renewal(),
+            is_renewal_optional: args.can_do_without_renewal(),
             max_hold: args.stop.max_hold,
             held_by_parent: self.wanted.held_by_parent(),
             style,

@@ -9,7 +9,7 @@
 use client::Error;
 use wire::Limit;
 
-use super::{CONNECT_TIMEOUT, LockRequest, Renewal, WaitStyle};
+use super::{CONNECT_TIMEOUT, LockRequest, WaitStyle};
 use crate::cli::error::CliError;
 use crate::cli::exit::{EXIT_AUTH, EXIT_LOCK_LOST};
 
@@ -54,8 +54,6 @@ impl LockRequest<'_> {
     }
 
     fn works_at_level_1(&self) -> bool {
-        (self.renewal == Renewal::Never || self.is_renewal_optional)
-            && self.flags.limit() == Limit::EXCLUSIVE
-            && !self.flags.urgent
+        self.is_renewal_optional && self.flags.limit() == Limit::EXCLUSIVE && !self.flags.urgent
     }
 }

@@ -41,7 +41,8 @@ pub(in crate::cli::locks) struct LockRequestArgs {
 /// The flags that `once` has as well.
 #[derive(clap::Args, Clone, Debug)]
 pub(in crate::cli::locks) struct CommonLockArgs {
-    /// How long the lock is held unless it is renewed, 1 to 250 seconds [default: 30]
+    /// How soon the lock is free if this host dies, 1 to 250 seconds. The lease is renewed for as
+    /// long as the command runs, so use --max-hold to limit the command [default: 30]
     #[arg(long, value_name = "DURATION", value_parser = parse_lease)]
     lease: Option<Duration>,
     /// Describes the holder to others, in up to 128 bytes [default: USER@HOST pid N]
