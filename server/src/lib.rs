@@ -67,6 +67,7 @@ pub mod http;
 pub mod identities;
 pub mod input;
 pub mod logging;
+mod open_files;
 pub mod reload;
 pub mod schedule;
 pub mod sessions;

@@ -33,8 +33,10 @@ use std::time::Duration;
 use engine::SingleNode;
 use engine::coordinator::Limits;
 use raft::node::{SNAPSHOT_BYTES_MAX, others_serve};
+use raft::transport::PeerPortLimits;
 use raft::type_config::{Peer, TypeConfig};
 use raft::{Node, Replica};
+use rustix::process::{Resource, getrlimit};
 use storage::{Options, Storage};
 use support::clock::{Clock, MonotonicClock};
 use support::net::BoundPort;
@@ -48,8 +50,9 @@ use crate::admin::{self, Admin};
 use crate::config::{self, Config, PeerAddress};
 use crate::history::History;
 use crate::http::{self, Http};
+use crate::open_files::PortLimits;
 use crate::reload::{self, ReloadStatus};
-use crate::sessions::{Server, ServerConfig, ServerView};
+use crate::sessions::{ClientPortLimits, Server, ServerConfig, ServerView};
 
 /// Most acquires that are given to the lock table or to consensus and not answered yet, in all
 /// connections together.
@@ -112,6 +115,11 @@ pub trait Host {
     /// Returns the clock that leases are counted with.
     fn clock(&self) -> Arc<dyn Clock>;
 
+    /// Returns the process's limit on open files, if it has one.
+    fn open_files_max(&self) -> Option<u64> {
+        None
+    }
+
     /// Receives the parts of the server when its start is complete.
     fn started(&self, _server: &ServerView, _node: Option<&Arc<Node>>) {}
 }
@@ -140,6 +148,10 @@ impl Host for System {
 
     fn clock(&self) -> Arc<dyn Clock> {
         Arc::new(MonotonicClock)
+    }
+
+    fn open_files_max(&self) -> Option<u64> {
+        getrlimit(Resource::Nofile).current
     }
 }
 
@@ -170,13 +182,14 @@ pub async fn serve(
     let mut stop_signal = pin!(stop_signal);
     let history = config.history.clone();
     let history = history.map(|history| Arc::new(History::new(history.log_prefixes)));
+    let limits = PortLimits::within(host.open_files_max(), &config);
     let mut is_new = false;
     let node = match &config.cluster {
         Some(cluster) => {
             let start = async {
                 let storage = open_storage(cluster, host).await?;
                 is_new = storage.cluster_id().is_none();
-                start_node(cluster, storage, history.clone(), host).await
+                start_node(cluster, limits.peer, storage, history.clone(), host).await
             };
             // Replaying a long log takes seconds, and a node may be given up at any step of it.
             tokio::select! {
@@ -198,7 +211,7 @@ pub async fn serve(
         None => None,
     };
     let clock = host.clock();
-    let server_config = server_config(&config, Arc::clone(&clock), history.clone());
+    let server_config = server_config(&config, limits.client, Arc::clone(&clock), history.clone());
     let (server, node) = match node {
         Some((node, replica)) => (Server::start(listener, server_config, replica), Some(node)),
         None => {
@@ -219,6 +232,7 @@ pub async fn serve(
     let mut admin = match admin_listener.zip(config.admin.clone()) {
         Some((listener, settings)) => Some(start_admin(admin::Config {
             listener: listener.into_std().map_err(Error::Runtime)?,
+            port_limits: limits.admin,
             tls: config.tls.clone().filter(|_| settings.tls),
             tokens: settings.tokens,
             hosts: settings.hosts,
@@ -361,6 +375,7 @@ async fn on_disk<T: Send + 'static>(
 
 async fn start_node(
     cluster: &config::Cluster,
+    port_limits: PeerPortLimits,
     storage: Storage,
     history: Option<Arc<History>>,
     host: &impl Host,
@@ -372,6 +387,7 @@ async fn start_node(
         own: peer(&cluster.own),
         peers: cluster.peers.iter().map(peer).collect(),
         listener,
+        port_limits,
         credentials: cluster.credentials.clone(),
         bootstrap: cluster.bootstrap,
         heartbeat_ms: cluster.heartbeat_ms,
@@ -408,13 +424,14 @@ pub fn peer(address: &PeerAddress) -> Peer {
 
 fn server_config(
     config: &Config,
+    port_limits: ClientPortLimits,
     clock: Arc<dyn Clock>,
     history: Option<Arc<History>>,
 ) -> ServerConfig {
     ServerConfig {
         identities: config.identities.clone(),
         tls: config.tls.clone(),
-        connections_max: config.limits.connections,
+        port_limits,
         own: config.cluster.as_ref().map(|c| c.own.client.clone()),
         limits: Limits {
             waiters_per_key_max: config.limits.waiters_per_key,

@@ -14,7 +14,7 @@ use support::clock::Clock;
 use support::net::BoundPort;
 
 use super::error::Error;
-use crate::transport::PeerCredentials;
+use crate::transport::{PeerCredentials, PeerPortLimits};
 use crate::type_config::Peer;
 
 /// Largest encoded batch that is proposed, in bytes.
@@ -66,6 +66,8 @@ pub struct Config {
     pub peers: Vec<Peer>,
     /// The bound peer port.
     pub listener: BoundPort,
+    /// The connection limits of that port.
+    pub port_limits: PeerPortLimits,
     /// The credentials with which this node authenticates to its peers.
     pub credentials: PeerCredentials,
     /// The permission to bootstrap a cluster when this node is empty.

@@ -54,7 +54,7 @@ use tokio::sync::{mpsc, watch};
 pub use config::{
     BATCH_BYTES_MAX, Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, SNAPSHOT_ENTRIES,
 };
-pub use disk::log_size::{DATA_BYTES_MAX, SNAPSHOT_BYTES_MAX};
+pub use disk::log_size::{DATA_BYTES_MAX, SNAPSHOT_BYTES_MAX, STORAGE_FILES_MAX};
 pub use disk::rebuild::others_serve;
 pub use error::Error;
 pub use integrity::verdict::Verdict;

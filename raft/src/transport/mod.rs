@@ -101,6 +101,6 @@ pub use frame::FrameTooLong;
 pub use identity::{ClusterIdDiffers, Identity, PeerIdentity};
 pub(crate) use network::SLOW_ANSWER_MAX;
 pub use network::{PeerClient, PeerMetrics, PeerNetwork};
-pub use server::{LeaderStreamEnded, PeerServer};
+pub use server::{LeaderStreamEnded, PeerPortLimits, PeerServer};
 pub use tls::{PeerTls, TlsMode, is_certificate_for};
 pub use tunnel::Tunnel;

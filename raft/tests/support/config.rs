@@ -28,6 +28,7 @@ pub(crate) fn config(
         own,
         peers,
         listener: listener.into(),
+        port_limits: Default::default(),
         credentials: credentials(),
         bootstrap: Bootstrap::Auto,
         heartbeat_ms: HEARTBEAT_MS,

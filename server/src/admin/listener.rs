@@ -60,11 +60,33 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a connection may take in all.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The connection limits of the admin port. The default is for a process with enough file
+/// descriptors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AdminPortLimits {
+    /// The number of slots that are reserved for connections whose request has not arrived.
+    pub heads: usize,
+    /// The maximum number of requests that are answered at the same time.
+    pub answers: usize,
+    /// The maximum number of those requests that are not health checks.
+    pub other_answers: usize,
+}
+
+impl Default for AdminPortLimits {
+    fn default() -> Self {
+        Self {
+            heads: HEADS_MIN,
+            answers: ANSWERS_MAX,
+            other_answers: OTHER_ANSWERS_MAX,
+        }
+    }
+}
+
 /// Creates the connection slots of this port.
-pub(super) fn slots() -> ConnectionSlots {
+pub(super) fn slots(limits: AdminPortLimits) -> ConnectionSlots {
     ConnectionSlots::new(SlotLimits {
-        connections_max: HEADS_MIN + ANSWERS_MAX,
-        established_max: ANSWERS_MAX,
+        connections_max: limits.heads + limits.answers,
+        established_max: limits.answers,
         grace_period: Duration::ZERO,
     })
 }
@@ -74,9 +96,10 @@ pub(super) async fn serve(
     listener: TcpListener,
     tls: Option<Reloadable<rustls::ServerConfig>>,
     slots: ConnectionSlots,
+    limits: AdminPortLimits,
     routes: Router,
 ) {
-    let other_answers = Arc::new(Semaphore::new(OTHER_ANSWERS_MAX));
+    let other_answers = Arc::new(Semaphore::new(limits.other_answers));
     let mut acceptor = Acceptor::new(listener, "admin connections");
     loop {
         let (stream, client) = acceptor.accept().await;

@@ -67,6 +67,7 @@ pub use api::{
     SILENT_MS, Top, Transferred,
 };
 pub use job_rows::{JobFailure, JobSuccess, Jobs, ListedJob, ListedRun};
+pub use listener::AdminPortLimits;
 
 use crate::conditions::files::FileNotices;
 use crate::config::Secret;
@@ -81,6 +82,8 @@ use top::Samples;
 pub struct Config {
     /// The bound port.
     pub listener: TcpListener,
+    /// The connection limits of that port.
+    pub port_limits: AdminPortLimits,
     /// The certificate, if it serves HTTPS.
     pub tls: Option<Reloadable<rustls::ServerConfig>>,
     /// The bearer tokens that are valid, if there are any.
@@ -110,7 +113,7 @@ pub async fn is_ready(server: ServerView, node: Option<Arc<Node>>) -> bool {
         server,
         http: Arc::default(),
         address: String::new(),
-        slots: listener::slots(),
+        slots: listener::slots(AdminPortLimits::default()),
         files: ReloadStatus::default().into(),
         notices: Notices::of(&[]).into(),
         file_notices: Arc::default(),
@@ -136,7 +139,7 @@ impl Admin {
             server: config.server,
             http: config.http,
             address: config.address,
-            slots: listener::slots(),
+            slots: listener::slots(config.port_limits),
             files: config.files,
             notices: config.notices,
             file_notices: config.file_notices,
@@ -173,7 +176,7 @@ impl Admin {
                 )));
             }
             tokio::select! {
-                () = listener::serve(listener, config.tls, slots, routes) => {}
+                () = listener::serve(listener, config.tls, slots, config.port_limits, routes) => {}
                 never = samples.collect(&view) => match never {},
                 // Resolves with an error when the `Admin` is dropped.
                 _ = stopped => {}

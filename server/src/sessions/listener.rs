@@ -37,7 +37,7 @@ use super::metrics::{ClientFailure, ServerMetrics};
 use super::probes::set_options;
 use super::read_buffer::ReadBuffer;
 use super::session::Session;
-use super::slots::{ClientSlot, ClientSlots};
+use super::slots::{ClientPortLimits, ClientSlot, ClientSlots};
 use super::stream::{ClientStream, CountingSocket, Socket, discard, shut_down};
 use crate::driver::Inbox;
 use crate::identities::Identities;
@@ -59,7 +59,7 @@ impl ConnectionContext {
     pub(super) fn new(
         identities: Reloadable<Identities>,
         tls: Option<Reloadable<rustls::ServerConfig>>,
-        connections_max: usize,
+        port_limits: ClientPortLimits,
         metrics: Arc<ServerMetrics>,
         stopping: watch::Receiver<bool>,
     ) -> Self {
@@ -68,7 +68,7 @@ impl ConnectionContext {
             tls,
             metrics,
             stopping,
-            slots: ClientSlots::new(connections_max),
+            slots: ClientSlots::new(port_limits),
             next_session: AtomicU64::new(0),
         }
     }
@@ -105,6 +105,7 @@ pub(super) async fn accept_all(
         };
         set_options(&socket);
         admit(socket, client, &context, &inbox);
+        context.slots.close_evicted().await;
     }
 }
 

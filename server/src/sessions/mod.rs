@@ -59,6 +59,7 @@ pub use connection_quotas::{ConnectionQuotas, IdentityConnections};
 pub(crate) use metrics::ClientFailure;
 pub use metrics::ServerMetrics;
 pub(crate) use probes::{CHECK_PERIOD, FIRST_CHECK, Probes, set_options};
+pub use slots::ClientPortLimits;
 pub(crate) use slots::{ClientSlot, ClientSlots};
 pub(crate) use stream::{Socket, discard, limit_unsent};
 
@@ -72,8 +73,8 @@ pub struct ServerConfig {
     pub identities: Reloadable<Identities>,
     /// Makes every connection a TLS connection, if set.
     pub tls: Option<Reloadable<rustls::ServerConfig>>,
-    /// Most connections at a time, those in their handshake included.
-    pub connections_max: usize,
+    /// The limits on connections.
+    pub port_limits: ClientPortLimits,
     /// This node's client address, as sessions are told it; `None` in single mode.
     pub own: Option<String>,
     /// The coordinator's limits.
@@ -116,7 +117,7 @@ impl Server {
         let context = ConnectionContext::new(
             config.identities.clone(),
             config.tls,
-            config.connections_max,
+            config.port_limits,
             Arc::clone(&metrics),
             stops.clone(),
         );
@@ -124,7 +125,7 @@ impl Server {
             driver: driver.queries(),
             metrics,
             slots: context.slots(),
-            connections_max: config.connections_max,
+            connections_max: config.port_limits.connections,
             identities: config.identities,
             stopping: stops,
             clock: config.clock,

@@ -31,6 +31,28 @@ pub(super) const SPARE_SLOTS: usize = 256;
 /// dropped.
 const CLOSING_MAX: usize = 64;
 
+/// The connection limits that the client port and the HTTP API share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientPortLimits {
+    /// The number of regular slots, which connections in their handshake use too.
+    pub connections: usize,
+    /// The number of spare slots.
+    pub spare: usize,
+    /// The maximum number of connections without a slot that are being closed in an orderly way.
+    pub closing: usize,
+}
+
+impl ClientPortLimits {
+    /// Returns the limits for a process that has enough file descriptors.
+    pub fn new(connections: usize) -> Self {
+        Self {
+            connections,
+            spare: SPARE_SLOTS,
+            closing: CLOSING_MAX,
+        }
+    }
+}
+
 /// See the [module](self). Clones share the slots.
 #[derive(Clone)]
 pub(crate) struct ClientSlots {
@@ -58,7 +80,7 @@ impl ClientSlot {
 }
 
 impl ClientSlots {
-    pub(super) fn new(connections_max: usize) -> Self {
+    pub(super) fn new(limits: ClientPortLimits) -> Self {
         let slots = |count| {
             ConnectionSlots::new(SlotLimits {
                 connections_max: count,
@@ -67,9 +89,9 @@ impl ClientSlots {
             })
         };
         Self {
-            regular: slots(connections_max),
-            spare: slots(SPARE_SLOTS),
-            closing: Arc::new(Semaphore::new(CLOSING_MAX)),
+            regular: slots(limits.connections),
+            spare: slots(limits.spare),
+            closing: Arc::new(Semaphore::new(limits.closing)),
         }
     }
 
@@ -90,6 +112,12 @@ impl ClientSlots {
             None => return None,
         };
         Some((ClientSlot { slot, is_spare }, eviction))
+    }
+
+    /// See [`ConnectionSlots::close_evicted`].
+    pub(super) async fn close_evicted(&self) {
+        self.regular.close_evicted().await;
+        self.spare.close_evicted().await;
     }
 
     /// Closes a connection without a slot, so that its client receives `last` and the end of the

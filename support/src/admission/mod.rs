@@ -46,4 +46,4 @@ mod slots;
 #[cfg(test)]
 mod tests;
 
-pub use slots::{ConnectionSlot, ConnectionSlots, Eviction, SlotLimits};
+pub use slots::{ConnectionSlot, ConnectionSlots, EVICTED_OPEN_MAX, Eviction, SlotLimits};

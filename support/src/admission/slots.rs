@@ -12,6 +12,9 @@ use tokio::time::Instant;
 use super::policy::{AdmissionPolicy, ConnectionNumber};
 use crate::metrics::Counter;
 
+/// The number of evicted connections that may still be open when a port accepts the next one.
+pub const EVICTED_OPEN_MAX: usize = 4;
+
 /// The limits of one port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotLimits {
@@ -43,6 +46,8 @@ struct SlotTable {
     /// Dropping a sender evicts its connection.
     evictions: BTreeMap<ConnectionNumber, oneshot::Sender<Infallible>>,
     established: usize,
+    /// The number of evicted connections whose tasks have not closed them yet.
+    evicted_open: usize,
 }
 
 /// The slot of one connection. Dropping it frees the slot.
@@ -79,6 +84,7 @@ impl ConnectionSlots {
                 policy: AdmissionPolicy::new(limits.grace_period),
                 evictions: BTreeMap::new(),
                 established: 0,
+                evicted_open: 0,
             }),
         }))
     }
@@ -95,6 +101,7 @@ impl ConnectionSlots {
         table.evictions.insert(admitted.number, sender);
         if let Some(evicted) = admitted.evicted {
             table.evictions.remove(&evicted);
+            table.evicted_open += 1;
             self.0.evicted.add_one();
         }
         let slot = ConnectionSlot {
@@ -104,6 +111,16 @@ impl ConnectionSlots {
             is_established: false,
         };
         Some((slot, Eviction(eviction)))
+    }
+
+    /// Lets the tasks of evicted connections close their sockets, if too many are still open.
+    ///
+    /// An evicted connection has no slot, but keeps its file descriptor until its task runs. An
+    /// accept loop that never yields could exceed the port's limit by a whole burst of connections.
+    pub async fn close_evicted(&self) {
+        if self.table().evicted_open >= EVICTED_OPEN_MAX {
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Prefers connections from `address`, as if one had been established.
@@ -155,8 +172,8 @@ impl Drop for ConnectionSlot {
         table.evictions.remove(&self.number);
         if self.is_established {
             table.established -= 1;
-        } else {
-            table.policy.remove(self.number);
+        } else if !table.policy.remove(self.number) {
+            table.evicted_open -= 1;
         }
     }
 }

@@ -7,6 +7,7 @@ mod diverged;
 pub(crate) mod flood;
 mod large_packets;
 mod memory;
+mod open_files;
 mod pause;
 mod queues;
 pub(crate) mod restart;

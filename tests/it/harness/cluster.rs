@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::gate::{self, Gate};
 use super::http::get;
 use super::ports::Ports;
-use super::process::{self, Process, binary, clean};
+use super::process::{self, Process, binary_path, clean};
 use super::raw::{Frame, Raw, Received, acquire};
 use super::{DEFAULT_TIMERS, PATIENCE, SETTLE, STEADY, eventually};
 
@@ -30,6 +30,8 @@ pub(crate) struct Server {
     name: String,
     /// Another build than the one under test.
     binary: Option<PathBuf>,
+    /// The hard limit on open files, if it is lower than that of the tests.
+    open_files: Option<usize>,
     flags: Vec<String>,
     environment: Vec<(String, String)>,
     data_dir: PathBuf,
@@ -65,6 +67,7 @@ impl Server {
             admin: format!("127.0.0.1:{admin}"),
             name: "single server".to_owned(),
             binary: None,
+            open_files: None,
             flags: flags
                 .chain(["--port".to_owned(), port.to_string()])
                 .collect(),
@@ -95,10 +98,16 @@ impl Server {
     /// Starts the process, no more.
     pub(crate) fn spawn(&mut self) {
         assert!(self.process.is_none(), "{} runs already", self.name);
-        let mut command = match &self.binary {
-            Some(path) => clean(Command::new(path)),
-            None => binary(),
-        };
+        let path = self.binary.clone().unwrap_or_else(binary_path);
+        let mut command = clean(match self.open_files {
+            None => Command::new(path),
+            Some(limit) => {
+                let mut shell = Command::new("sh");
+                let line = format!(r#"ulimit -n {limit} && exec "$0" "$@""#);
+                shell.args(["-c", &line]).arg(path);
+                shell
+            }
+        });
         command
             .arg("serve")
             .args(&self.flags)
@@ -208,6 +217,11 @@ impl Server {
     /// Uses another build from the next start on; `None` is the one under test.
     pub(crate) fn set_binary(&mut self, path: Option<&Path>) {
         self.binary = path.map(Path::to_owned);
+    }
+
+    /// Sets the hard limit on open files from the next start on.
+    pub(crate) fn set_open_files(&mut self, limit: usize) {
+        self.open_files = Some(limit);
     }
 
     /// Sets an environment variable for the next start.
@@ -333,6 +347,7 @@ impl Cluster {
                 log: dir.path().join(format!("{name}.log")),
                 name,
                 binary: None,
+                open_files: None,
                 flags: own
                     .chain(flags.iter().map(|flag| (*flag).to_owned()))
                     .collect(),

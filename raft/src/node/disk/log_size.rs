@@ -60,6 +60,13 @@ pub const DATA_BYTES_MAX: u64 = LOG_BYTES_MAX
     + 2 * SNAPSHOT_BYTES_MAX
     + (1 << 20);
 
+/// The maximum number of files that storage has open: one for each segment that [`DATA_BYTES_MAX`]
+/// counts, and 24 for the snapshots, the small files, and purged segments that wait to be reused.
+pub const STORAGE_FILES_MAX: usize = (LOG_BYTES_MAX + SNAPSHOT_LOG_BYTES) as usize
+    / storage::SEGMENT_BYTES as usize
+    + (2 + 1 + storage::SPARE_SEGMENTS)
+    + 24;
+
 /// Time between two looks at the log: at full load less than a megabyte is written meanwhile.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 

@@ -28,7 +28,7 @@ use crate::node::shared::stall::Pulse;
 use crate::node::shared::tasks::Tasks;
 use crate::node::{disk, integrity, leadership, membership, operator, versions};
 use crate::state_machine::{Progress, RaftHandle, Recording, StateMachine};
-use crate::transport::{Identity, LeaderStreamEnded, PeerNetwork, PeerServer};
+use crate::transport::{Identity, LeaderStreamEnded, PeerNetwork, PeerPortLimits, PeerServer};
 use crate::type_config::TypeConfig;
 
 /// A node that has just been put together.
@@ -150,7 +150,12 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
     divergence::check_start(&values)?;
     let identity = load_identity(&values, id, storage.cluster_id(), config.credentials)?;
     let identity = Arc::new(identity);
-    let peers = start_transport(config.listener, &identity, storage.reserve())?;
+    let peers = start_transport(
+        config.listener,
+        config.port_limits,
+        &identity,
+        storage.reserve(),
+    )?;
 
     let (mut state_machine, feed, progress) =
         StateMachine::new(origin, config.clock, storage.snapshots());
@@ -221,13 +226,18 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
 
 fn start_transport(
     listener: BoundPort,
+    limits: PeerPortLimits,
     identity: &Arc<Identity>,
     reserve: Arc<storage::DiskReserve>,
 ) -> Result<Peers, Error> {
     let service = Arc::new(PeerService::new(reserve));
-    let (server, streams_ended) =
-        PeerServer::start(listener, Arc::clone(identity), Arc::clone(&service) as _)
-            .map_err(|error| Error::System(format!("cannot serve the peer port: {error}")))?;
+    let (server, streams_ended) = PeerServer::start(
+        listener,
+        limits,
+        Arc::clone(identity),
+        Arc::clone(&service) as _,
+    )
+    .map_err(|error| Error::System(format!("cannot serve the peer port: {error}")))?;
     Ok(Peers {
         service,
         server: Arc::new(server),

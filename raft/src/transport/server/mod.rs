@@ -67,6 +67,28 @@ const AUTHENTICATED_MAX: usize = 192;
 /// needs to.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The connection limits of the peer port. The default is for a process with enough file
+/// descriptors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerPortLimits {
+    /// The number of slots that are reserved for connections in their handshake.
+    pub handshakes: usize,
+    /// The maximum number of authenticated connections.
+    pub authenticated: usize,
+    /// The maximum number of connections without a slot that are being sent a refusal.
+    pub turned_away: usize,
+}
+
+impl Default for PeerPortLimits {
+    fn default() -> Self {
+        Self {
+            handshakes: HANDSHAKES_MIN,
+            authenticated: AUTHENTICATED_MAX,
+            turned_away: TURNED_AWAY_MAX,
+        }
+    }
+}
+
 /// Accepts, authenticates and serves peers.
 pub struct PeerServer<SM>
 where
@@ -102,6 +124,7 @@ where
     /// append stream.
     pub fn start(
         listener: impl Into<BoundPort>,
+        limits: PeerPortLimits,
         identity: Arc<Identity>,
         handler: Arc<dyn PeerHandler>,
     ) -> io::Result<(Self, mpsc::Receiver<LeaderStreamEnded>)> {
@@ -113,11 +136,11 @@ where
             raft: OnceLock::new(),
             leader_streams,
             slots: ConnectionSlots::new(SlotLimits {
-                connections_max: HANDSHAKES_MIN + AUTHENTICATED_MAX,
-                established_max: AUTHENTICATED_MAX,
+                connections_max: limits.handshakes + limits.authenticated,
+                established_max: limits.authenticated,
                 grace_period: HANDSHAKE_GRACE_PERIOD,
             }),
-            turned_away: Arc::new(Semaphore::new(TURNED_AWAY_MAX)),
+            turned_away: Arc::new(Semaphore::new(limits.turned_away)),
             snapshots: snapshot::Reception::new(),
             log: LogLimiter::default(),
         });
@@ -206,6 +229,7 @@ where
                 _ = stopped.changed() => break,
                 (stream, address) = acceptor.accept() => {
                     self.clone().begin(stream, address, &mut connections);
+                    self.slots.close_evicted().await;
                 }
                 Some(_) = connections.join_next() => {}
             }

@@ -181,7 +181,12 @@ pub(super) fn server(identity: &Arc<Identity>) -> TestServer {
         admits_entries: AtomicBool::new(true),
         disk_hangs: watch::Sender::new(false),
     });
-    let started = PeerServer::start(listener, identity.clone(), handler.clone());
+    let started = PeerServer::start(
+        listener,
+        Default::default(),
+        identity.clone(),
+        handler.clone(),
+    );
     let (peer_server, ended) = started.unwrap();
     TestServer {
         peer_server,

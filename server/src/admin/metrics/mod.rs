@@ -126,7 +126,8 @@ fn connections(page: &mut Page, report: &NodeReport, server: &ServerMetrics) {
     );
     page.gauge(
         "ticketing_connections_max",
-        "The most client connections that can be open: MAX_CONNECTIONS.",
+        "The most client connections that can be open: MAX_CONNECTIONS, or fewer if the limit on \
+         open files is too low.",
         report.connections_max,
     );
     page.counter(
@@ -136,7 +137,7 @@ fn connections(page: &mut Page, report: &NodeReport, server: &ServerMetrics) {
     );
     page.counter(
         "ticketing_connections_turned_away_total",
-        "Client connections that found MAX_CONNECTIONS reached.",
+        "Client connections that found ticketing_connections_max reached.",
         server.turned_away.get(),
     );
     let raft = report.raft.as_ref();

@@ -62,7 +62,7 @@ fn config(connections_max: usize, tls: Option<rustls::ServerConfig>) -> ServerCo
     ServerConfig {
         identities: Identities::unnamed([AuthToken::new(TOKEN)]).into(),
         tls: tls.map(Into::into),
-        connections_max,
+        port_limits: super::ClientPortLimits::new(connections_max),
         own: None,
         limits: Limits {
             waiters_per_key_max: 2048,
@@ -115,7 +115,7 @@ impl TestServer {
         let context = ConnectionContext::new(
             config.identities,
             config.tls,
-            config.connections_max,
+            config.port_limits,
             Arc::default(),
             stops,
         );
