@@ -161,7 +161,7 @@ impl PastGrant {
         // `running` must not stay with a grant that one of the nodes has seen end.
         let rank = |grant: &Self| (grant.ended.is_some(), grant.outcome.is_some());
         if rank(&other) > rank(self) {
-            (self.run, self.outcome) = (other.run, other.outcome);
+            (self.run, self.outcome, self.reason) = (other.run, other.outcome, other.reason);
         }
         match (self.ended, other.ended) {
             (Some(own), Some(other)) => self.ended = Some(better(own, other)),

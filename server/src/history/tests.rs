@@ -277,6 +277,8 @@ fn a_run_has_its_outcome_and_a_skip_is_no_run() {
             (end, outcome)
         );
         assert_eq!(grant.run.as_deref(), outcome.map(|_| "1"));
+        let reason = (outcome == Some("failed")).then_some("exit 3");
+        assert_eq!(grant.reason.as_deref(), reason);
         assert!(node.history.state().steps.is_empty());
     }
 }
