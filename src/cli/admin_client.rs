@@ -5,6 +5,7 @@
 
 use std::fmt::Display;
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -82,6 +83,8 @@ pub(super) struct AdminClient {
     addresses: Vec<String>,
     has_default_addresses: bool,
     tls: AdminTls,
+    /// The address that plain connections come from, if the system is not to choose it.
+    source: Option<IpAddr>,
     token: Option<String>,
     timeout: Duration,
 }
@@ -118,6 +121,7 @@ impl AdminArgs {
         let token = token.map(|token| String::from_utf8(token.0)).transpose();
         Ok(AdminClient {
             tls: AdminTls::new(&addresses, self.admin_ca.as_ref())?,
+            source: None,
             addresses,
             has_default_addresses: self.has_default_addresses(),
             // The error would show the token.
@@ -179,6 +183,12 @@ impl AdminClient {
         (is_dev || variable(ADDRESSES_VARIABLE).is_some()).then(|| args.client())
     }
 
+    /// Makes plain connections come from `source`, which must be an address of this machine.
+    pub(super) fn connecting_from(self, source: IpAddr) -> Self {
+        let source = Some(source);
+        Self { source, ..self }
+    }
+
     /// Returns the nodes' admin addresses.
     pub(super) fn addresses(&self) -> &[String] {
         &self.addresses
@@ -215,8 +225,10 @@ impl AdminClient {
             .map(|address| {
                 let (address, token) = (address.clone(), self.token.clone());
                 let (path, timeout, tls) = (path.to_owned(), self.timeout, self.tls.clone());
+                let source = self.source;
                 tokio::spawn(async move {
-                    let answer = get(&address, &tls, &path, token.as_deref(), timeout).await;
+                    let answer =
+                        get(&address, source, &tls, &path, token.as_deref(), timeout).await;
                     (address, answer.and_then(decode), Instant::now())
                 })
             })
@@ -231,14 +243,23 @@ impl AdminClient {
     /// Has one node change something, and returns its answer, whatever it is.
     pub(super) async fn change(&self, address: &str, path: &str) -> Result<HttpAnswer, CliError> {
         let (token, time) = (self.token.as_deref(), self.timeout.max(CHANGE_TIMEOUT));
-        let answer = request(Method::POST, address, &self.tls, path, token, time).await;
+        let answer = request(
+            Method::POST,
+            address,
+            self.source,
+            &self.tls,
+            path,
+            token,
+            time,
+        )
+        .await;
         answer.map_err(|error| CliError::unavailable(error).context(address))
     }
 
     /// Asks one node for a large answer, and returns it, whatever it is.
     pub(super) async fn download(&self, address: &str, path: &str) -> Result<HttpAnswer, CliError> {
         let (token, time) = (self.token.as_deref(), self.timeout.max(CHANGE_TIMEOUT));
-        let answer = get(address, &self.tls, path, token, time).await;
+        let answer = get(address, self.source, &self.tls, path, token, time).await;
         answer.map_err(|error| CliError::unavailable(error).context(address))
     }
 
@@ -254,7 +275,7 @@ impl AdminClient {
     /// Asks one node for `path`, and returns its response, whatever it is.
     pub(super) async fn fetch(&self, address: &str, path: &str) -> Result<HttpAnswer, String> {
         let token = self.token.as_deref();
-        get(address, &self.tls, path, token, self.timeout).await
+        get(address, self.source, &self.tls, path, token, self.timeout).await
     }
 }
 
@@ -309,17 +330,19 @@ impl HttpAnswer {
 /// DNS lookup. An error is half a sentence.
 pub(super) async fn get(
     address: &str,
+    source: Option<IpAddr>,
     tls: &AdminTls,
     path: &str,
     token: Option<&str>,
     time: Duration,
 ) -> Result<HttpAnswer, String> {
-    request(Method::GET, address, tls, path, token, time).await
+    request(Method::GET, address, source, tls, path, token, time).await
 }
 
 async fn request(
     method: Method,
     address: &str,
+    source: Option<IpAddr>,
     tls: &AdminTls,
     path: &str,
     token: Option<&str>,
@@ -348,7 +371,10 @@ async fn request(
         let stream = dial::connect(&resolved, time, |tcp| tls.connect(address, tcp)).await;
         timeout_at(deadline, send(stream.map_err(not_connected)?, request)).await
     } else {
-        let stream = dial::connect_tcp(&resolved, time).await;
+        let stream = match source.zip(resolved.first()) {
+            Some((source, own)) => dial::connect_from(source, *own, time).await,
+            None => dial::connect_tcp(&resolved, time).await,
+        };
         timeout_at(deadline, send(stream.map_err(not_connected)?, request)).await
     };
     answer.unwrap_or_else(|_| Err(silent()))

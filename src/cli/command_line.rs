@@ -7,13 +7,13 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use super::cluster::{bootstrap, config, dev, health, init, leader, members, serve, status, top};
 use super::data::{directory, recover, snapshot};
-use super::error::{CliError, exit_with};
+use super::error::{CliError, end_report, exit_with};
 use super::exit::EXIT_USAGE;
 #[cfg(target_os = "linux")]
 use super::locks::lock::{launch, supervisor};
 use super::locks::{acquire, history, inspect, jobs, list, lock, once, release, renew, watch};
 use super::tools::{bench, conformance, reference};
-use super::{help, signals, slips};
+use super::{help, output, signals, slips};
 use ticketing_server::VERSION;
 
 /// A clustered lock service: named locks with leases and fencing tokens.
@@ -154,27 +154,29 @@ fn dispatch(command: Subcommands) -> Result<(), CliError> {
         Subcommands::Init(args) => init::run(&args),
         Subcommands::Serve(args) => serve::run(&args),
         Subcommands::Bootstrap(args) => bootstrap::run(&args),
-        Subcommands::Config(command) => config::run(&command),
+        Subcommands::Config(command) => end_report(config::run(&command)),
         Subcommands::Dev(args) => dev::run(&args),
-        Subcommands::Lock(args) => lock::run(&args),
-        Subcommands::Once(args) => once::run(&args),
+        // These two print only for `--dry-run` and `--show`. A command writes its own output.
+        Subcommands::Lock(args) => end_report(lock::run(&args)),
+        Subcommands::Once(args) => end_report(once::run(&args)),
         Subcommands::Acquire(args) => acquire::run(&args),
         Subcommands::Release(args) => release::run(&args),
         Subcommands::Renew(args) => renew::run(&args),
         Subcommands::Watch(args) => watch::run(&args),
-        Subcommands::Bench(args) => bench::run(&args),
-        Subcommands::Conformance(args) => conformance::run(&args),
-        Subcommands::Status(args) => status::run(&args),
-        Subcommands::Top(args) => top::run(&args),
+        Subcommands::Bench(args) => end_report(bench::run(&args)),
+        Subcommands::Conformance(args) => end_report(conformance::run(&args)),
+        Subcommands::Status(args) => end_report(status::run(&args)),
+        Subcommands::Top(args) => end_report(top::run(&args)),
         Subcommands::Jobs(args) => jobs::run(&args),
-        Subcommands::Locks(args) => list::run(&args),
-        Subcommands::Inspect(args) => inspect::run(&args),
-        Subcommands::History(args) => history::run(&args),
+        Subcommands::Locks(args) => end_report(list::run(&args)),
+        Subcommands::Inspect(args) => end_report(inspect::run(&args)),
+        Subcommands::History(args) => end_report(history::run(&args)),
         Subcommands::Members(args) => members::run(&args),
         Subcommands::Leader(command) => leader::run(&command),
         Subcommands::Snapshot(command) => snapshot::run(&command),
         Subcommands::Data(command) => directory::run(&command),
         Subcommands::Recover(args) => recover::run(&args),
+        // Not a report: a probe that failed for a full disk would get a healthy node restarted.
         Subcommands::Health(args) => health::run(&args),
         Subcommands::Completions(args) => reference::completions(&args, definition()),
         Subcommands::Man(args) => reference::man(&args, definition()),
@@ -192,9 +194,12 @@ fn refuse(error: &clap::Error) -> Result<(), CliError> {
         ErrorKind::DisplayHelp
         | ErrorKind::DisplayVersion
         | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            // A closed standard output is the reader's choice, not an error.
-            let _ = error.print();
-            exit_with(if error.use_stderr() { EXIT_USAGE } else { 0 })
+            let printed = error.print();
+            if error.use_stderr() {
+                return exit_with(EXIT_USAGE);
+            }
+            output::note_write(printed);
+            end_report(Ok(()))
         }
         _ => Err(CliError::usage(in_one_line(&error.to_string()))),
     }

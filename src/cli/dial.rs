@@ -9,11 +9,11 @@
 mod happy_eyeballs;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 
 use self::happy_eyeballs::{RESOLVE_TIMEOUT, connect_to_first};
@@ -62,10 +62,22 @@ pub(super) async fn connect_tcp(addresses: &[SocketAddr], time: Duration) -> io:
     connect(addresses, time, |tcp| std::future::ready(Ok(tcp))).await
 }
 
+/// Connects to `address` within `time`, with `source` as the address of this end.
+pub(super) async fn connect_from(
+    source: IpAddr,
+    address: SocketAddr,
+    time: Duration,
+) -> io::Result<TcpStream> {
+    let socket = match source {
+        IpAddr::V4(_) => TcpSocket::new_v4()?,
+        IpAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.bind(SocketAddr::new(source, 0))?;
+    timeout(time, socket.connect(address)).await?
+}
+
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpSocket;
-
     use super::*;
 
     #[derive(Clone, Copy, Debug, PartialEq)]

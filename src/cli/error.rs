@@ -8,6 +8,7 @@ use std::{fmt, io};
 use ticketing_server::config::ConfigError;
 
 use super::exit::{EXIT_FAILURE, EXIT_UNAVAILABLE, EXIT_USAGE};
+use super::output::write_error;
 
 /// The reason why a subcommand did not succeed.
 #[derive(Debug, PartialEq, Eq)]
@@ -88,6 +89,18 @@ pub(super) fn exit_with(code: u8) -> Result<(), CliError> {
         0 => Ok(()),
         code => Err(CliError::silent(code)),
     }
+}
+
+/// Ends a subcommand whose result is its output, and fails if that output could not be written.
+///
+/// A subcommand that changes something must not use this: a script would take the failure to mean
+/// that nothing has changed.
+pub(super) fn end_report(result: Result<(), CliError>) -> Result<(), CliError> {
+    let Some(error) = write_error() else {
+        return result;
+    };
+    complain!("standard output: {error}");
+    result.and(exit_with(EXIT_FAILURE))
 }
 
 impl fmt::Display for CliError {

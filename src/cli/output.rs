@@ -2,9 +2,13 @@
 
 use std::fmt::Arguments;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::sync::OnceLock;
 
 use ratatui::termion;
 use ticketing_server::escape;
+
+/// The first error in writing to standard output, other than a closed pipe.
+static WRITE_ERROR: OnceLock<io::Error> = OnceLock::new();
 
 /// `println!` that escapes what could steer a terminal, and survives a closed pipe
 /// (`ticketing dev | head`).
@@ -25,7 +29,21 @@ pub(super) fn say(line: Arguments<'_>) {
 
 /// Likewise for a line with colours, whose text the caller has escaped.
 pub(super) fn say_unescaped(line: &str) {
-    let _ = writeln!(io::stdout().lock(), "{line}");
+    note_write(writeln!(io::stdout().lock(), "{line}"));
+}
+
+/// Remembers a failed write to standard output, for [`write_error`].
+pub(super) fn note_write(written: io::Result<()>) {
+    if let Err(error) = written
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        WRITE_ERROR.get_or_init(|| error);
+    }
+}
+
+/// Returns the reason why some output was lost, such as a full disk. A closed pipe does not count.
+pub(super) fn write_error() -> Option<&'static io::Error> {
+    WRITE_ERROR.get()
 }
 
 /// Writes one line to standard error; a closed one is no reason to panic.

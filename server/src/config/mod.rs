@@ -47,7 +47,7 @@ pub use variables::{
 };
 
 pub use settings::{ADMIN_BIND, ADMIN_TOKEN, ADMIN_TOKEN_FILE, ALLOW_READABLE_SECRETS, PORT};
-pub use settings::{CLUSTER_PEERS, CLUSTER_SELF, DATA_DIR, PEER_TLS};
+pub use settings::{ADMIN_TLS, CLUSTER_PEERS, CLUSTER_SELF, DATA_DIR, PEER_TLS};
 
 use crate::identities::Identities;
 use crate::input::{secrets, text};

@@ -52,7 +52,7 @@ pub fn run(args: &HealthArgs) -> Result<(), CliError> {
     let timeout = Duration::from_millis(args.timeout_ms);
     let tls = AdminTls::new(std::slice::from_ref(&address), None)?;
     block_on(async {
-        let answer = admin_client::get(&address, &tls, path, None, timeout).await;
+        let answer = admin_client::get(&address, None, &tls, path, None, timeout).await;
         let answer = answer.map_err(|error| {
             CliError::failure(format!("the admin endpoint at {address}: {error}"))
         })?;

@@ -65,6 +65,13 @@ async fn transfer(client: &AdminClient, args: &TransferArgs) -> Result<(), CliEr
         let answer = answer.success(&leader.admin)?;
         let transferred: Transferred = serde_json::from_str(&answer.text)
             .map_err(|error| CliError::failure(format!("{}: {error}", leader.admin)))?;
+        // If the successor restarts or stalls during the transfer, another voter wins the election.
+        if args.to.is_some() && transferred.leader != successor {
+            return Err(CliError::failure(format!(
+                "{successor} did not take over leadership: {} leads instead",
+                transferred.leader
+            )));
+        }
         Ok(format!("{} leads", transferred.leader))
     };
     args.confirm

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::answering_nodes::{AnsweringNode, AnsweringNodes};
 use crate::cli::change::ConfirmArgs;
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, end_report};
 use crate::cli::runtime::block_on;
 use crate::cli::text_table::{Align, TextTable, brief, grouped};
 
@@ -93,7 +93,7 @@ pub fn run(args: &MembersArgs) -> Result<(), CliError> {
     };
     let client = admin.client()?;
     match change {
-        None => block_on(list(&client, admin.output())),
+        None => end_report(block_on(list(&client, admin.output()))),
         Some((change, args)) => block_on(carry_out(&client, change, args)),
     }
 }
@@ -292,9 +292,17 @@ fn plan(change: MemberChange, member: &MemberStatus, members: &[MemberStatus]) -
                 1 => "1 voter remains, which".to_owned(),
                 _ => format!("{voters} voters remain, of which {}", majority(voters)),
             };
+            // The leader refuses only the ids of former voters.
+            let (duration, rejoining) = match member.kind {
+                MemberKind::Voter => (" for good", ""),
+                MemberKind::Learner => (
+                    "",
+                    "\nA learner can join again when its process restarts, so disable its service",
+                ),
+            };
             format!(
-                "{address} ({id}, {}) is taken out of the cluster for good: {remaining} must be \
-                 there{warning}",
+                "{address} ({id}, {}) is taken out of the cluster{duration}: {remaining} must be \
+                 there{warning}{rejoining}",
                 kind(member)
             )
         }
@@ -461,6 +469,14 @@ mod tests {
             plan(MemberChange::Promote, &new, &members),
             "d:1 (0d) gets a vote: 4 voters then, of which 3 must be there"
         );
+    }
+
+    #[test]
+    fn the_plan_says_that_a_removed_learner_can_return() {
+        let members = members();
+        let plan = plan(MemberChange::Remove, &members[3], &members);
+        assert!(plan.contains("can join again"), "{plan}");
+        assert!(!plan.contains("for good"), "{plan}");
     }
 
     #[test]

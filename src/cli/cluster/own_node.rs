@@ -9,10 +9,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ticketing_server::config::{
-    ADMIN_BIND, ADMIN_TOKEN, ADMIN_TOKEN_FILE, CLUSTER_PEERS, PORT, Secret, Setting, admin_address,
-    from_environment,
+    ADMIN_BIND, ADMIN_TLS, ADMIN_TOKEN, ADMIN_TOKEN_FILE, CLUSTER_PEERS, PORT, Secret, Setting,
+    admin_address, from_environment,
 };
-use ticketing_server::input::text;
+use ticketing_server::input::{text, value};
 
 use crate::cli::admin_client::{AdminArgs, AdminClient};
 use crate::cli::admin_tls::HTTP;
@@ -39,9 +39,21 @@ impl Settings {
         own_address(&|setting| self.value(setting))
     }
 
-    /// It needs no TLS, because a request stays on this machine.
-    fn url(&self) -> Result<String, CliError> {
-        Ok(format!("{HTTP}{}", self.address()?))
+    /// Returns a client of this node. It needs no TLS, because a request stays on this machine.
+    fn client(
+        &self,
+        args: &AdminArgs,
+        token: impl FnOnce() -> Result<Option<Secret>, CliError>,
+    ) -> Result<AdminClient, CliError> {
+        let address = self.address()?;
+        let client = args.client_at(format!("{HTTP}{address}"), token)?;
+        // With `ADMIN_TLS`, the node serves plain HTTP only to clients on loopback. A connection to
+        // a private address of this machine would come from that address, unless we choose another.
+        let tls = self.value(ADMIN_TLS).unwrap_or_default();
+        Ok(match value::switch(&tls) {
+            Ok(true) => client.connecting_from(loopback(address.ip())),
+            _ => client,
+        })
     }
 
     fn token(&self) -> Result<Option<Secret>, CliError> {
@@ -68,7 +80,7 @@ pub(super) fn client(args: &AdminArgs) -> Result<AdminClient, CliError> {
             ))
         })?)
     };
-    args.client_at(settings.url()?, || settings.token())
+    settings.client(args, || settings.token())
 }
 
 /// Returns a client of the unit's node for root on a node, and else one of the default addresses.
@@ -78,7 +90,7 @@ pub(super) fn client_or_default(args: &AdminArgs) -> Result<AdminClient, CliErro
     };
     // Reading on loopback needs no token, so a file that is missing must not prevent it.
     let token = || Settings::Unit(unit.all_variables().ok()?).token().ok()?;
-    args.client_at(settings.url()?, || Ok(token()))
+    settings.client(args, || Ok(token()))
 }
 
 /// Returns the address that the environment gives, or for root on a node the unit, or the default.
@@ -133,10 +145,17 @@ fn own_address(variable: &dyn Fn(&Setting) -> Option<String>) -> Result<SocketAd
 
 /// Returns an address at which a server that listens on `bound` is reached from this machine.
 fn reachable(bound: IpAddr) -> IpAddr {
-    match bound {
-        IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-        ip => ip,
+    match bound.is_unspecified() {
+        true => loopback(bound),
+        false => bound,
+    }
+}
+
+/// Returns the loopback address of the same IP version as `ip`.
+fn loopback(ip: IpAddr) -> IpAddr {
+    match ip {
+        IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
     }
 }
 

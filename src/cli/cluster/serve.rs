@@ -88,8 +88,9 @@ fn log_start(config: &Config, settings: &ServerSettings) {
     if config.cluster.is_none() {
         tracing::info!(
             "single mode: nothing is kept. When this process ends all locks are gone, and the next \
-             one's tokens begin at 1 again. Single servers share no locks, so never list this one \
-             beside another server"
+             one's tokens begin at {} again. Single servers share no locks, so never list this one \
+             beside another server",
+            config.single_token_floor + 1
         );
     }
 }

@@ -11,7 +11,7 @@ use super::node_settings::default_data_dir;
 use super::stopped_node::StoppedNode;
 use crate::cli::change::ConfirmArgs;
 use crate::cli::environment::path_parser;
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, end_report};
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
 
@@ -60,7 +60,9 @@ pub struct LiftVerdictArgs {
 /// Runs one subcommand.
 pub fn run(command: &DataCommand) -> Result<(), CliError> {
     match command {
-        DataCommand::Inspect(args) => block_on(inspect(&args.dir.path()?, args.format.is_json())),
+        DataCommand::Inspect(args) => {
+            end_report(block_on(inspect(&args.dir.path()?, args.format.is_json())))
+        }
         DataCommand::LiftVerdict(args) => block_on(lift_verdict(args)),
     }
 }

@@ -18,7 +18,7 @@ use crate::cli::admin_client::{ANSWER_BYTES_MAX, AdminArgs};
 use crate::cli::answering_nodes::AnsweringNodes;
 use crate::cli::destination::{self, Destination};
 use crate::cli::environment::path_parser;
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, end_report};
 use crate::cli::format::{FormatArgs, OutputFormat};
 use crate::cli::runtime::block_on;
 
@@ -74,7 +74,7 @@ pub fn run(command: &SnapshotCommand) -> Result<(), CliError> {
     match command {
         SnapshotCommand::Save(args) => block_on(save(args)),
         SnapshotCommand::Inspect(args) => {
-            read(&args.file).map(|backup| show(backup, args.format.is_json()))
+            end_report(read(&args.file).map(|backup| show(backup, args.format.is_json())))
         }
         SnapshotCommand::Restore(args) => block_on(restore(args)),
     }

@@ -4,7 +4,8 @@
 //! directory. So whatever cannot be followed here is an error, and is never skipped.
 //!
 //! Handles: *a setting on a line that systemd drops,* such as `export NAME=…`. The node would start
-//! without that setting, so the line is kept for `config check` to report.
+//! without that setting, so the line is kept for `config check` to report. So is a line
+//! `Environment=NAME=…` from a unit, which here sets a variable named `Environment`.
 
 use std::iter::Peekable;
 use std::path::Path;
@@ -101,20 +102,23 @@ fn parse(content: &[u8], continues_comments: bool) -> Result<Content, &'static s
             name.push(byte);
         }
         let has_value = bytes.next() == Some(b'=');
+        let line = || content[..start].split(|byte| *byte == b'\n').count();
         if has_value {
             let text = |bytes| String::from_utf8(bytes).map_err(|_| NOT_TEXT);
             let (name, value) = (
                 text(name.trim_ascii_end().to_vec())?,
                 text(value(&mut bytes))?,
             );
+            if let Some(advice) = advice_for_unit_line(&name, &value) {
+                parsed.dropped.push(format!("line {}: {advice}", line()));
+            }
             if name.chars().all(is_in_name) {
                 parsed.assignments.push((name, value));
                 continue;
             }
         }
         if let Some(advice) = advice_for_dropped(&String::from_utf8_lossy(&name), has_value) {
-            let line = content[..start].split(|byte| *byte == b'\n').count();
-            let sentence = format!("line {line}: systemd ignores this line, so {advice}");
+            let sentence = format!("line {}: systemd ignores this line, so {advice}", line());
             parsed.dropped.push(sentence);
         }
     }
@@ -135,6 +139,18 @@ fn advice_for_dropped(head: &str, has_value: bool) -> Option<String> {
     Some(match head.starts_with(BYTE_ORDER_MARK) {
         true => format!("save the file without a byte order mark before {name}"),
         false => format!("write it as {name}=VALUE, with nothing before the name"),
+    })
+}
+
+/// Returns what to write if an assignment is an `Environment=` line that was copied from a unit.
+fn advice_for_unit_line(name: &str, value: &str) -> Option<String> {
+    let (meant, _) = value.split_once('=')?;
+    let is_name = !meant.is_empty() && meant.chars().all(is_in_name);
+    (name.trim_start_matches(BYTE_ORDER_MARK) == "Environment" && is_name).then(|| {
+        format!(
+            "`Environment=` works only in a unit, so the node never gets {meant}. Write \
+             {meant}=VALUE, with one setting on each line, and with real paths in place of %S and %d"
+        )
     })
 }
 
@@ -210,6 +226,8 @@ mod tests {
             ("#\nADMIN_TOKEN: secret==", 2, "as ADMIN_TOKEN="),
             ("TICKETING_ADMIN_TOKEN secret", 1, "as TICKETING_ADMIN_"),
             ("\u{feff}ADMIN_TOKEN=secret", 1, "byte order mark"),
+            ("\nEnvironment=ADMIN_TOKEN=secret", 2, "Write ADMIN_TOKEN="),
+            ("Environment=\"RUST_LOG=secret\" A=b", 1, "Write RUST_LOG="),
         ] {
             let [said] = &dropped(content)[..] else {
                 panic!("{content:?} has one such line");
@@ -219,6 +237,9 @@ mod tests {
         }
         for content in [
             "export PATH=$DATA_DIR",
+            "Environment=production",
+            "#Environment=DATA_DIR=/data",
+            "RUST_LOG=raft=debug",
             "DATA_DIR=/data\nexport DATA_DIR",
             "Note: DATA_DIR is on the second disk",
             "# export DATA_DIR=/data",

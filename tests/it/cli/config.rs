@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use crate::harness::process::{binary, output};
-use crate::harness::{Cluster, PATIENCE, Server, gate};
+use crate::harness::{Cluster, PATIENCE, Raw, Server, acquire, gate};
 
 /// The command line is wrong.
 const USAGE: i32 = 64;
@@ -139,6 +139,17 @@ fn a_server_says_at_its_start_what_it_is() {
         "{first}"
     );
     assert!(!log.contains("nothing is kept"), "{log}");
+}
+
+#[test]
+fn a_single_server_logs_the_token_at_which_it_begins() {
+    for (flags, first) in [(&[][..], 1), (&["--single-token-floor=5000"], 5001)] {
+        let server = Server::single(flags);
+        let granted = Raw::connect(&server.address).ask(acquire("k", 0, 30, 1));
+        assert_eq!(granted.token(), first);
+        let log = server.log();
+        assert!(log.contains(&format!("begin at {first} again")), "{log}");
+    }
 }
 
 #[test]

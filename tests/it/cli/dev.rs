@@ -11,7 +11,7 @@ use crate::harness::ports::Ports;
 use crate::harness::process::{
     Process, children, detached, detached_shell, is_alive, output, show,
 };
-use crate::harness::{PATIENCE, SETTLE, eventually, gate};
+use crate::harness::{Cluster, PATIENCE, SETTLE, eventually, gate};
 
 /// Room for the clusters of all these tests at once. A container's `/dev/shm` often has less.
 const MEMORY_BYTES_MIN: u64 = 1 << 30;
@@ -147,16 +147,57 @@ fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
     assert_eq!(dev.leftovers(), Vec::<String>::new());
 }
 
+/// Takes a lock, and returns its token.
+fn token(dev: &Dev) -> u128 {
+    let lock = format!("\"$0\" lock --addrs 127.0.0.1:{} --wait 1m k", dev.port);
+    let script = format!("{lock} -- printenv TICKETING_TOKEN");
+    let said = output(detached_shell(&script), SETTLE);
+    let token = String::from_utf8_lossy(&said.stdout).trim().parse::<u128>();
+    token.unwrap_or_else(|_| panic!("{said:?}"))
+}
+
+fn clock() -> u128 {
+    UNIX_EPOCH.elapsed().unwrap().as_micros()
+}
+
+#[test]
+fn data_from_a_start_that_was_interrupted_still_takes_the_clock() {
+    // A node that never had a leader, as after Ctrl-C in the first second.
+    let mut stopped = Cluster::prepare(gate::shared(), 3, &[]);
+    stopped.nodes[0].start();
+    stopped.nodes[0].stop();
+    let data = steady_directory();
+    let mut copy = std::process::Command::new("cp");
+    copy.arg("-a").arg(stopped.nodes[0].data_dir());
+    assert!(copy.arg(data.path()).status().unwrap().success());
+
+    let (flag, before) = (format!("--data-dir={}", data.path().display()), clock());
+    let first = token(&Dev::start_with(&[], &["--nodes=1", &flag]));
+    assert!((before..clock()).contains(&first), "{first}");
+}
+
+#[test]
+fn a_directory_that_cannot_be_created_is_named() {
+    let mut ports = Ports::with_default_offsets(3);
+    let port = ports.next().to_string();
+    // Not even root can create a directory in /proc.
+    for (flags, path, setting) in [
+        (&[][..], "/proc/ticketing-dev-", "TMPDIR or --data-dir"),
+        (&["--data-dir=/proc/data"], "/proc/data/", "--data-dir"),
+    ] {
+        let mut command = detached();
+        command.args(["dev", "--port", &port]).args(flags);
+        command.env("TMPDIR", "/proc");
+        let output = output(command, SETTLE);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{said}");
+        assert!(said.contains(&format!("cannot create {path}")), "{said}");
+        assert!(said.contains(&format!("set {setting} to")), "{said}");
+    }
+}
+
 #[test]
 fn new_tokens_start_at_the_clock_and_a_data_directory_keeps_its_counter() {
-    let token = |dev: &Dev| {
-        let lock = format!("\"$0\" lock --addrs 127.0.0.1:{} --wait 1m k", dev.port);
-        let script = format!("{lock} -- printenv TICKETING_TOKEN");
-        let said = output(detached_shell(&script), SETTLE);
-        let token = String::from_utf8_lossy(&said.stdout).trim().parse::<u128>();
-        token.unwrap_or_else(|_| panic!("{said:?}"))
-    };
-    let clock = || UNIX_EPOCH.elapsed().unwrap().as_micros();
     let (flags, before) = (["--nodes=1", "--data-dir=data"], clock());
     let mut dev = Dev::start_with(&[], &flags);
     let first = token(&dev);

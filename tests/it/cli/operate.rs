@@ -1,10 +1,13 @@
 //! Changes of a running cluster, each with one command: shown first, done with `--yes`.
 
-use serde_json::Value;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+
+use serde_json::{Value, json};
 
 use super::{addresses_of, code, lock};
 use crate::harness::process::{binary, output};
-use crate::harness::{Cluster, Frame, SETTLE, acquire, eventually, release};
+use crate::harness::{Cluster, Frame, SETTLE, acquire, eventually, http, release};
 
 const TOKEN: &str = "operator";
 
@@ -183,6 +186,52 @@ fn the_lead_is_given_to_the_node_that_is_named() {
     );
 }
 
+/// Serves the admin endpoint of a leader with this `status`, whose transfers all end with `winner`
+/// as the leader. In a real cluster, the winner of such an election is a matter of chance.
+fn leader_that_hands_over_to(winner: &str, status: String) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let transferred = json!({"leader": winner}).to_string();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head = String::from_iter(lines.take_while(|line| !line.is_empty()));
+            let is_change = head.starts_with("POST");
+            let body = if is_change { &transferred } else { &status };
+            let _ = write!(stream, "HTTP/1.0 200 OK\r\n\r\n{body}");
+        }
+    });
+    address
+}
+
+#[test]
+fn a_transfer_fails_if_another_node_than_the_named_one_takes_over() {
+    let mut cluster = start();
+    let leader = cluster.settle();
+    let [named, winner] = [0, 1].map(|at| &cluster.nodes[cluster.others(leader)[at]].address);
+    let status = http::get(&cluster.nodes[leader].admin, "/v1/status").body;
+    let admin = leader_that_hands_over_to(winner, status);
+    let transfer = |to: &[&str]| {
+        let arguments = [
+            "leader",
+            "transfer",
+            "--yes",
+            "--timeout-ms=60s",
+            "--admin",
+            &admin,
+        ];
+        operate(&cluster, &ALL, &[&arguments, to].concat())
+    };
+    let (code, _, errors) = transfer(&["--to", named]);
+    let line = format!("ticketing: {named} did not take over leadership: {winner} leads instead");
+    assert_eq!((code, errors), (REFUSED, line));
+    for to in [&["--to", winner][..], &[]] {
+        let (code, shown, errors) = transfer(to);
+        assert_eq!(code, 0, "{errors}");
+        assert!(shown.ends_with(&format!("{winner} leads")), "{shown}");
+    }
+}
+
 #[test]
 fn a_member_is_removed_and_added_again() {
     let mut cluster = start();
@@ -227,6 +276,18 @@ fn a_member_is_removed_and_added_again() {
     cluster.nodes[leaving].wipe();
     cluster.nodes[leaving].spawn();
     eventually("it has joined", SETTLE, || {
+        has(&cluster, "learner").then_some(())
+    });
+    // Unlike a voter, a learner that was removed returns with the same data.
+    cluster.nodes[leaving].kill();
+    let shown = eventually("the learner is removed", SETTLE, || {
+        let (code, shown, _) = operate(&cluster, &ALL, &remove);
+        (code == 0).then_some(shown)
+    });
+    assert!(shown.contains("can join again"), "{shown}");
+    assert!(!has(&cluster, ""));
+    cluster.nodes[leaving].spawn();
+    eventually("it has joined again", SETTLE, || {
         has(&cluster, "learner").then_some(())
     });
     let (code, _, errors) = operate(&cluster, &ALL, &add);

@@ -29,7 +29,6 @@ impl AdminToken {
         let path = std::path::absolute(dir.join("admin-token"))?;
         if !path.exists() {
             let token = format!("{:016x}{:016x}\n", getrandom::u64()?, getrandom::u64()?);
-            std::fs::create_dir_all(dir)?;
             secret::write(&path, token)?;
         }
         Ok(Self::Generated(path))

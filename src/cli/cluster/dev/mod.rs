@@ -9,6 +9,7 @@
 
 mod admin_token;
 mod leader;
+mod token_floor;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +19,6 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
-use jiff::Timestamp;
 use support::task::boxed;
 use ticketing_server::config::{
     ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, admin_address, is_near_miss,
@@ -112,11 +112,12 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
         .map(|node| format!("127.0.0.1:{}", args.port + node))
         .collect();
     check_ports(args)?;
+    let data_dirs = Vec::from_iter((0..addresses.len()).map(|number| data_dir(dir, number)));
+    for data in &data_dirs {
+        std::fs::create_dir_all(data).map_err(cannot_create(data, "--data-dir"))?;
+    }
     let admin_token = AdminToken::given_or_new(dir)?;
-    let token_floor = match data_dir(dir, 0).exists() {
-        true => 0,
-        false => Timestamp::now().as_microsecond().max(0),
-    };
+    let token_floor = token_floor::choose(&data_dirs).await;
     let (ends_in, mut ends) = mpsc::channel(16);
     let (leaders_in, mut leaders) = mpsc::channel(16);
     let mut stops = Vec::new();
@@ -240,10 +241,9 @@ fn start_node(
     number: usize,
     dir: &Path,
     admin_token: &AdminToken,
-    token_floor: i64,
+    token_floor: u64,
 ) -> io::Result<Child> {
     let data = data_dir(dir, number);
-    std::fs::create_dir_all(&data)?;
     let log = std::fs::OpenOptions::new()
         .create(true)
         .append(true)
@@ -339,8 +339,17 @@ fn report_end(number: usize, address: &str, status: io::Result<ExitStatus>, dir:
 fn temporary_directory() -> io::Result<PathBuf> {
     let run = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
     let dir = std::env::temp_dir().join(format!("ticketing-dev-{run:016x}"));
-    std::fs::create_dir(&dir)?;
+    std::fs::create_dir(&dir).map_err(cannot_create(&dir, "TMPDIR or --data-dir"))?;
     Ok(dir)
+}
+
+/// Adds the directory to an error, and the `setting` that chooses another one.
+fn cannot_create(dir: &Path, setting: &str) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| {
+        let dir = dir.display();
+        let what = format!("cannot create {dir}: {error}; set {setting} to a writable directory");
+        io::Error::new(error.kind(), what)
+    }
 }
 
 #[cfg(test)]

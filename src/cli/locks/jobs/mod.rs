@@ -13,7 +13,7 @@ use ticketing_server::admin::Jobs;
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::answering_nodes::AnsweringNodes;
 use crate::cli::change::ConfirmArgs;
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, end_report};
 use crate::cli::exit::{EXIT_FAILURE, EXIT_NOT_CURRENT};
 use crate::cli::output::terminal_width;
 use crate::cli::runtime::block_on;
@@ -50,7 +50,8 @@ pub fn run(args: &JobsArgs) -> Result<(), CliError> {
         }
         let prefix = args.prefix.as_deref().unwrap_or_default();
         let node = AnsweringNodes::up_to_date(&client).await?;
-        show(list(&client, &node.admin, prefix).await?, prefix, args)
+        let listed = list(&client, &node.admin, prefix).await?;
+        end_report(show(listed, prefix, args))
     })
 }
 
