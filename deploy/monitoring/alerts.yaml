@@ -194,7 +194,8 @@ spec:
             summary: Connections are near their limit
             description: >-
               {{ $labels.pod }}{{ $labels.instance }} uses {{ $value | humanizePercentage }} of
-              MAX_CONNECTIONS. Clients beyond it are turned away.
+              the client connections that it admits. Further clients are turned away. The limit is
+              MAX_CONNECTIONS, or less if the node has too few open files.
         - alert: TicketingLeasesExpire
           expr: sum by (namespace, job) (increase(ticketing_leases_expired_total[10m])) > 10
           for: 15m
@@ -203,8 +204,8 @@ spec:
           annotations:
             summary: Many leases end without a release
             description: >-
-              Holders crash, or their work takes longer than their lease. The leader's log names
-              keys and holders.
+              Holders crash, or they do not renew and their work outlasts the lease. The leader's
+              log names keys and holders.
         # A holder that is cut off or dead gets no refusal: its renewals stop, and its lease expires.
         - alert: TicketingRenewalsLost
           expr: >-

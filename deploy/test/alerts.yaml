@@ -112,7 +112,8 @@ tests:
             exp_annotations:
               summary: Connections are near their limit
               description: >-
-                ticketing-0 uses 90% of MAX_CONNECTIONS. Clients beyond it are turned away.
+                ticketing-0 uses 90% of the client connections that it admits. Further clients are
+                turned away. The limit is MAX_CONNECTIONS, or less if the node has too few open files.
 
   - name: leases that expire all the time, and those of one host that crashed
     interval: 1m
@@ -129,8 +130,8 @@ tests:
             exp_annotations:
               summary: Many leases end without a release
               description: >-
-                Holders crash, or their work takes longer than their lease. The leader's log names
-                keys and holders.
+                Holders crash, or they do not renew and their work outlasts the lease. The leader's
+                log names keys and holders.
 
   - name: a voter that nobody can ask any more
     interval: 5s

@@ -36,7 +36,7 @@ PERSISTENT_LOAD = "while :; do ticketing lock --wait 30 --lease 5 load -- sh -c 
 
 # Prints its token, and holds the lock until SIGTERM. `lock` exits with 0 only if it could still release that token.
 LEASE_SECONDS = 20
-HOLD = (f"exec ticketing lock --renew --wait 30 --lease {LEASE_SECONDS} renewed -- "
+HOLD = (f"exec ticketing lock --wait 30 --lease {LEASE_SECONDS} renewed -- "
         "sh -c 'trap \"exit 0\" TERM; echo $TICKETING_TOKEN; while :; do sleep 1; done'")
 
 

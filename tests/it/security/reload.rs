@@ -8,7 +8,7 @@ use super::{await_line, check, reload, secret_file};
 use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::http::request;
 use crate::harness::metrics::Page;
-use crate::harness::{Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, release};
+use crate::harness::{Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, gate, release};
 
 fn admits(server: &Server, token: &str) -> bool {
     Raw::connect_with(&server.address, token).ask(release("k", 0)) != Frame::error("auth_failed")
@@ -84,6 +84,33 @@ fn the_cluster_secret_is_rotated_without_a_restart() {
     await_line(node, "the cluster secrets differ");
     fs::write(&other, "new\n").unwrap();
     cluster.settle();
+}
+
+#[test]
+fn the_line_that_the_manual_gives_for_a_missed_node_is_absent_from_a_correct_rotation() {
+    let page = include_str!("../../../docs/operations/ROTATION.md");
+    let (_, advice) = page.split_once("If you missed a node").unwrap();
+    let trouble = advice.split('`').nth(1).unwrap();
+    let files = [(); 3].map(|()| secret_file("new\nold\n"));
+    let mut cluster = Cluster::prepare(gate::shared(), 3, &[]);
+    for (node, (_, path)) in cluster.nodes.iter_mut().zip(&files) {
+        node.set_variable("CLUSTER_SECRET_FILE", path);
+    }
+    // The last step has reached one node. The others try the old secret first.
+    fs::write(&files[0].1, "new\n").unwrap();
+    cluster.start_all();
+    cluster.nodes[0].logs(&["peer connection refused", "the cluster secrets differ"]);
+    for node in &cluster.nodes {
+        assert!(!node.log().contains(trouble), "{trouble}");
+    }
+
+    // The rotation is finished, but one node never got the new secret.
+    fs::write(&files[2].1, "new\n").unwrap();
+    reload(&cluster.nodes[2]);
+    fs::write(&files[1].1, "old\n").unwrap();
+    cluster.nodes[1].kill();
+    cluster.nodes[1].start();
+    cluster.nodes[1].logs(&[trouble, "the cluster secrets differ"]);
 }
 
 #[test]
