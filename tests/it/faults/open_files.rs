@@ -80,7 +80,7 @@ fn force_snapshots(cluster: &mut Cluster, holder: &Holder, keys: &mut impl Itera
 
 /// Fills and floods all ports of a cluster. With more than one node, it also kills the leader.
 fn survives_crowds(size: u16, limit: usize) {
-    let flags = ["--snapshot-entries=10", "--max-connections=8192"];
+    let flags = ["--snapshot-entries=16", "--max-connections=8192"];
     let mut cluster = Cluster::prepare(gate::shared(), size, &flags);
     let (mut ports, mut targets) = (Ports::reserve(size), Vec::new());
     for node in &mut cluster.nodes {
