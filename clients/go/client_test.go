@@ -156,9 +156,10 @@ func TestTheVariablesOfTheCommandLineAreRead(t *testing.T) {
 	}
 }
 
-func TestALongLeaseSuggestsRenew(t *testing.T) {
+func TestALongLeaseIsToldWhichCallsRenew(t *testing.T) {
 	_, err := serve(t).Acquire(context.Background(), "a", Options{Lease: 251 * time.Second})
-	if !errors.Is(err, ErrInvalidInput) || !strings.Contains(err.Error(), "set Renew") {
+	advice := "WithLock, Once and Elect always renew, and Acquire and LockAll do with Renew"
+	if !errors.Is(err, ErrInvalidInput) || !strings.Contains(err.Error(), advice) {
 		t.Error(err)
 	}
 }

@@ -51,7 +51,7 @@ func TestAnIDAndAnAtNeedRemember(t *testing.T) {
 		options.Wait = -1
 		refused := await(t, startOnce(client, options, nil))
 		expectError(t, refused.err, ErrInvalidInput)
-		expect(t, strings.Contains(refused.err.Error(), "Remember: "), true)
+		expect(t, strings.Contains(refused.err.Error(), "needs Remember"), true)
 	}
 	_, _ = holder.Release(background)
 	for _, options := range []OnceOptions{longRun, {Per: time.Hour}, {Per: time.Minute, At: now, Remember: time.Hour}} {
