@@ -21,16 +21,19 @@ const FORMAT: Format = Format {
 pub enum EntryContent {
     /// Commands to the lock table.
     Batch(Batch),
-    /// The entry with which a leader epoch begins. When the leader has applied it, it has applied
-    /// everything that was committed before, and may serve.
+    /// The entry with which a leader epoch begins. When the leader has applied it, the leader has
+    /// also applied everything that was committed before, and may serve.
     Activate {
-        /// The random number of the proposing process.
+        /// A random number that identifies the proposing process. A node that applies the entry
+        /// compares it with its own, to learn whether the epoch is its own.
         origin: u64,
         /// The epoch that begins.
         epoch: LeaderEpoch,
-        /// The proposing build's limit on active keys. Only the first one in the log takes effect.
+        /// The proposing build's limit on the grants in the lock table. All nodes must use the same
+        /// limit, so only the value in the log's first `Activate` takes effect.
         active_keys_max: u32,
-        /// The floor that the proposing node was started with.
+        /// The token floor that the proposing node was started with. It has no effect if the
+        /// cluster's tokens have already reached it.
         token_floor: TokenFloor,
     },
     /// From here on the log may have entries in this format version. See
@@ -43,7 +46,8 @@ impl EntryContent {
     ///
     /// # Panics
     ///
-    /// If that version lacks one of the entry's commands. Older builds would stop at such an entry.
+    /// Panics if the entry has a command that `version` does not have. Writing it would stop every
+    /// node with an older build.
     pub fn encode(&self, version: u8) -> Payload {
         assert!(self.is_in(version), "a command before its format switch");
         Payload(Bytes::from(FORMAT.encode(version, self)))
@@ -52,6 +56,7 @@ impl EntryContent {
     /// Reads what [`encode`](Self::encode) wrote. Any other bytes are an error, never a panic.
     pub fn decode(payload: &Payload) -> Result<Self, codec::Error> {
         let (version, body) = FORMAT.split(&payload.0)?;
+        // All versions so far have the same encoding. Later ones only add commands.
         let entry: Self = match version {
             1..=5 => FORMAT.decode_body(body)?,
             _ => return Err(FORMAT.unknown(version)),
@@ -66,7 +71,7 @@ impl EntryContent {
         FORMAT.split(&payload.0).map(|(version, _)| version)
     }
 
-    /// Returns true if format version `version` can express it.
+    /// Returns true if format version `version` has all commands of this entry.
     fn is_in(&self, version: u8) -> bool {
         match self {
             Self::Batch(batch) => batch.version_needed() <= version,

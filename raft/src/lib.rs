@@ -104,8 +104,8 @@
 //! applied everything that was committed earlier (paper, section 8). The epoch ends permanently
 //! when:
 //!
-//! - no majority has acknowledged any message that was sent within the last election timeout
-//!   (thesis, 6.2);
+//! - the leader loses contact with a majority (thesis, 6.2). It notes when it sent the newest
+//!   message that a majority has acknowledged, and stops serving one election timeout after that;
 //! - the term ends, a leadership transfer starts, or a proposal fails;
 //! - the process was paused for so long that it cannot show that it still leads. The driver checks
 //!   this each time it wakes, before it handles any request.

@@ -1,4 +1,9 @@
 //! Implements the engine's [`Consensus`] trait on a cluster [`Node`], for the server's driver.
+//!
+//! The driver reads two things from the node. The *feed* delivers the outcomes of applied batches,
+//! in log order. The *status* names the leader, and the newest leader epoch that has ended. In the
+//! other direction, the driver keeps up a *pulse*, from which the node can tell that the driver is
+//! not stuck.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -21,7 +26,7 @@ pub struct Replica {
     /// take.
     next: Option<Feed>,
     status: watch::Receiver<Status>,
-    /// True once the node has stopped and `status` has reported that.
+    /// True once the node has stopped, and the method `status` has told the driver so.
     ended: bool,
 }
 
@@ -29,8 +34,10 @@ impl Replica {
     /// Connects to `node`. `own` is its client address, and `feed` delivers its applied entries.
     pub fn new(node: Arc<Node>, own: String, feed: mpsc::Receiver<Feed>) -> Self {
         let mut status = node.status();
-        // The first call of `status` must return a value.
+        // Make the first call of `Consensus::status` return the current status, even if nothing
+        // changes.
         status.mark_changed();
+        // From now on, the node expects signs of life from the driver.
         node.pulse().attach();
         Self {
             node,
@@ -49,8 +56,7 @@ impl Consensus for Replica {
     }
 
     fn expire(&mut self, now: u64) {
-        // The driver calls this in every round, so it also shows the node that the driver is not
-        // stuck.
+        // The driver calls this each time it wakes, so the call also serves as its sign of life.
         self.node.pulse().beat();
         self.node.expire(now);
     }
@@ -64,8 +70,8 @@ impl Consensus for Replica {
         if self.ended {
             return None;
         }
-        // The node has stopped, and the driver has taken all its outcomes. Revoke every epoch, so
-        // that no request keeps waiting for a commit.
+        // The node has stopped, and the driver has taken all its outcomes. Report that every
+        // possible epoch has ended, so that no request keeps waiting for a commit.
         if self.feed.is_closed() && self.feed.is_empty() && self.next.is_none() {
             self.ended = true;
             return Some(engine::Status {
@@ -83,16 +89,19 @@ impl Consensus for Replica {
         }
         tokio::select! {
             next = self.feed.recv(), if !self.ended => self.next = next,
-            // Waiting marks the status as seen, but the driver has not read it yet.
+            // `changed` marks the status as seen, but the driver has not read it yet. Mark it
+            // again, or the method `status` would return nothing.
             Ok(()) = self.status.changed(), if !self.ended => self.status.mark_changed(),
             // Wake an idle driver when the node wants a sign of life.
             () = self.node.pulse().wanted(), if !self.ended => {}
+            // The node has stopped, so there will never be more news.
             else => pending().await,
         }
     }
 
     fn list(
         &self,
+        // Only single mode needs the driver's time, here and below. A node reads its own clock.
         _now: u64,
         prefix: String,
         count_max: usize,
@@ -125,8 +134,8 @@ impl Consensus for Replica {
 fn translate(status: &Status, own: &str) -> engine::Status {
     let leadership = match &status.leader {
         _ if status.leading => Leadership::Own,
-        // The leader has this node's address, but this node does not lead. A redirect would only
-        // send clients back here.
+        // The leader has this node's address, but this node does not lead. That leader may be the
+        // member that this node replaces. A redirect would only send clients back here.
         Some(leader) if leader.client == own => Leadership::Unknown,
         Some(leader) => Leadership::Other(leader.client.clone()),
         None => Leadership::Unknown,

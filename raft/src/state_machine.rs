@@ -11,9 +11,10 @@
 //! replica that skipped the entry would diverge.
 //!
 //! The table lives in memory. After a restart it is rebuilt from the last snapshot and the entries
-//! that follow it. A snapshot is replaced only by a newer one (`CurrentSnapshot`), and a received
-//! one is decoded before it is stored. openraft purges only the entries that a finished snapshot
-//! covers, so the snapshot is always on disk first.
+//! that follow it, so those must never have a gap. Three rules ensure that. A snapshot is replaced
+//! only by a newer one (`CurrentSnapshot`). A snapshot from the leader is decoded before it is
+//! stored, so an invalid one replaces nothing. And openraft purges entries only once a snapshot
+//! that covers them is on disk.
 //!
 //! # Slow operations
 //!
@@ -21,16 +22,17 @@
 //!
 //! | operation | time | runs on |
 //! |---|---|---|
-//! | taking an image of the table for a snapshot | about 10 ms | Raft's thread, between two entries |
+//! | copying the table for a snapshot (the copy is called an *image*) | about 10 ms | Raft's thread, between two entries |
 //! | listing the held keys, once for each leader epoch | about 15 ms | Raft's thread |
 //! | expiring all leases at once | 40 ms | Raft's thread |
 //! | encoding a snapshot of 3 to 31 MB | 20 to 40 ms | the blocking pool, as do writing and decoding |
 //!
 //! So each operation on Raft's thread is shorter than a heartbeat interval.
 //!
-//! The feed is bounded. If the coordinator falls behind, applying waits for it. That is deliberate:
-//! the coordinator is in this process, and nothing else would slow down its proposals. So the
-//! driver must keep reading from the feed, or drop it, even while the node is stopping.
+//! The feed, the channel to the coordinator, is bounded. If the coordinator falls behind, applying
+//! waits for it. That is deliberate: the coordinator is in this process, and nothing else would
+//! slow down its proposals. So the server's driver, which runs the coordinator, must keep reading
+//! from the feed or drop it, even while the node is stopping.
 
 mod current_snapshot;
 mod hashes;
@@ -77,6 +79,7 @@ pub(crate) type RaftHandle = openraft::Raft<TypeConfig, StateMachine>;
 
 /// The replicated state machine of one process.
 pub struct StateMachine {
+    /// Owns the lock table, and tracks cluster time and the leader epochs.
     applier: Applier,
     last_applied: Option<LogId>,
     membership: StoredMembershipOf<TypeConfig>,
@@ -84,9 +87,11 @@ pub struct StateMachine {
     feed: mpsc::Sender<Feed>,
     current_snapshot: CurrentSnapshot,
     progress: watch::Sender<Progress>,
+    /// The table's hash after each of the latest entries, for comparing replicas.
     hashes: Arc<StateHashes>,
     /// The latest format version that was sent to the coordinator.
     version_fed: u8,
+    /// The history of ended grants, if this node keeps one.
     recording: Option<Recording>,
 }
 
@@ -138,8 +143,9 @@ impl StateMachine {
         (machine, feed_receiver, progress_receiver)
     }
 
-    /// Records every applied batch in a history from now on.
+    /// From now on, reports every applied batch to a history of ended grants, for operators.
     pub(crate) fn record_to(&mut self, recording: Recording) {
+        // The table notes which grants each batch ends only if it is asked to.
         self.applier.keep_endings();
         self.recording = Some(recording);
     }
@@ -179,8 +185,8 @@ impl StateMachine {
         Duration::from_nanos(self.applier.quarantine_left(self.clock.now()))
     }
 
-    /// Restarts the quarantine's countdown from what was left at the last stamp. The time since
-    /// that stamp does not count.
+    /// Restarts the quarantine's countdown from what was left at the last stamp. For example, if
+    /// 60 s were left then, and the cluster has since had no leader for 40 s, 60 s are still left.
     pub(crate) fn resume_quarantine(&mut self) {
         self.applier.stand_still_until(self.clock.now());
     }
@@ -194,6 +200,7 @@ impl StateMachine {
     async fn apply_entry(&mut self, entry: EntryOf<TypeConfig>) -> io::Result<Option<Feed>> {
         let log_id = entry.log_id;
         let message = match entry.payload {
+            // openraft writes a blank entry at the start of each term.
             EntryPayload::Blank => None,
             EntryPayload::Normal(payload) => self.apply_payload(log_id, &payload).await?,
             EntryPayload::Membership(membership) => {
@@ -220,6 +227,7 @@ impl StateMachine {
                 // of its own format version.
                 let version = EntryContent::version(payload).map_err(|error| failed(&error))?;
                 let now = self.clock.now();
+                // The history needs to know whether a job's run was in progress before this batch.
                 let had_runner = self.applier.table().has_runner();
                 let (applied, epoch) = self.applier.apply(now, term, version, &batch);
                 if let Some(recording) = &self.recording {
@@ -232,7 +240,8 @@ impl StateMachine {
                     };
                     recording.history.applied(now, recorded);
                 }
-                // Only the process that proposed a batch, in its current epoch, acts on it.
+                // `epoch` is `Some` only if this process proposed the batch in its current epoch.
+                // Only then are clients waiting here for its outcomes.
                 Ok(epoch.map(|epoch| Feed::Applied { epoch, applied }))
             }
             EntryContent::Activate {
@@ -241,10 +250,13 @@ impl StateMachine {
                 active_keys_max,
                 token_floor,
             } => {
+                // Every node applies the token floor. `activate` returns `Some` only on the process
+                // that proposed this entry, whose coordinator then starts to serve.
                 self.applier.raise(self.clock.now(), token_floor);
                 let activated = self.applier.activate(term, origin, epoch, active_keys_max);
                 Ok(activated.map(Feed::Activated))
             }
+            // This build cannot read the entries that will follow, so the node must stop.
             EntryContent::FormatVersion(version) if version > VERSION_MAX => {
                 Err(failed(&format_args!(
                     "the cluster writes format version {version} from now on, and {}",
@@ -262,13 +274,15 @@ impl StateMachine {
     }
 
     /// Returns a message for the coordinator if the node has started to write a newer format
-    /// version. Each version is reported once.
+    /// version. The coordinator derives from it which protocol level to offer. Each version is
+    /// reported once.
     fn new_level(&mut self) -> Option<Feed> {
         let version = self.current_snapshot.written_version();
         let is_new = std::mem::replace(&mut self.version_fed, version) < version;
         is_new.then_some(Feed::FormatVersion(version))
     }
 
+    /// Stores the table's hash under the index of the last applied entry.
     fn record_hash(&self) {
         if let Some(LogId { index, .. }) = self.last_applied {
             let hash = self.applier.table().state_hash();
@@ -281,6 +295,7 @@ impl StateMachine {
         self.progress.send_replace(Progress {
             last_applied: self.last_applied,
             table: self.applier.table().summary(),
+            // The first `Activate` entry sets this limit, so it shows whether one was applied.
             was_activated: self.applier.table().active_keys_max().is_some(),
             fault: None,
         });
@@ -321,6 +336,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 // The receiver is dropped when the process is about to stop. Keep applying anyway.
                 let _ = self.feed.send(message).await;
             }
+            // Only an entry that this process proposed has a responder.
             if let Some(responder) = responder {
                 responder.send(());
             }
@@ -346,7 +362,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let table = received.await?;
         self.applier.install(self.clock.now(), table);
         if let Some(Recording { history, .. }) = &self.recording {
-            // The table has been replaced, and the history has missed the entries in between.
+            // The new table must be asked again to note ended grants. The history has missed the
+            // entries that the snapshot covers, so tell it about the gap.
             self.applier.keep_endings();
             history.skipped_to(self.clock.now(), self.applier.table().now());
         }
@@ -354,6 +371,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.membership = meta.last_membership.clone();
         // The snapshot may include a format switch that this node never saw as an entry.
         if let Some(level) = self.new_level() {
+            // As in `apply`, a dropped receiver only means that the process is stopping.
             let _ = self.feed.send(level).await;
         }
         self.record_hash();
@@ -363,9 +381,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<TypeConfig, Bytes>>> {
         match self.current_snapshot.load().await {
-            // A follower needs the snapshot, but its file is unreadable. Send the table in memory
-            // instead, which is at least as new, and leave the file to the scrub. At startup there
-            // is no table yet, so the error stands.
+            // A follower needs the snapshot, but its file is unreadable. An error would stop this
+            // node. So send a snapshot of the table in memory instead, which is at least as new.
+            // The store's periodic check for corruption repairs the file later. At startup nothing
+            // has been applied, and there is no table to fall back on, so the error is returned.
             Err(_) if self.last_applied.is_some() => {
                 let image = self.applier.table().image();
                 Ok(Some(SnapshotOf::<TypeConfig, Bytes> {

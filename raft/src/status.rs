@@ -8,13 +8,15 @@ pub struct Status {
     /// The leader, or `None` if it is unknown. A leader that has not heard from a quorum within an
     /// election timeout also reports `None`.
     pub leader: Option<Leader>,
-    /// True while this node believes that it leads, serving or not.
+    /// True while Raft considers this node the leader. It serves clients only during a leader
+    /// epoch, so this can be true while it does not serve.
     pub leading: bool,
     /// The current term.
     pub term: u64,
-    /// See [`engine::Status::revoked`].
+    /// The newest leader epoch of this process that has ended. See [`engine::Status::revoked`].
     pub revoked: LeaderEpoch,
-    /// See [`engine::Status::disk_low`].
+    /// True if the disk is full and the log's reserve of spare files is running out. See
+    /// [`engine::Status::disk_low`].
     pub disk_low: bool,
 }
 

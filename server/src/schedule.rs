@@ -12,9 +12,10 @@
 //!
 //! The ticks are those of Debian's cron, which has two rules about fields that start with `*`:
 //!
-//! - If the minute or the hour starts with `*`, the job follows the clock through a skipped or
-//!   repeated hour. Any other job runs once: right after the skipped hour, or in the first of the
-//!   repeated hours.
+//! - When summer time starts or ends, the clock skips or repeats an hour. If the minute or the hour
+//!   starts with `*`, the job simply fires whenever the clock matches: never in a skipped hour, and
+//!   in both of the repeated hours. Any other job runs once: right after the skipped hour, or in
+//!   the first of the repeated hours.
 //! - If the day of the month or the day of the week starts with `*`, a date must match both fields.
 //!   Otherwise it is enough to match one.
 
@@ -30,7 +31,8 @@ use wire::{STICKY_SECONDS_MAX, TIME_MAX};
 
 use crate::input::cron;
 
-/// The shortest default lifetime of a record. It covers the skew between hosts' clocks.
+/// The shortest default lifetime of a record. A host whose clock is behind calls later than the
+/// others, and must still find the record.
 pub const REMEMBER_MIN: Duration = Duration::from_secs(5 * 60);
 
 /// The longest lifetime of a record.
@@ -124,6 +126,8 @@ impl FromStr for Schedule {
     type Err = ScheduleError;
 
     fn from_str(text: &str) -> Result<Self, ScheduleError> {
+        // If parsing fails, look for a better message than the parser's: first for another
+        // scheduler's syntax, and then for the field that is wrong.
         let words = Vec::from_iter(text.split_whitespace());
         let is_valid = |text: &str| parse(text).is_ok();
         parse(text).map_err(|error| match cron::other_syntax(&words, is_valid) {
@@ -140,7 +144,8 @@ fn parse(text: &str) -> Result<Schedule, ScheduleError> {
     parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard);
     match Vec::from_iter(text.split_whitespace())[..] {
         [name] if MACROS.iter().any(|it| it.eq_ignore_ascii_case(name)) => {}
-        // croner's own rules differ from Debian's for steps, such as `0-23/2` and `*/2`.
+        // Apply the two rules in the module's documentation. The library, croner, has rules of its
+        // own, which differ from Debian's for fields with steps, such as `0-23/2` and `*/2`.
         [minute, hour, day, _, weekday] => {
             if !(minute.starts_with('*') || hour.starts_with('*')) {
                 parser = parser.fixed_time_rule(FixedTimeRule::All);
@@ -160,6 +165,7 @@ impl Schedule {
     /// searches thousands of years, so a server must not call it on a thread that serves clients.
     pub fn run_at(&self, now: Timestamp, zone: &TimeZone) -> Result<ScheduledRun, ScheduleError> {
         let after = |time: &ZonedDateTime| {
+            // `false` excludes `time` itself from the search. Below, `true` includes `now`.
             let tick = self.0.find_next_occurrence(time, false);
             tick.map_err(|_| ScheduleError::NeverFires)
         };
@@ -173,8 +179,8 @@ impl Schedule {
             tick = next;
             next = after(&tick)?;
         }
-        // Keep the record for two intervals, well beyond the time in which calls belong to this
-        // tick.
+        // Keep the record for two intervals. Calls belong to this tick for only about one, so even
+        // the last of them finds the record.
         let two_ticks = after(&next)?.duration_since(&tick).unsigned_abs();
         Ok(ScheduledRun {
             tick: tick.timestamp(),
@@ -192,7 +198,8 @@ pub fn zone(name: &str) -> Result<TimeZone, &'static str> {
     static HOST: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::from_env);
     let unknown =
         "expected the name of a time zone, such as Europe/Berlin, America/New_York or UTC";
-    // A client's text must not become a path, and `localtime` differs from node to node.
+    // The name comes from a client, and is used to find a file. So refuse absolute paths and
+    // anything with a dot, such as `..`. Refuse `localtime` too, which differs from node to node.
     if name.starts_with('/') || name.contains('.') || name.eq_ignore_ascii_case("localtime") {
         return Err(unknown);
     }
@@ -216,18 +223,22 @@ pub struct NamedRun {
     pub early: Duration,
     /// The default time to wait for the job's key, after that sleep. `None` means no limit.
     pub wait: Option<Duration>,
-    /// When the next run is due, in Unix seconds. Even with `at`, this is based on the caller's
-    /// clock, because libraries wait until then.
+    /// When the next run is due, in Unix seconds. Libraries wait until then, so this follows the
+    /// caller's clock even if the call named an older run with `at`.
     pub due: Option<u64>,
     /// The run's tick and the following one, in Unix seconds.
     pub ticks: Option<(u64, u64)>,
-    /// How many seconds after its schedule's tick the call came. It is 0 with `at`.
+    /// How many seconds after its schedule's tick the call came. It is 0 if the call named its run
+    /// with `at`; see [`of_schedule`](Self::of_schedule).
     pub late: u64,
 }
 
 impl NamedRun {
-    /// Returns the run that a call at `now` belongs to, or that of a task that was scheduled for
-    /// `at`. Like [`Schedule::run_at`], this can be slow.
+    /// Returns the run that a call at `now` belongs to. Like [`Schedule::run_at`], this can be
+    /// slow.
+    ///
+    /// A task from a queue may execute long after the time for which it was scheduled. It passes
+    /// that time as `at`, and gets the run that `at` belongs to instead.
     pub fn of_schedule(
         schedule: &Schedule,
         zone: &TimeZone,
@@ -243,6 +254,7 @@ impl NamedRun {
             Some(at) => schedule.run_at(timestamp(at)?, zone)?,
             None => current,
         };
+        // `start` is when the work may begin: at the tick if the call is early, and otherwise now.
         // A task with `at` is not started by the clock, so it is never early.
         let start = at.map_or(now.max(run.tick), |_| now);
         Ok(Self {
@@ -267,7 +279,9 @@ impl NamedRun {
         }
     }
 
-    /// Returns the run of a call at `now`. The period must be from a second to [`REMEMBER_MAX`].
+    /// Returns the run of a call at `now`, for a job that runs once in each `period`. Periods are
+    /// counted from 1970, and a period's number is the run's id. The period must be from a second
+    /// to [`REMEMBER_MAX`].
     pub fn of_period(period: Duration, now: SystemTime) -> Self {
         // A timer that fires a little early would otherwise find the record of the previous period.
         let tolerance = PERIOD_EARLY_MAX.min(period / 10);
@@ -281,6 +295,7 @@ impl NamedRun {
             remember: period.saturating_mul(2).clamp(REMEMBER_MIN, REMEMBER_MAX),
             early: Duration::from_secs(tick).saturating_sub(now),
             wait: Some(period),
+            // Leave out times that are too large for the protocol.
             due: (due <= TIME_MAX).then_some(due),
             ticks: (due <= TIME_MAX).then(|| (tick, tick + period.as_secs())),
             late: 0,

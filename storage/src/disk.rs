@@ -73,8 +73,9 @@ pub(crate) trait DiskFile: Debug + Send + Sync {
 /// Opens or creates a file, and appends zeros until it has `bytes` bytes. Syncs the directory if it
 /// created the file, and the file if it added zeros.
 ///
-/// It allocates the blocks even if the file is long enough. The system may write the end of a file
-/// first, and a power cut then leaves a hole before it.
+/// It allocates the blocks even if the file is long enough, because the file may have a hole. An
+/// earlier call may have been interrupted by a power cut after the system had written only the last
+/// zeros. A write into that hole would need free space, and would fail on a full disk.
 pub(crate) fn open_preallocated(
     directory: &dyn Directory,
     name: &str,
@@ -90,6 +91,7 @@ pub(crate) fn open_preallocated(
     };
     if bytes > 0 {
         let length = file.length()?;
+        // The callback never stops the writing, so the result is always true.
         write_zeros(&*file, length..bytes, |_| Ok(true))?;
         file.allocate(bytes)?;
         if length < bytes {
@@ -165,7 +167,10 @@ impl Directory for OsDirectory {
         use rustix::fs::{Mode, OFlags, open};
         let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::CLOEXEC;
         let file = File::from(open(self.path(name), flags, Mode::empty()).ok()?);
-        // A file system may accept the flag and need larger blocks. A read finds that out.
+        // A file system may accept `O_DIRECT`, but require an alignment above `BLOCK_BYTES`. So
+        // read one block, at an offset and into an address that are multiples of `BLOCK_BYTES`. If
+        // that fails, direct writes would fail too. `start` is the distance to the first such
+        // address.
         let mut memory = vec![0; 2 * BLOCK_BYTES];
         let start = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
         let block = &mut memory[start..][..BLOCK_BYTES];
@@ -205,8 +210,9 @@ impl DiskFile for File {
     }
 
     fn sync(&self) -> io::Result<()> {
-        // fdatasync: it syncs a changed length too, and times need not be durable. On macOS,
-        // where fsync does not flush the drive, this and `sync_all` use `F_FULLFSYNC`.
+        // This is fdatasync. It makes the data and the file's length durable, and skips the
+        // timestamps, which recovery does not need. On macOS, where fsync does not flush the drive,
+        // both this and `sync_all` use `F_FULLFSYNC`.
         self.sync_data()
     }
 
@@ -215,6 +221,7 @@ impl DiskFile for File {
         use rustix::fs::{FallocateFlags, fallocate};
         use rustix::io::Errno;
         match fallocate(self, FallocateFlags::empty(), 0, bytes) {
+            // These two errors are harmless; see the trait's documentation.
             Err(Errno::OPNOTSUPP | Errno::NOSPC) => Ok(()),
             done => Ok(done?),
         }

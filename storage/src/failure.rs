@@ -20,7 +20,8 @@ impl Failure {
         Failure(Arc::new(watch::Sender::new(None)))
     }
 
-    /// Records the first failure; later ones change nothing. The owner of the store reports it.
+    /// Records `why` if it is the first failure, and otherwise does nothing. It logs nothing,
+    /// because the owner of the store [subscribes](Self::subscribe) to the failure and reports it.
     pub(crate) fn set(&self, why: &str) {
         self.0.send_if_modified(|failure| {
             let first = failure.is_none();

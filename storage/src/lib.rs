@@ -25,9 +25,13 @@
 //! records how far the log is durable in a small file, the *watermark*.
 //!
 //! Small values that rarely change, such as the ids of the node and its cluster, are in the
-//! *metadata*. Snapshots have files of their own. The log and the metadata check each other, so
-//! that a loss in either is noticed at startup: the watermark records how new the metadata must be,
-//! and the metadata has a copy of the vote and the id of its log.
+//! *metadata*. Snapshots have files of their own.
+//!
+//! The log and the metadata check each other, so that a loss in either is noticed at startup.
+//! Besides the end of the log, the watermark records which version of the metadata was written
+//! last. That reveals metadata that has gone back to an older version. The metadata in turn has a
+//! copy of the vote and the id of its log. That reveals a log that has lost a vote, or that belongs
+//! to another store.
 //!
 //! # What a power cut can tear
 //!
@@ -37,7 +41,9 @@
 //!
 //! - **The log** can lose all or part of its last write, which was not acknowledged yet. Each write
 //!   is padded to a block boundary, so a torn write cannot harm an earlier one. At startup,
-//!   recovery cuts the torn part off.
+//!   recovery cuts the torn part off. There is one exception. Earlier releases did not pad their
+//!   writes, so such a log is continued in a new segment. If the disk has no room for one, the last
+//!   block is padded in place, and a power cut during that write can destroy acknowledged records.
 //! - **The metadata and the snapshot** each have two files, which are written alternately. A power
 //!   cut can tear only the file that is being replaced, and the other one still has the current
 //!   version.
@@ -46,10 +52,13 @@
 //!   the log.
 //!
 //! A torn tail is safe to drop, but corrupt records that were acknowledged are not, and the two
-//! look alike. So recovery cuts the log only if nothing proves that it was durable beyond that
-//! point. The proof can be the watermark, a later record or a later segment. If there is one, the
-//! store refuses to open. One case cannot be detected: the disk corrupts the last synced write, and
-//! a power cut also loses the watermark that covered it. `wal/recovery.rs` has the details.
+//! look alike. So when recovery reaches bytes that it cannot read, it looks for proof that the log
+//! had been synced beyond them. The proof can be the watermark, a later record or a later segment.
+//! If it finds one, acknowledged data is missing, and the store refuses to open. Otherwise it takes
+//! the bytes for a torn write, and cuts them off.
+//!
+//! One case cannot be detected: the disk corrupts the last synced write, and a power cut also loses
+//! the watermark that covered it. `wal/recovery.rs` has the details.
 //!
 //! # Modules
 //!

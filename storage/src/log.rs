@@ -1,4 +1,6 @@
-//! Implements openraft's log storage, which holds the entries and the vote, on top of the WAL.
+//! Implements openraft's log storage, which holds the entries and the vote, on top of the
+//! write-ahead log (WAL). An entry is *live* if it has been appended, and neither truncated nor
+//! purged.
 //!
 //! **Entries are readable at once.** `append` adds the entries to the WAL's queue and to a cache,
 //! and runs its callback after the sync. Replication and the state machine read recent entries from
@@ -6,14 +8,16 @@
 //! durable. To track that, submitted operations are numbered, and the WAL reports how many of them
 //! are durable.
 //!
-//! **Readers and the WAL see the same order.** Every change is submitted to the queue under the
-//! lock that guards [`SubmittedLog`], and readers look up positions under the same lock. So a live
-//! entry that has left the cache is on disk, and has not been replaced: an operation that drops or
-//! replaces it updates the state without releasing the lock after its submission.
+//! **Readers and the WAL see the same order.** One lock guards [`SubmittedLog`], the state in
+//! memory. Every change is submitted to the WAL's queue and applied to that state without releasing
+//! the lock in between. Readers look up positions under the same lock. So if a reader finds an
+//! entry that is live but not cached, that entry is on disk, and no queued operation is about to
+//! drop or replace it.
 //!
-//! **Only votes and appends wait for a sync.** Truncations and purges do not, because they
-//! acknowledge nothing. They precede the next append in the log, so its sync covers them. If the
-//! node crashes before that, it restarts in the state in which Raft asked for them.
+//! **Only votes and appends wait for a sync.** Truncations and purges do not, because they promise
+//! nothing to a peer. They precede the next append in the log, so its sync covers them. If the node
+//! crashes before that, it restarts as it was just before the truncation or the purge, which is a
+//! valid state.
 //!
 //! **The result of an election is saved without waiting.** openraft saves a vote twice: when it is
 //! cast, and again, marked as committed, when its candidate has won. Raft's safety needs only the
@@ -23,16 +27,23 @@
 //!
 //! **The committed log id never causes a write of its own,** except at a clean stop. It is added to
 //! the next write. If a crash leaves an older id, the node only has to wait until its leader tells
-//! it what is committed. The id is written after all entries that were submitted before it. So a
-//! log that ends before that id has lost entries, and is refused.
+//! it what is committed. The id is written after all entries that were submitted before it. So if
+//! the log ends before the entry that the id names, entries have been lost, and the store refuses
+//! to open.
 //!
-//! **A corrupt entry that a follower needs does not stop the node.** openraft stops at any read
-//! error, and if a leader stopped while a follower had no data, no quorum would be left. If the
-//! entry is committed, the state machine has either applied it already, or will read it next and
-//! stop the node then. So replication gets an empty result instead of an error, which openraft
-//! sends as a heartbeat. The [scrub](crate::scrub) is notified and purges the entry, and the
-//! follower gets a snapshot. Any other failed read fails the store, because nothing on this node
-//! can replace the entry.
+//! **A corrupt entry that a follower needs does not stop the node.** Suppose that one of three
+//! nodes has an empty disk, and the leader finds a corrupt entry while it sends that node the log.
+//! openraft stops at any read error, which would leave only one node with data, and so no quorum.
+//! If the entry is committed, the leader avoids that:
+//!
+//! 1. The read returns no entries instead of an error, and openraft sends a heartbeat.
+//! 2. The read notifies the [scrub](crate::scrub), which repairs corruption. The node takes a
+//!    snapshot of its table in memory, and purges the entry.
+//! 3. The follower gets that snapshot.
+//!
+//! This cannot hide a gap in the leader's own table. If the state machine has not applied the entry
+//! yet, it reads the entry next, and that read stops the node. Any other failed read fails the
+//! store too, because nothing on this node can replace the entry.
 //!
 //! **A vote never goes back,** whichever component saves it. The store refuses a vote that is less
 //! than the current one, or that is for another candidate in the same term.
@@ -158,7 +169,8 @@ where
         entries.map_err(|unreadable| self.fail(unreadable))
     }
 
-    /// Like `read`, but lets the caller decide whether an unreadable entry fails the store.
+    /// Like `read`, but lets the caller decide whether an unreadable entry fails the store. Such an
+    /// entry is the inner error. The outer error is any other failure.
     async fn try_read(
         &self,
         range: (u64, u64),
@@ -189,22 +201,26 @@ where
         self.directory.failure.fail(unreadable.error).into()
     }
 
-    /// Returns true if a snapshot of the table in memory can replace this entry, which must be
-    /// committed.
+    /// Returns true if a snapshot of the table in memory can replace this entry. The entry must be
+    /// committed, and the fault must be the disk's, not an entry that this build cannot decode.
     fn is_repairable(&self, unreadable: &UnreadableEntry) -> bool {
         let is_of_disk = matches!(unreadable.error, Error::Corrupted { .. } | Error::Io { .. });
         is_of_disk && unreadable.index < self.lock().committed.next_index()
     }
 
-    /// Streams `range` in chunks. If `leader` is given, the stream fails unless the vote is still a
-    /// committed one for that leader. Otherwise entries could be truncated and replaced halfway
-    /// through.
+    /// Streams the entries in `range`, reading them in chunks.
+    ///
+    /// Between two chunks, a new leader could truncate the log and replace the rest. The stream
+    /// would then mix the entries of two leaders. So if `leader` is given, the stream fails as soon
+    /// as this node's vote no longer names it as the elected leader.
     fn stream(
         &self,
         range: (u64, u64),
         leader: Option<LeaderIdOf<C>>,
     ) -> impl Stream<Item = Result<C::Entry, LeaderBoundedStreamError<C>>> + Send + 'static {
         let reader = self.clone();
+        // The stream's state is the range that is still to be read (`rest`), and the entries that
+        // have been read but not yet returned (`ready`).
         let start = (Some(range), VecDeque::new());
         futures_util::stream::unfold(start, move |(mut rest, mut ready)| {
             let reader = reader.clone();
@@ -230,6 +246,7 @@ where
         })
     }
 
+    /// Returns an error unless this node's vote is for `leader`, and is marked as committed.
     fn leader_changed(&self, leader: LeaderIdOf<C>) -> Option<LeaderChanged<C>> {
         let vote = self.lock().vote.clone();
         let unchanged = vote
@@ -293,6 +310,7 @@ where
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<C>>> {
         let vote = self.lock().vote.clone();
         Ok(vote.map(|vote| match self.hides_leader {
+            // `false` clears the mark that the vote is committed.
             true => RaftVote::from_leader_id(*vote.leader_id(), false),
             false => vote,
         }))
@@ -340,8 +358,10 @@ where
             let queue = self.directory.wal.queue();
             let op = queue.submit(request)?;
             log.vote_number = numbered.number;
-            // Once this call returns, openraft assumes that all earlier writes are durable too. So
-            // skip the wait only if they are.
+            // Marking a vote as committed needs no sync of its own; see the module's documentation.
+            // But once this call returns, openraft assumes that all earlier writes are durable too.
+            // This vote is operation number `op`, so skip the wait only if the `op - 1` operations
+            // before it are durable.
             if is_cast && queue.durable() >= op - 1 {
                 // The copy in the metadata already has this term and candidate.
                 log.vote = Some(vote.clone());
@@ -351,6 +371,8 @@ where
         };
         durable.await.map_err(io::Error::other)??;
         self.lock().vote = Some(vote.clone());
+        // The metadata keeps a copy of the vote, so that the loss of a vote from the log is
+        // noticed.
         self.directory.vote_copy.copy(numbered);
         Ok(())
     }
@@ -384,6 +406,7 @@ where
             let sizes: Vec<_> = ops.iter().map(Op::record_bytes).collect();
             let done = Completion::new(|result| callback.io_completed(result));
             let last_op = wal.queue().submit(WriteRequest { ops, done })?;
+            // Each entry is one operation. The cache needs its number, to know when it is durable.
             let first_op = last_op + 1 - entries.len() as u64;
             for ((entry, bytes), op) in entries.into_iter().zip(sizes).zip(first_op..) {
                 log.append(entry, bytes, op);
@@ -408,6 +431,8 @@ where
     async fn purge(&mut self, upto: LogIdOf<C>) -> io::Result<()> {
         let id = encode(&upto, SMALL_BYTES_MAX)?;
         let mut log = self.lock();
+        // Ignore a purge that an earlier one covers. Ignore the largest index too: no entry can
+        // have it, and the index after it would overflow.
         if upto.index == u64::MAX || log.purged.as_ref().is_some_and(|purged| *purged >= upto) {
             return Ok(());
         }
@@ -415,6 +440,7 @@ where
             index: upto.index,
             id,
             snapshot: self.directory.snapshot_number(),
+            // A placeholder. The writer fills in the oldest segment that is still needed.
             oldest: 0,
         })?;
         log.purge(upto);

@@ -8,13 +8,14 @@
 //! that state again through the ordinary writes, each of which survives a power cut at any point.
 //! It never patches corrupt bytes in place, but makes them obsolete:
 //!
-//! | corrupt part | is obsolete after |
+//! | corrupt part | it is no longer needed after |
 //! |---|---|
-//! | metadata, watermark | the next generation of the metadata |
-//! | snapshot | the next snapshot |
-//! | segment | a new segment, whose head has the vote, and the purge that follows the next snapshot |
+//! | the metadata, or the watermark, which records how far the log is durable | the metadata is written again, which also rewrites the watermark |
+//! | the snapshot | the next snapshot is written |
+//! | a segment of the log | the log has moved to a new segment, whose first record repeats the vote, and the next snapshot has allowed the old entries to be purged |
 //!
-//! If the node crashes before that, the corruption remains, and the store refuses to open.
+//! If the node crashes before the repair is complete, the corruption remains, and the store refuses
+//! to open.
 
 use crate::data_directory::DataDirectory;
 use crate::error::Error;
@@ -31,12 +32,14 @@ pub enum StoredPart {
 }
 
 impl DataDirectory {
+    /// Returns all parts that a restart would read.
     pub(crate) fn parts(&self) -> Vec<StoredPart> {
         let mut parts = vec![StoredPart::Metadata, StoredPart::Snapshot];
         parts.extend(self.wal.segments().into_iter().map(StoredPart::Segment));
         parts
     }
 
+    /// Reads `part` from the disk, and returns an error if it is corrupt.
     pub(crate) fn verify(&self, part: StoredPart) -> Result<(), Error> {
         match part {
             StoredPart::Metadata => self.metadata.verify().and(self.wal.verify_watermark()),
@@ -45,9 +48,13 @@ impl DataDirectory {
         }
     }
 
+    /// Does the store's share of repairing `part`. For a snapshot or a segment, the caller must
+    /// then take a new snapshot, and for a segment also purge the log.
     pub(crate) fn begin_repair(&self, part: StoredPart) -> Result<(), Error> {
         match part {
+            // A change that alters nothing still writes the metadata and the watermark again.
             StoredPart::Metadata => self.metadata.change(|_| Ok(())),
+            // Only the state machine can produce a new snapshot.
             StoredPart::Snapshot => Ok(()),
             StoredPart::Segment(number) => self.wal.abandon(number),
         }

@@ -12,7 +12,10 @@ pub trait Clock: Send + Sync + 'static {
     #[track_caller] // A test can tell the readers of its clock apart.
     fn now(&self) -> u64;
 
-    /// The wall clock, in milliseconds from 1970. It dates runs for people, and decides nothing.
+    /// The wall clock, in milliseconds from 1970. No lease or wait depends on it.
+    ///
+    /// It dates the runs of jobs. The leader also compares it with a caller's clock, and may refuse
+    /// an old run if the caller is far behind (`engine/src/coordinator/slow_clock.rs`).
     fn unix_ms(&self) -> u64 {
         let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)

@@ -10,7 +10,7 @@
 //! | [`metrics`] | counters and histograms, as plain values without a registry |
 //! | [`condition`] | tracks a lasting problem, so that it is logged once when it starts and once when it ends |
 //! | [`large_buffer`] | buffers whose memory returns to the operating system when they are dropped |
-//! | [`task`] | boxes futures, to shorten the build |
+//! | [`task`] | boxes a future before it is spawned, so that tokio's task code is not compiled again for each type of future |
 //!
 //! The rest need the operating system or tokio. They are behind the feature `system`, which
 //! `engine` does not enable:

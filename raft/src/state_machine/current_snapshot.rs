@@ -1,9 +1,13 @@
 //! The current snapshot on disk, which is only ever replaced by a newer one.
 //!
-//! A snapshot is built in the background, so it may still be unwritten when the leader sends a
-//! newer one. If the older one were written last, it would become the current snapshot, although
-//! the log has been purged up to the newer one. The node could then not restart. So writers take
-//! turns, and a build that finds a newer snapshot leaves it in place.
+//! Two tasks can write a snapshot, so this could happen:
+//!
+//! 1. The node starts to build a snapshot at index 100, in the background.
+//! 2. The leader sends a snapshot at index 200. The node stores it, and purges its log up to 200.
+//! 3. The build finishes, and replaces the stored snapshot. Entries 101 to 200 are now in neither
+//!    the snapshot nor the log, so the node cannot restart.
+//!
+//! So writers take turns, and a build that finds a newer snapshot leaves it in place.
 //!
 //! All reading, writing and encoding here runs on the blocking pool.
 
@@ -27,7 +31,8 @@ pub(crate) const META_FORMAT: MetaFormat = MetaFormat(Format {
     what: "a snapshot's description",
 });
 
-/// The format of a snapshot's description on disk.
+/// The format of a snapshot's description on disk: its last log id, and the membership at that
+/// point.
 pub(crate) struct MetaFormat(Format);
 
 impl MetaFormat {
@@ -44,9 +49,9 @@ impl MetaFormat {
 #[derive(Clone)]
 pub(super) struct CurrentSnapshot {
     snapshots: SnapshotStore,
-    /// The log id of the current snapshot, once this process has read or written one. It need not
-    /// be known before that, because any snapshot that is built is newer than the one found at
-    /// startup.
+    /// The log id of the current snapshot, once this process has read or written one. Until then it
+    /// is `None`, which lets any build be written. That is safe, because this process cannot build
+    /// a snapshot that is older than the one from which it started.
     newest: Arc<Mutex<Option<LogId>>>,
     metrics: Arc<SnapshotMetrics>,
 }
@@ -98,13 +103,14 @@ impl CurrentSnapshot {
         blocking(move || current.read()).await
     }
 
-    /// Encodes the image without writing it to disk.
+    /// Encodes `image`, a copy of the lock table, without writing it to disk.
     pub(super) async fn encode(&self, image: Image) -> io::Result<Bytes> {
         let version = self.snapshots.written_version().get();
         blocking(move || Ok(image.encode(version).into())).await
     }
 
-    /// Encodes the image and makes it the current snapshot, unless a newer one has come meanwhile.
+    /// Encodes `image`, a copy of the lock table, and returns the bytes. Makes them the current
+    /// snapshot, unless a newer one has been stored meanwhile.
     pub(super) async fn build(
         &self,
         meta: SnapshotMetaOf<TypeConfig>,
@@ -135,13 +141,15 @@ impl CurrentSnapshot {
         let current = self.clone();
         blocking(move || {
             let table = LockTable::decode(&data).map_err(io::Error::other)?;
-            // The snapshot may cover the entry that switched to its format version.
+            // The cluster may have switched its format version in an entry that this snapshot
+            // covers. This node will never apply that entry, so it takes the version from the
+            // snapshot.
             let version = lock_table::format_version(&data).map_err(io::Error::other)?;
             let raised = current.snapshots.raise_written_version(version);
             raised.map_err(io::Error::other)?;
             let mut newest = current.newest();
-            // At startup openraft installs the current snapshot itself, which need not be written
-            // again.
+            // At startup, openraft loads the stored snapshot and passes it to this function too.
+            // Its log id then equals `newest`, and it need not be written again.
             if newest.is_none() || *newest != meta.last_log_id {
                 current.write(&mut newest, &meta, &data)?;
                 current.metrics.received.add_one();
@@ -153,6 +161,7 @@ impl CurrentSnapshot {
         .await
     }
 
+    /// Reads the current snapshot, and remembers its log id. Blocks on the disk.
     fn read(&self) -> io::Result<Option<SnapshotOf<TypeConfig, Bytes>>> {
         let mut newest = self.newest();
         let Some(stored) = self.snapshots.load().map_err(io::Error::other)? else {
@@ -167,6 +176,7 @@ impl CurrentSnapshot {
         }))
     }
 
+    /// Stores a snapshot, and updates `newest`, whose lock the caller holds. Blocks on the disk.
     fn write(
         &self,
         newest: &mut Option<LogId>,

@@ -1,4 +1,8 @@
 //! The lock table's hash after each of the latest entries, for comparing replicas.
+//!
+//! Two nodes that have applied the same entries must have the same hash. But nodes are rarely at
+//! the same index at the same moment. So each keeps its recent hashes, and can look up the index
+//! that a peer reports.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,7 +25,7 @@ pub(crate) struct StateHash {
 pub(crate) struct StateHashes {
     /// In order of index.
     newest: Mutex<VecDeque<StateHash>>,
-    /// Comparisons in which another node had another hash.
+    /// The number of comparisons in which a peer had a different hash for the same index.
     pub(crate) mismatches: Counter,
 }
 

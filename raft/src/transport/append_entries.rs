@@ -20,9 +20,10 @@ use super::error::Error;
 use super::messages::{check_leader_vote, decode};
 use crate::type_config::{LogEntry, LogId, TypeConfig, Vote};
 
-/// The encoded size at which a request is split, in bytes. A larger entry is sent alone. A follower
-/// accepts a part either whole or not at all, so a part must be small compared with its disk
-/// reserve.
+/// The encoded size at which a request is split, in bytes. A larger entry is sent alone.
+///
+/// A follower accepts a part either whole or not at all. If its disk is full, it has only a reserve
+/// of spare files for its log. So a part must be small enough to fit into that reserve easily.
 const PART_BYTES_MAX: usize = 64 * 1024;
 
 /// The estimated size of an entry without its payload, in bytes.
@@ -31,7 +32,8 @@ const ENTRY_BYTES: usize = 64;
 /// The estimated size of a membership entry, and of each node in it, in bytes.
 const MEMBER_BYTES: usize = 1024;
 
-/// A part of a request as it is sent. Its encoding is that of [`ReceivedPart`].
+/// A part of a request as it is sent. It borrows the entries, but has the same encoding as
+/// [`ReceivedPart`], so the two must keep the same fields in the same order.
 #[derive(Serialize)]
 pub(super) struct AppendPart<'a> {
     #[serde(with = "raft_formats")]
@@ -72,6 +74,7 @@ pub(super) fn divide(request: &AppendEntriesRequest<TypeConfig>) -> Vec<AppendPa
             leader_commit: request.leader_commit,
             entries,
         };
+        // Each part continues where the previous one ended, as a request of its own would.
         prev_log_id = part.last_log_id();
         parts.push(part);
         rest = after;
@@ -125,6 +128,8 @@ pub(super) fn decode_append(
     let mut prev = prev_log_id;
     for entry in &entries {
         let id = entry.log_id();
+        // Each entry must have the next index, and a term that is no lower. Without a previous
+        // entry, the log starts at index 0.
         let follows = match prev {
             None => id.index == 0,
             Some(prev) => {

@@ -33,7 +33,8 @@ const WRITE_BUFFER_KEPT_BYTES_MAX: usize = 256 * 1024;
 pub(super) struct Connection {
     stream: PeerStream,
     decoder: FrameDecoder,
-    /// Seals all frames once both sides have authenticated.
+    /// Encrypts and authenticates, or *seals*, each frame. `None` until the handshake has
+    /// succeeded.
     seal: Option<Seal>,
     write_buffer: Vec<u8>,
     /// The number of bytes of `write_buffer` that have been written.
@@ -41,7 +42,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Begins a connection on a socket that was dialled to `address`, with TLS if that is given.
+    /// Starts a connection on a socket that this node has dialled to `address`. If `tls` is given,
+    /// runs the TLS handshake first.
     pub(super) async fn dialled(
         socket: TcpStream,
         address: &str,
@@ -64,11 +66,13 @@ impl Connection {
         let first = socket.read_u8().await?;
         if first != tls::FIRST_BYTE {
             let mut connection = Self::new(PeerStream::Plain(socket));
+            // The byte that was just read is the start of the first frame.
             connection.decoder.read_buffer().extend([first]);
             return Ok(connection);
         }
         match Box::pin(tls.ok_or(Refusal::TlsOff)?.accept(socket)).await {
             Ok(stream) => Ok(Self::new(PeerStream::Tls(Box::new(stream)))),
+            // rustls reports its own errors, such as a refused certificate, as `InvalidData`.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(Error::Tls(error)),
             Err(error) => Err(Error::Lost(error)),
         }
@@ -102,16 +106,19 @@ impl Connection {
         &mut self,
         encode: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>,
     ) -> Result<(), Error> {
+        // Before authentication, frames are sent as they are, and must be small.
         let Some(seal) = &mut self.seal else {
             return write_frame(&mut self.write_buffer, HANDSHAKE_FRAME_BYTES_MAX, encode);
         };
+        // Sealing appends an authentication tag to the frame.
         let sealed_bytes_max = FRAME_BYTES_MAX + TAG_BYTES;
         write_frame(&mut self.write_buffer, sealed_bytes_max, |out| {
             let start = out.len();
             encode(out)?;
             let length = out.len() - start;
-            // Check before sealing. Sealing advances the frame counter, so a frame that is sealed
-            // but not sent would make the peer reject all later ones.
+            // Check the length before sealing. Both sides count the sealed frames, and a frame is
+            // valid only at its own number. So if one were sealed but not sent, the peer would
+            // reject all later ones.
             if length > FRAME_BYTES_MAX {
                 let max = FRAME_BYTES_MAX;
                 return Err(FrameTooLong { length, max }.into());
@@ -198,7 +205,8 @@ impl Connection {
     }
 
     /// Returns true if nothing waits to be written or read and, as far as the kernel knows, the
-    /// peer has not closed the connection.
+    /// peer has not closed the connection. After a result of false the connection must be dropped,
+    /// because the check may have consumed a byte.
     pub(super) fn is_idle(&self) -> bool {
         self.queued_bytes() == 0 && self.decoder.is_between_frames() && self.stream.is_idle()
     }

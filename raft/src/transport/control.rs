@@ -20,15 +20,16 @@ use super::tunnel::Tunnel;
 /// The maximum length of a control request or its reply, in bytes.
 pub const CONTROL_BYTES_MAX: usize = 64 * 1024;
 
-/// The decisions that the transport leaves to the node.
+/// The decisions that the transport leaves to the node. The transport calls these methods for
+/// incoming connections of every kind.
 pub trait PeerHandler: Send + Sync + 'static {
     /// Answers a control request. Both are at most [`CONTROL_BYTES_MAX`] long.
     fn answer_control(&self, from: PeerIdentity, request: Vec<u8>) -> BoxFuture<'static, Vec<u8>>;
 
-    /// Takes over a tunnel that a peer has opened.
+    /// Takes over a tunnel that a peer has opened. A follower relays HTTP requests through it.
     fn accept_tunnel(&self, tunnel: Tunnel);
 
-    /// Returns true if this node may vote yet.
+    /// Returns true if this node may vote. A node that has no log yet may not.
     fn admits_vote(&self) -> bool;
 
     /// Returns true if the log has room for `bytes` bytes of entries now.
@@ -37,9 +38,11 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// Waits while this node's disk hangs. A disk that is only slow causes no wait.
     fn until_disk_works(&self) -> BoxFuture<'static, ()>;
 
-    /// Returns the peer addresses that a node may have: its own if it is a member, and otherwise
-    /// all known ones. Its certificate must match the host of one of them. Returns `None` while
-    /// they are not known yet.
+    /// Returns the peer addresses that the node `node_id` may have. With TLS, its certificate must
+    /// be for the host of one of them.
+    ///
+    /// For a member, this is the member's own address. For any other node, it is all addresses that
+    /// this node knows. Returns `None` while this node does not know the addresses yet.
     fn peer_addresses(&self, node_id: u64) -> Option<Vec<String>>;
 }
 
@@ -53,7 +56,8 @@ pub(super) async fn ask(connection: &mut Connection, request: Vec<u8>) -> Result
     Ok(answer.into())
 }
 
-/// Answers the peer's requests, one after the other, until it closes the connection.
+/// Answers the peer's requests, one after the other, until it closes the connection. Waiting for a
+/// request and answering it may together take `idle_timeout`.
 pub(super) async fn serve(
     connection: &mut Connection,
     from: PeerIdentity,

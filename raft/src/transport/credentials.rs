@@ -10,10 +10,11 @@ use super::tls::PeerTls;
 /// The credentials of a node. They can be reloaded, and each handshake uses the current ones.
 #[derive(Clone, Debug)]
 pub struct PeerCredentials {
-    /// The secret that all nodes share. During a rotation there are two, with the new one first. An
-    /// empty secret protects nothing.
+    /// The secret that all nodes share. While an operator is replacing it, there are two, with the
+    /// new one first. An empty secret is allowed, but protects nothing.
     pub secrets: Reloadable<Vec<Secret>>,
-    /// The certificate and the authorities; `None` if TLS is off.
+    /// This node's certificate, and the certificate authorities that it trusts. `None` if TLS is
+    /// off.
     pub tls: Option<Reloadable<PeerTls>>,
 }
 

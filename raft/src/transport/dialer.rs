@@ -1,12 +1,13 @@
-//! Opens connections: resolves the name, connects, and runs the handshake.
+//! Opens connections to peers: resolves the name, connects, and runs the handshake. Together these
+//! steps are a *dial*. A *probe* only connects, to find out whether a process is listening.
 //!
 //! Handles:
 //!
 //! - *A slow name server.* Resolving the name does not count against the dial's timeout
 //!   ([`Resolver`]).
-//! - *A lost SYN*, which TCP retransmits only after a second. The first connection attempt gets the
-//!   whole timeout, in case the peer is far away. A second attempt runs in parallel and restarts
-//!   every [`RECONNECT_PERIOD`], so the end of a partition is noticed within that time.
+//! - *A lost SYN*, which TCP retransmits only after a second. So two attempts run in parallel. The
+//!   first is never restarted, so that it can reach a peer that is far away. The second starts
+//!   afresh every [`RECONNECT_PERIOD`], so the end of a partition is noticed within that time.
 //! - *A peer that accepts and sends nothing.* Connection and handshake share one timeout.
 //! - *A socket that connects to itself.* If a process dials a free port of the ephemeral range on
 //!   its own host, the kernel may connect the socket to itself (TCP's simultaneous open, RFC 9293,
@@ -93,6 +94,7 @@ impl Dialer {
 
     /// Resolves the host of `address` (`host:port`). Returns nothing if that fails.
     pub async fn ip_addresses(&self, address: &str) -> Vec<IpAddr> {
+        // Wait for a fresh lookup for half of the time, and then use the last good addresses.
         let resolved = self.resolver.resolve(address, DIAL_TIMEOUT / 2);
         let resolved = timeout(DIAL_TIMEOUT, resolved).await;
         let addresses = resolved.ok().and_then(Result::ok).unwrap_or_default();
@@ -102,6 +104,7 @@ impl Dialer {
     /// Waits until the host of `address` (`host:port`) has been looked up once, with or without
     /// success. A silent name server can make that take longer than any request's timeout.
     pub async fn await_lookup(&self, address: &str) {
+        // `resolve` waits in full only for a name that has no known addresses yet.
         let _ = self.resolver.resolve(address, Duration::ZERO).await;
     }
 
@@ -141,7 +144,8 @@ impl Dialer {
         Ok((answer, sent.elapsed()))
     }
 
-    /// Opens a tunnel to the node `id` at `address`, which must read format version 2.
+    /// Opens a tunnel to the node `id` at `address`, for relaying HTTP requests. That node must be
+    /// able to read format version 2, which introduced tunnels.
     pub async fn tunnel(&self, address: &str, id: u64) -> Result<Tunnel, Error> {
         let connection = self.dial(address, ConnectionKind::Tunnel, Some(id)).await?;
         Ok(Tunnel::new(Box::new(connection), None))
@@ -155,7 +159,8 @@ impl Dialer {
         kind: ConnectionKind,
         expected_node_id: Option<u64>,
     ) -> Result<Connection, Error> {
-        // A node that may be an old copy must not take part in Raft.
+        // Until its peers have confirmed that its data directory is not an old copy, this node must
+        // not take part in Raft. It needs control connections to get that confirmation.
         if kind != ConnectionKind::Control && !self.own.takes_part() {
             return Err(Error::Refused(Refusal::NotReady));
         }
@@ -167,8 +172,11 @@ impl Dialer {
             let Some(tls) = &tls else {
                 return open(None).await;
             };
+            // Try TLS first. Only the two errors below can lead to a second try without it.
             let error = match open(Some(tls)).await {
-                // In TLS 1.3, a rejection of this node's certificate shows only at the first read.
+                // In TLS 1.3, the dialer finishes its handshake before the peer checks its
+                // certificate. So a rejection shows up as a connection that is lost at the first
+                // read.
                 Err(Error::Lost(error)) => Error::Tls(error),
                 Err(error @ Error::Refused(Refusal::CertificateName)) => error,
                 ended => return ended,
@@ -178,6 +186,8 @@ impl Dialer {
             }
             // TLS is optional while a cluster is turning it on or off.
             let plain = open(None).await;
+            // Warn if the fallback worked, or if the TLS error will last. If both tries failed for
+            // a passing reason, the peer is probably just restarting.
             if (plain.is_ok() || !error.is_transient())
                 && let Some(dropped) = self.log.admit_text(&format!("{address}: {error}"))
             {
@@ -188,15 +198,17 @@ impl Dialer {
         let dialled = timeout(DIAL_TIMEOUT, dialled)
             .await
             .unwrap_or(Err(Error::Timeout(DIAL_TIMEOUT)));
+        // Keep track of the peers that refuse this build as too old. A successful dial clears that.
         match &dialled {
             Ok(_) => self.own.set_outdated(address, None),
-            // The peer writes a version that this build cannot read. The peer made this refusal, so
-            // `own` holds the peer's versions.
+            // The peer writes a format version that this build cannot read. The refusal was written
+            // by the peer, so its field `own` holds the peer's versions.
             Err(Error::Refused(Refusal::Version { own, .. })) if own.writes > VERSION_MAX => {
                 self.own.set_outdated(address, Some(own.writes));
             }
             Err(_) => {}
         }
+        // Log the failures that may need an operator. A peer that is merely down is not among them.
         if let Err(
             error @ (Error::Refused(_) | Error::Untrusted(_) | Error::Malformed(_) | Error::Tls(_)),
         ) = &dialled
@@ -222,7 +234,8 @@ impl Dialer {
         tls: Option<&PeerTls>,
     ) -> Result<Connection, Error> {
         let own = &self.own;
-        // Try the oldest first, because during a rotation all nodes know that one.
+        // While the secret is being replaced, the list has the new one and the old one. Try the old
+        // one first, because some nodes may not have the new one yet.
         for Secret(secret) in own.credentials().secrets.get().iter().rev() {
             let socket = connect(resolved).await;
             let socket = socket.map_err(|source| connect_error(address, source))?;
@@ -251,6 +264,8 @@ fn connect_error(address: &str, source: io::Error) -> Error {
     Error::Connect { address, source }
 }
 
+/// Tries the addresses in order, each for an equal share of [`DIAL_TIMEOUT`]. Returns the first
+/// connection, or the last error.
 async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let share = DIAL_TIMEOUT / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX);
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
@@ -264,6 +279,7 @@ async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     Err(last)
 }
 
+/// Connects with two attempts in parallel, in case a SYN is lost; see the [module](self).
 async fn connect_repeatedly(address: SocketAddr) -> io::Result<TcpStream> {
     let repeated = async {
         sleep(RECONNECT_PERIOD).await;
@@ -289,6 +305,7 @@ async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
+/// Probes each address behind the name. The result is `Refused` only if all of them refuse.
 async fn probe(resolver: &Resolver, address: &str) -> ProbeResult {
     let Ok(addresses) = resolver.resolve(address, LOOKUP_WAIT).await else {
         return ProbeResult::Unknown;

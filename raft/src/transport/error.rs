@@ -1,4 +1,7 @@
 //! Why a request to a peer failed, and why a peer refuses a connection.
+//!
+//! The *dialer* is the node that opens a connection, and the *acceptor* is the node at the other
+//! end.
 
 use std::io;
 use std::time::Duration;
@@ -56,7 +59,9 @@ pub enum Error {
     /// The entries to be sent are about to be purged: the peer gets a snapshot instead.
     #[error("the peer lags behind the entries that the log keeps")]
     LagsBehindLog,
-    /// This leader has no quorum, and must not renew the peer's lease.
+    /// This leader has lost its quorum, and has paused its requests on purpose. A follower refuses
+    /// to vote for a while after each request from its leader. So by sending, this node would keep
+    /// its followers from electing a leader that can serve.
     #[error("a leader without a quorum keeps quiet")]
     Quiet,
     /// The system's random source failed.
@@ -70,22 +75,26 @@ impl Error {
         Error::Lost(io::Error::new(io::ErrorKind::UnexpectedEof, place))
     }
 
-    /// Returns true for errors that are normal while a node starts, and so are not worth logging.
-    /// `OldCopy` is among them for two reasons. A real old copy finds out through control requests,
-    /// and logs that itself. And a node that starts its next incarnation during a handshake is
-    /// refused once by mistake.
+    /// Returns true for errors that are normal while a node starts or stops, and so are not worth a
+    /// warning.
+    ///
+    /// `OldCopy` is among them, although it sounds serious. A node that really runs on an old copy
+    /// of its data finds out through control requests, and logs that itself. And a healthy node can
+    /// be refused once by mistake, if it advances its incarnation in the middle of a handshake.
     pub(super) fn is_transient(&self) -> bool {
         match self {
             Self::Refused(Refusal::NotReady | Refusal::NoCluster | Refusal::OldCopy { .. }) => true,
-            // A peer that is stopping closes the connection without a TLS alert. A peer that closes
-            // it to refuse this node logs the reason itself.
+            // `InvalidData` is an error of TLS itself, such as a bad certificate, which will last.
+            // Any other kind means that the connection was just closed. Either the peer is
+            // stopping, or it has refused this node and logs the reason itself.
             Self::Tls(error) => error.kind() != io::ErrorKind::InvalidData,
             _ => false,
         }
     }
 
-    /// Returns true if a different node than expected is at the address, which is normal during a
-    /// replacement. The leader has its own warning for the missing member.
+    /// Returns true if a different node than expected is at the address. That is normal while a
+    /// node with a new disk replaces a member. The leader has its own warning for the missing
+    /// member.
     pub(super) fn is_other_node(&self) -> bool {
         matches!(self, Self::Refused(Refusal::OtherNode { .. }))
     }
@@ -144,7 +153,8 @@ pub enum Refusal {
     /// The acceptor is starting: it answers control requests only.
     #[error("the node is starting")]
     NotReady,
-    /// One of the two runs on an old copy of its data.
+    /// One of the two runs on an old copy of its data directory, such as a restored backup. It may
+    /// have forgotten votes and entries, so it must not take part in Raft.
     #[error("the data directory of node {node_id:016x} is an old copy")]
     OldCopy {
         /// The node with the old copy.
@@ -156,7 +166,9 @@ pub enum Refusal {
     /// The dialer begins with TLS, and the acceptor has none.
     #[error("the peer dials with TLS, and --peer-tls is off here")]
     TlsOff,
-    /// The dialer's certificate is not for a host that it may be at.
+    /// The dialer's certificate is for the wrong host. A member's certificate must be for its own
+    /// host. Any other node's must be for a host that the acceptor knows or that an operator
+    /// admitted.
     #[error(
         "the dialer's certificate is not for its host in the membership, or it is at a new host \
          that `ticketing members admit` has not admitted"

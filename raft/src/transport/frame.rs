@@ -80,6 +80,8 @@ impl FrameDecoder {
     /// Returns the buffer for the next read to append to. It has free space for about one read; a
     /// full buffer doubles, so its size stays proportional to the bytes received.
     pub(super) fn read_buffer(&mut self) -> &mut BytesMut {
+        // During the handshake the maximum is small, and this reserves only a quarter of it. So a
+        // flood of unauthenticated connections uses little memory.
         let wanted = READ_BYTES.min(self.frame_bytes_max / 4 + LENGTH_BYTES);
         if self.buffer.capacity() - self.buffer.len() < wanted / 2 {
             self.buffer.reserve(wanted);
@@ -101,6 +103,7 @@ pub(super) fn write_frame<E: From<FrameTooLong>>(
     encode: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
 ) -> Result<(), E> {
     let start = out.len();
+    // Leave room for the length, which is known only after encoding.
     out.extend_from_slice(&[0; LENGTH_BYTES]);
     let encoded = encode(out);
     let length = out.len() - start - LENGTH_BYTES;

@@ -1,4 +1,5 @@
-//! The identities that the handshake exchanges: this node's own, and the peer's.
+//! The identities that the handshake between two nodes exchanges: this node's own, and the peer's.
+//! These identify nodes, and have nothing to do with the identities of clients.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,14 +19,17 @@ const ADDRESSES_MAX: usize = 128;
 /// data. All parts that dial or accept share it.
 pub struct Identity {
     node_id: u64,
+    /// Unset until the node has joined a cluster. It never changes afterwards.
     cluster_id: OnceLock<u128>,
     credentials: PeerCredentials,
-    /// A copy of the incarnations that are stored on disk.
+    /// The newest known incarnation of each node, including this one. This is a copy of what is
+    /// stored on disk.
     incarnations: Mutex<Arc<KnownIncarnations>>,
+    /// See [`takes_part`](Self::takes_part).
     takes_part: watch::Sender<bool>,
     /// The format version that this node writes.
     written: WrittenVersion,
-    /// The versions that the other nodes read.
+    /// The highest format version that each peer has announced that it can read.
     announced: Announced,
     /// See [`outdated`](Self::outdated).
     outdated: watch::Sender<BTreeMap<String, u8>>,
@@ -63,6 +67,7 @@ impl Identity {
             cluster_id: cluster_id.map_or_else(OnceLock::new, OnceLock::from),
             credentials,
             incarnations: Mutex::new(Arc::new(KnownIncarnations::new(node_id))),
+            // True unless `starting` is called.
             takes_part: watch::Sender::new(true),
             written: WrittenVersion::default(),
             announced: Announced::default(),
@@ -109,7 +114,9 @@ impl Identity {
         Arc::clone(&incarnations.unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Replaces the incarnations that this node knows. The new ones must be durable.
+    /// Replaces the incarnations that this node knows. The caller must have stored them on disk
+    /// first, because handshakes announce them, and a crash must not take this node back behind
+    /// what its peers have seen.
     pub(crate) fn set_incarnations(&self, incarnations: KnownIncarnations) {
         let mut current = self
             .incarnations
@@ -118,8 +125,10 @@ impl Identity {
         *current = Arc::new(incarnations);
     }
 
-    /// Returns true if this node may vote, acknowledge entries and stand for election. Until then
-    /// it sends and answers control requests only; see [`incarnation`](crate::incarnation).
+    /// Returns true if this node may vote, acknowledge entries and stand for election. That is so
+    /// once its peers have confirmed that its data is not an old copy. Until then it only sends and
+    /// answers control requests, which are outside of Raft; see
+    /// [`incarnation`](crate::incarnation).
     pub(crate) fn takes_part(&self) -> bool {
         *self.takes_part.borrow()
     }
@@ -158,9 +167,12 @@ impl Identity {
         }
     }
 
-    /// Records that the node at `address` refuses this one, because it writes the format version
-    /// `written`, which this build cannot read. `None` clears that record.
+    /// Records that this build is too old for the peer at `address`. The peer writes the format
+    /// version `written`, which this build cannot read, and so refuses its connections. `None`
+    /// clears that record.
     pub(super) fn set_outdated(&self, address: &str, written: Option<u8>) {
+        // The closure returns true if the map has changed, which wakes its receivers. A full map
+        // ignores further reports.
         self.outdated.send_if_modified(|outdated| match written {
             Some(version) if outdated.len() < ADDRESSES_MAX => {
                 outdated.insert(address.to_owned(), version) != written

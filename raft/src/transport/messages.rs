@@ -1,10 +1,13 @@
 //! The messages of authenticated peers: one byte for the kind, then the content.
 //!
 //! Handles: *a peer that is broken or lies.* Decoding is bounded by the frame's length. Everything
-//! that openraft assumes is checked before a message reaches it: the vote must be of the right kind
-//! for the message, and entries must be in order ([`append_entries`](super::append_entries)). A
-//! peer may also act only for itself, so the node id in a vote must be the one that the handshake
-//! proved.
+//! that openraft assumes is checked before a message reaches it, such as that entries are in order
+//! ([`append_entries`](super::append_entries)).
+//!
+//! Every Raft request carries a *vote*: a term, a node id, and the flag `committed`, which means
+//! that this node has won that term's election. A candidate's request must have an uncommitted
+//! vote, and a leader's request a committed one. A peer may also act only for itself, so the node
+//! id in the vote must be the one that the handshake proved.
 
 use bytes::Bytes;
 use openraft::raft::TransferLeaderRequest;
@@ -55,7 +58,7 @@ pub(super) type Answer<T> = Result<T, Denial>;
 /// Why a request was not served. The connection stays usable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(super) enum Denial {
-    /// The node takes no part in this election.
+    /// The node does not vote yet, because it has no log.
     #[error("the node does not vote")]
     NotAdmitted,
     /// This node is already receiving the maximum number of snapshots.
@@ -109,6 +112,7 @@ pub(super) fn decode_answer<T: DeserializeOwned>(
     if answered != kind {
         return Err(Error::Malformed("a reply to a different request"));
     }
+    // The first `?` is for bytes that cannot be decoded, and the second for a `Denial`.
     Ok(decode::<Answer<T>>(&content)??)
 }
 
@@ -122,7 +126,8 @@ pub(super) async fn ask<Q: Serialize, A: DeserializeOwned>(
     decode_answer(kind, &connection.expect_frame().await?)
 }
 
-/// Decodes a vote or pre-vote request of the peer `from`.
+/// Decodes a request for a vote or a pre-vote. The peer `from` must be the candidate, and must not
+/// claim to have won already.
 pub(super) fn decode_vote(from: u64, content: &[u8]) -> Result<Candidacy, Error> {
     let request: Candidacy = decode(content)?;
     if request.vote.committed || request.vote.leader_id.voted_for != from {

@@ -5,7 +5,7 @@
 //! | kind | carries | time limits |
 //! |---|---|---|
 //! | control | requests that the node defines; the only kind allowed before a node has joined a cluster | set by the caller |
-//! | Raft | append streams (many requests in flight), votes, transfers of leadership | openraft's `soft_ttl`; for a vote 5 s; for an append at least 500 ms, and up to 5 s while heartbeats are answered |
+//! | Raft | votes, transfers of leadership, and *append streams*, which have many append requests in flight | 5 s for a vote; at least 500 ms for an append, and up to 5 s while heartbeats are answered; otherwise the limit that openraft passes (`soft_ttl`) |
 //! | snapshot | snapshots, in chunks that are acknowledged one by one | 10 s for a chunk, 60 s to install |
 //! | tunnel | HTTP requests that a follower relays to the leader, and their replies | 3 s of silence |
 //!
@@ -53,19 +53,21 @@
 //!   without a log does not vote (`server/raft_connection.rs`).
 //! - Floods, silent connections, too many connections: `server`.
 //! - Dead and paused peers: every reply has a timeout, and idle connections use TCP keep-alive. The
-//!   transport never retries. openraft resends unanswered requests, which is safe because appends
-//!   and votes are idempotent.
+//!   transport never resends a request. openraft does, which is safe because appends and votes are
+//!   idempotent.
 //! - Slow disks: votes and appends get more time (`network`). A node whose disk hangs also stops
 //!   replying to heartbeats (`server/raft_connection.rs`).
 //! - Slow name servers: `resolver`.
-//! - A leader whose process has died: the end of its append streams is reported, as a hint only
-//!   (`server/leader_streams.rs`).
+//! - A leader whose process has died: a follower notices when that leader's last append stream
+//!   closes, and can then start an election early (`server/leader_streams.rs`).
 //!
 //! # What the secret does not protect
 //!
 //! All nodes share one secret, and the handshake proves only that a peer knows it. Unless `tls` is
-//! required, a stolen secret lets the thief impersonate any node, and decrypt recorded traffic. A
-//! snapshot's CRC-32 detects corruption, but not forgery. The frames' authentication tags do that.
+//! required, a stolen secret lets the thief impersonate any node, and decrypt recorded traffic.
+//!
+//! A snapshot's CRC-32 detects only accidental corruption. Forgery by an attacker without the
+//! secret is detected by `seal`, which authenticates every frame.
 
 mod append_entries;
 mod connection;

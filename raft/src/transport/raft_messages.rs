@@ -17,9 +17,12 @@ use crate::type_config::{LogId, TypeConfig, Vote};
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum AppendAnswer {
     Success,
-    /// Never sent. It is kept so that the later variants keep their numbers.
+    /// Never sent. A variant is encoded as its position, so removing this one would change the
+    /// encoding of those below.
     PartialSuccess(#[serde(with = "raft_formats")] Option<LogId>),
+    /// The follower lacks the entry that precedes the request's entries.
     Conflict,
+    /// The follower knows of a newer vote, so the sender no longer leads.
     HigherVote(#[serde(with = "raft_formats")] Vote),
 }
 
@@ -41,7 +44,8 @@ pub(super) struct Candidacy {
     pub(super) vote: Vote,
     #[serde(with = "raft_formats")]
     last_log_id: Option<LogId>,
-    /// True if the leader asked for this election, so that its lease does not apply.
+    /// True if the leader asked for this election, to transfer its leadership. A voter normally
+    /// refuses while it has recently heard from a leader, but makes an exception then.
     is_transfer: bool,
 }
 
@@ -56,13 +60,18 @@ impl From<VoteRequest<TypeConfig>> for Candidacy {
 }
 
 impl Candidacy {
-    /// Returns the request for a voter whose vote is `own_vote`. A pre-vote needs none.
+    /// Converts this to openraft's request. `own_vote` is the current vote of this node, the voter.
+    /// For a pre-vote, pass `None`.
     ///
-    /// openraft ignores a leader's lease only if that leader asked for the election. It needs that
-    /// leader's vote to check this, and the message does not include it. But a successor campaigns
-    /// only while it follows that leader, and does so in the next term, and each term has one
-    /// leader. So the voter's leader asked for the election exactly if it leads the term before the
-    /// candidate's.
+    /// After each message from its leader, a voter refuses to vote for a time, called the leader's
+    /// *lease*. openraft ignores the lease only if that same leader asked for the election, and it
+    /// expects the request to name that leader. Our message has only the flag `is_transfer`, so the
+    /// voter works out the rest.
+    ///
+    /// Suppose that the candidate asks for term 8. A successor campaigns in the term right after
+    /// that of the leader that chose it, so the leader of term 7 asked for the election. Each term
+    /// has only one leader. So if `own_vote` is for the elected leader of term 7, it names the
+    /// right one.
     pub(super) fn into_request(self, own_vote: Option<Vote>) -> VoteRequest<TypeConfig> {
         let term_before = self.vote.leader_id.term.checked_sub(1);
         let has_asked = |leader: &Vote| {
@@ -138,12 +147,14 @@ pub(super) struct TransferAnswer(Result<(), TransferRefusal>);
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 enum TransferRefusal {
+    /// The receiver's vote is no longer that of the leader that sent the transfer.
     VoteChanged {
         #[serde(with = "raft_formats")]
         expected: Vote,
         #[serde(with = "raft_formats")]
         actual: Vote,
     },
+    /// The successor does not have the leader's whole log on disk yet.
     LogNotFlushed {
         #[serde(with = "raft_formats")]
         expected: Option<LogId>,
@@ -178,7 +189,7 @@ impl From<TransferAnswer> for TransferLeaderResponse<TypeConfig> {
     }
 }
 
-/// The reply to a snapshot chunk: the receiver's vote for the last chunk, and `None` for the
-/// others.
+/// The reply to a snapshot chunk. After the last chunk it has the receiver's vote, from which the
+/// sender learns whether it still leads. For the other chunks it is `None`.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct ChunkAnswer(#[serde(with = "raft_formats")] pub(super) Option<Vote>);

@@ -44,7 +44,9 @@ pub(super) struct Resolver {
 }
 
 struct Name {
+    /// When the name was last used, for choosing which one to drop.
     used: Instant,
+    /// Shared between the task that looks up the name and the callers that wait for it.
     state: watch::Sender<NameState>,
 }
 
@@ -79,20 +81,26 @@ impl Resolver {
         Self { look_up, names }
     }
 
-    /// Returns at least one socket address for `address` (`host:port`). If the name has been
-    /// resolved before, this waits for the new lookup only until that has run for `fresh_within`,
-    /// and then returns the old addresses.
+    /// Returns at least one socket address for `address` (`host:port`). Starts a lookup, unless one
+    /// is in flight.
+    ///
+    /// If the name has known addresses, this waits only until the lookup is `fresh_within` old, and
+    /// then returns those. So when a name server hangs, only the first callers are delayed.
+    /// Otherwise it waits for up to [`FIRST_LOOKUP_TIMEOUT`].
     pub(super) async fn resolve(
         &self,
         address: &str,
         fresh_within: Duration,
     ) -> io::Result<Vec<SocketAddr>> {
+        // An IP address needs no lookup.
         if let Ok(literal) = address.parse() {
             return Ok(vec![literal]);
         }
         let name = self.name(address);
         let (mut started, mut finished) = (Instant::now(), 0);
-        // Subscribers wait only for the end of a lookup, so do not wake them when one starts.
+        // Under the channel's lock, join the lookup in flight or start one. Note when that lookup
+        // `started`, and how many had `finished` before it. Return false, because subscribers wait
+        // only for the end of a lookup, and need not be woken when one starts.
         name.send_if_modified(|state| {
             finished = state.finished;
             started = *state.in_flight_since.get_or_insert_with(|| {
@@ -112,6 +120,8 @@ impl Resolver {
         match &state.error {
             // Old addresses are better than none, even after a failed lookup.
             _ if !state.addresses.is_empty() => Ok(state.addresses.clone()),
+            // After a timeout, the stored error belongs to an earlier lookup, so it is not
+            // reported.
             Some(error) if !is_late => Err(io::Error::other(error.clone())),
             _ => Err(io::Error::other("the name lookup timed out")),
         }
@@ -146,6 +156,7 @@ impl Resolver {
 }
 
 impl NameState {
+    /// Stores the result of a lookup. A failure keeps the last good addresses.
     fn finish_lookup(&mut self, address: &str, result: io::Result<Vec<SocketAddr>>) {
         self.in_flight_since = None;
         self.finished += 1;
@@ -158,6 +169,7 @@ impl NameState {
             Ok(_) => "the name has no address".to_owned(),
             Err(error) => error.to_string(),
         };
+        // Log only the first of a series of failures.
         if self.error.is_none() && !self.addresses.is_empty() {
             tracing::info!(
                 address,

@@ -8,7 +8,7 @@
 //!   as the nonce. So a frame is valid only at its own position.
 //! - *Frames from another connection, or reflected to their sender.* The keys are derived from both
 //!   sides' random nonces in this handshake, and each direction has its own key.
-//! - *Eavesdropping.* Users choose the keys of their locks, and those stay confidential.
+//! - *Eavesdropping.* Lock keys are chosen by users, and may be sensitive. Encryption hides them.
 //!
 //! The attacker can still delay or cut the connection, and see how much is sent and when. There is
 //! no forward secrecy: an attacker who learns the secret later can decrypt recorded frames, because
@@ -57,7 +57,7 @@ impl Seal {
         Ok(())
     }
 
-    /// Returns the content of the next frame that arrived.
+    /// Verifies and decrypts the next frame that arrived, and returns its content without the tag.
     pub(super) fn open(&mut self, mut frame: BytesMut) -> Result<Bytes, Error> {
         let nonce = self.receiving.next_nonce()?;
         let opened = self
@@ -70,11 +70,13 @@ impl Seal {
     }
 }
 
+/// The error for a frame whose tag is invalid.
 const ALTERED: Error = Error::Untrusted("a frame was modified in transit");
 
 /// One direction of a connection.
 #[derive(Debug)]
 struct Direction {
+    /// The type is called "less safe" because its user must keep nonces unique. `next_nonce` does.
     key: LessSafeKey,
     /// The number of frames so far.
     frames: u64,

@@ -46,9 +46,12 @@ const RECEIVED_AT_ONCE_MAX: usize = 2;
 
 /// The snapshots that this node is receiving, on all connections.
 pub(super) struct Reception {
+    /// One permit is taken for each snapshot, from its announcement until it is installed.
     permits: Semaphore,
+    /// The number of chunks that have been received, of all snapshots.
     chunks: Counter,
-    /// One permit is taken for each snapshot that is being installed.
+    /// One permit is taken for each snapshot that is being installed. This semaphore limits
+    /// nothing, and only serves as a counter for [`Reception::progress`].
     installs: Semaphore,
 }
 
@@ -61,7 +64,8 @@ impl Reception {
         }
     }
 
-    /// Returns the number of chunks received so far, or `None` during an installation.
+    /// Returns the number of chunks received so far, so that a caller can tell that a transfer is
+    /// progressing. Returns `None` during an installation, in which no chunks arrive.
     pub(super) fn progress(&self) -> Option<u64> {
         (self.installs.available_permits() == RECEIVED_AT_ONCE_MAX).then(|| self.chunks.get())
     }
@@ -104,6 +108,7 @@ pub(super) async fn send(
         };
         let step = messages::ask(connection, MessageKind::SnapshotChunk, &chunk);
         let ChunkAnswer(answer) = with_timeout(time_limit, step).await?;
+        // The reply to the last chunk, and only that reply, has the receiver's vote.
         match answer {
             Some(vote) if is_last => return Ok(SnapshotResponse::new(vote)),
             None if !is_last => start = end,
@@ -138,8 +143,12 @@ where
             snapshot: data,
         };
         let installing = async {
+            // Count this installation until the guard is dropped. It always gets a permit, because
+            // there are as many as for receiving.
             let _installing = reception.installs.try_acquire();
             let installed = raft.install_full_snapshot(begin.vote, snapshot).await.ok();
+            // The same vote in the reply means that this node accepted the sender as its leader. A
+            // simulation then checks that the snapshot is really durable.
             if installed
                 .as_ref()
                 .is_some_and(|answer| answer.vote == begin.vote)
@@ -155,7 +164,8 @@ where
     Ok(())
 }
 
-/// Receives all chunks of a snapshot. The last one is not answered here.
+/// Receives all chunks of a snapshot of `bytes` bytes. It does not answer the last chunk, because
+/// the caller does that once the snapshot is installed.
 async fn receive(
     connection: &mut Connection,
     bytes: u64,
@@ -174,7 +184,8 @@ async fn receive(
             ));
         }
         let received = (data.len() + chunk.data.len()) as u64;
-        // Empty chunks would let a peer keep the transfer open forever.
+        // Refuse more bytes than were announced. Also refuse an empty chunk before the end, because
+        // such chunks would let a peer keep the transfer open forever.
         if received > bytes || (chunk.data.is_empty() && received < bytes) {
             return Err(Error::Malformed(
                 "a snapshot whose size is not as announced",
@@ -194,6 +205,7 @@ async fn receive(
     }
 }
 
+/// Returns the content of `frame`, or an error if its message is not of this `kind`.
 fn content_of(kind: MessageKind, frame: &Bytes) -> Result<Bytes, Error> {
     match messages::split(frame)? {
         (got, content) if got == kind => Ok(content),

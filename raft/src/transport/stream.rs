@@ -10,7 +10,8 @@ use support::net::TcpStream;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio_rustls::TlsStream;
 
-/// Distinguishes this use of the TLS exporter from others.
+/// The label for [`PeerStream::exporter`]. Each use of a TLS session's exported bytes has its own
+/// label. RFC 5705 allows labels that start with `EXPERIMENTAL` without registration.
 const EXPORTER_LABEL: &[u8] = b"EXPERIMENTAL ticketing peer";
 
 /// The stream under a connection.
@@ -51,6 +52,8 @@ impl PeerStream {
     /// Returns true if there is nothing to write or read, not even the end of the stream. After a
     /// result of false the stream must be dropped, because the check may have consumed a byte.
     pub(super) fn is_idle(&self) -> bool {
+        // TLS has buffers of its own. `wants_read` means that no decrypted bytes are waiting, and
+        // `wants_write` that some bytes are still unsent.
         let (socket, is_drained) = match self {
             Self::Plain(socket) => (socket, true),
             Self::Tls(stream) => {
@@ -58,6 +61,8 @@ impl PeerStream {
                 (socket, session.wants_read() && !session.wants_write())
             }
         };
+        // `WouldBlock` means that the socket is open and empty. Data, the end of the stream and
+        // other errors all make it unfit for reuse.
         let unread = socket.try_read(&mut [0; 1]);
         is_drained && unread.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
@@ -71,6 +76,9 @@ impl PeerStream {
     }
 
     /// Returns bytes that only the two ends of this TLS session know; `None` without TLS.
+    ///
+    /// The handshake mixes them into its proofs of the cluster's secret. So a man in the middle
+    /// cannot take a proof from one TLS session and use it in another.
     pub(super) fn exporter(&self) -> Option<[u8; 32]> {
         let Self::Tls(stream) = self else {
             return None;

@@ -1,4 +1,6 @@
-//! Mutual TLS 1.3 between nodes, below the [`handshake`](super::handshake).
+//! Mutual TLS 1.3 between nodes. It runs first, and the [`handshake`](super::handshake) that proves
+//! the cluster secret runs inside it. The *dialer* is the node that opens a connection, and the
+//! *acceptor* is the other.
 //!
 //! It adds protection that the cluster secret alone does not give, against:
 //!
@@ -9,10 +11,10 @@
 //!   be ([`PeerHandler::peer_addresses`](super::PeerHandler::peer_addresses)). A dialer that is not
 //!   a member must be at a member's host, a configured one, or one that an operator admitted.
 //! - *A man in the middle with a stolen certificate.* The attacker has a separate TLS session with
-//!   each node. The proofs of the secret are bound to their session's exporter, so they are useless
-//!   in the other session.
-//! - *An authority that has been removed.* Sessions are never resumed, so every connection's
-//!   certificate is checked.
+//!   each node, and could pass the nodes' proofs of the secret from one to the other. So each proof
+//!   includes a value that is unique to its TLS session, and is useless in any other.
+//! - *A certificate whose authority is no longer trusted.* A resumed TLS session would skip the
+//!   check of the certificate. So sessions are never resumed.
 //!
 //! With [`TlsMode::Allow`] an attacker on the path can make TLS fail. Then the secret alone
 //! protects the connection. Certificate revocation lists are not checked.
@@ -30,7 +32,8 @@ use support::net::TcpStream;
 use support::tls::crypto_provider;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-/// The first byte of a TLS connection. Without TLS it is 0, from a frame's length.
+/// The first byte of a TLS connection, by which an acceptor recognises one. Without TLS the first
+/// byte is 0, because it is the top byte of a short frame's length.
 pub(super) const FIRST_BYTE: u8 = 0x16;
 
 /// How a node treats peers that have no working TLS.
@@ -52,9 +55,11 @@ pub struct PeerTls {
 }
 
 impl PeerTls {
-    /// Sets up TLS for the peer address `own` (`host:port`). Fails if the key does not match the
-    /// certificate, or if a peer with the same `authorities` would refuse the certificate. That
-    /// keeps a wrong file from locking the node out.
+    /// Sets up TLS for this node, whose peer address is `own` (`host:port`).
+    ///
+    /// Fails if the key does not match the certificate, or if a peer with the same `authorities`
+    /// would refuse the certificate. So a wrong file is reported here, instead of cutting the node
+    /// off from its peers.
     pub fn new(
         mode: TlsMode,
         own: &str,
@@ -76,6 +81,8 @@ impl PeerTls {
         let (leaf, issuers) = chain
             .split_first()
             .ok_or(rustls::Error::NoCertificatesPresented)?;
+        // Check this node's own certificate as its peers will, both as a dialer's and as an
+        // acceptor's.
         dialers.verify_client_cert(leaf, issuers, UnixTime::now())?;
         acceptors.verify_server_cert(leaf, issuers, &host(own)?, &[], UnixTime::now())?;
 
@@ -88,6 +95,7 @@ impl PeerTls {
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(dialers)
             .with_single_cert(chain, key)?;
+        // Tickets serve only to resume sessions.
         server.send_tls13_tickets = 0;
         Ok(Self {
             mode,
@@ -111,6 +119,7 @@ impl PeerTls {
     pub(super) async fn accept(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.server));
         let accepted = acceptor.accept_with(socket, |session| {
+            // Give TLS the byte that the caller has already taken from the socket.
             let read = session.read_tls(&mut &[FIRST_BYTE][..]);
             read.expect("a new session has room for a byte");
         });
@@ -125,6 +134,7 @@ pub fn is_certificate_for(certificate: &CertificateDer<'_>, address: &str) -> bo
         .is_ok()
 }
 
+/// Returns the host of `address` (`host:port`), without the brackets of an IPv6 address.
 fn host(address: &str) -> Result<ServerName<'static>, rustls::Error> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_matches(['[', ']']).to_owned();

@@ -1,8 +1,9 @@
 //! Tunnels: two-way connections on which a follower relays HTTP requests to the leader.
 //!
-//! The transport authenticates and seals a tunnel, and then hands it to its owner, the server.
-//! Messages are read, written and encrypted on the owner's thread, and share no socket with Raft.
-//! So no amount of them can delay a heartbeat. Tunnels exist from format version 2 on.
+//! The transport authenticates a tunnel and sets up its encryption, and then hands it to its
+//! *owner*, the HTTP relay of the `server` crate. Messages are read, written and encrypted on the
+//! owner's thread, and share no socket with Raft. So no amount of them can delay a heartbeat.
+//! Tunnels exist from format version 2 on.
 //!
 //! Handles: *a peer that disappears without closing the connection.* Each end sends an empty frame
 //! every [`KEEPALIVE_PERIOD`], and gives up after [`SILENT_PERIODS_MAX`] periods without receiving
@@ -23,9 +24,10 @@ use super::error::Error;
 
 const KEEPALIVE_PERIOD: Duration = Duration::from_millis(500);
 
-/// This makes three seconds, the same as for any waiter's host, because the leader drops a
-/// follower's waiters when its tunnel closes. An older peer sends a frame only once a second, and
-/// can still pause for a second without losing the tunnel.
+/// Six periods make three seconds. When a tunnel closes, the leader drops the waiters that came
+/// through it, so this matches the time after which any other silent waiter is dropped. A peer of
+/// an older release sends a keep-alive only once a second, and can still pause for a second without
+/// losing the tunnel.
 const SILENT_PERIODS_MAX: u32 = 6;
 
 /// With more unwritten bytes than this, a tunnel [has no room](Tunnel::has_room).
@@ -36,8 +38,10 @@ const QUEUED_BYTES_MAX: usize = 256 * 1024;
 pub struct Tunnel {
     connection: Box<Connection>,
     next_keepalive: Instant,
+    /// The number of keep-alive periods that have ended since the last frame arrived.
     silent_periods: u32,
-    /// The accepting side keeps the connection's slot until this is dropped.
+    /// Set on the side that accepted the connection. The peer server counts the connection against
+    /// its limit until this sender is dropped. Nothing is sent on it.
     _open: Option<oneshot::Sender<Infallible>>,
 }
 
@@ -72,8 +76,11 @@ impl Tunnel {
         poll_fn(|cx| self.connection.poll_flush(cx)).await
     }
 
-    /// Writes the queued messages, and waits for one from the peer. Returns `None` instead after a
-    /// keep-alive, or when the tunnel has room again. It is cancel-safe.
+    /// Writes the queued messages, and waits for one from the peer. The owner must call this in a
+    /// loop, because it also sends the keep-alives. It is cancel-safe.
+    ///
+    /// Returns `None` if there is no message but the owner should call again: a keep-alive was sent
+    /// or received, or the tunnel [has room](Self::has_room) again.
     pub async fn receive(&mut self) -> Result<Option<Bytes>, Error> {
         let (had_room, keepalive) = (self.has_room(), self.next_keepalive);
         if Instant::now() < keepalive {
@@ -83,6 +90,8 @@ impl Tunnel {
                 () = sleep_until(keepalive) => {}
             }
         }
+        // A period has ended. Count it, and send a keep-alive. Any frame that arrives resets the
+        // count.
         self.silent_periods += 1;
         if self.silent_periods > SILENT_PERIODS_MAX {
             return Err(Error::Timeout(KEEPALIVE_PERIOD * SILENT_PERIODS_MAX));
@@ -104,6 +113,7 @@ impl Tunnel {
             return Poll::Ready(Ok((!frame.is_empty()).then_some(frame)));
         }
         let _flushed = self.connection.poll_flush(cx)?;
+        // If the write has made room, return, so that the owner can queue more.
         match !had_room && self.has_room() {
             true => Poll::Ready(Ok(None)),
             false => Poll::Pending,

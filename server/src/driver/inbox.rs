@@ -23,8 +23,8 @@ pub(crate) enum SessionMessage {
         /// The client's address and auth token.
         client: ProvenClient,
     },
-    /// The requests of one read, in order. Those that use the release lane already have their
-    /// permits.
+    /// The requests that the session decoded from one read of its socket, in order. Each that needs
+    /// a permit of the [release lane](Inbox::release_lane) already has one.
     Requests {
         /// The session.
         session: SessionId,
@@ -37,7 +37,7 @@ pub(crate) enum SessionMessage {
     InputEnded {
         /// The session.
         session: SessionId,
-        /// The error to send last.
+        /// The error to send to the client after all other replies.
         last: Option<Reason>,
     },
     /// A client that sends pings has been silent for too long, so its queued acquires are dropped.
@@ -45,8 +45,9 @@ pub(crate) enum SessionMessage {
         /// The session.
         session: SessionId,
     },
-    /// A [long list](engine::coordinator::is_long_list) has been written, so the next one may be
-    /// sent.
+    /// The session has written a [long list](engine::coordinator::is_long_list): a watch's reply
+    /// that names many holders. To limit memory, a session gets only one such list at a time, so
+    /// the driver may now send the next.
     ListWritten {
         /// The session.
         session: SessionId,
@@ -72,13 +73,19 @@ pub(crate) enum SessionMessage {
 pub(crate) struct Inbox {
     /// The channel to the driver.
     pub(crate) messages: mpsc::Sender<SessionMessage>,
-    /// Limits the releases, renewals and similar requests in flight. A session takes a permit for
-    /// each and forgets it, and the driver adds it back when the request has been settled.
+    /// The permits of the lane, which limit the releases, renewals and similar requests in flight.
+    ///
+    /// A session acquires one permit for each such request. When it has sent the request, it calls
+    /// `forget`, so that dropping the permit does not return it. The driver returns the permit when
+    /// the coordinator has finished with the request.
     pub(crate) release_lane: Arc<Semaphore>,
     /// The clock that timestamps arriving requests.
     pub(crate) clock: Arc<dyn Clock>,
-    /// Set by the driver after each round.
+    /// True while the coordinator has queued acquires or unanswered watches. The driver updates it
+    /// each time it has handled its pending events.
     pub(super) has_waiting_requests: Arc<AtomicBool>,
+    /// The highest level of the client protocol that this node offers. It rises when the cluster
+    /// switches to a newer format version.
     pub(super) level: watch::Receiver<Level>,
 }
 

@@ -1,9 +1,12 @@
 //! Sessions inside the process, one for each request. The HTTP API uses them.
 //!
 //! The coordinator treats them like connections, so their requests share its queues, limits and
-//! quotas. Dropping a [call](LocalSessions::call) closes its session. That removes the request's
-//! waiter, and releases a grant that the caller has not received. It affects nothing else: a later
-//! attempt under the same claim keeps its place or its grant.
+//! quotas.
+//!
+//! Dropping a [call](LocalSessions::call) closes its session. That removes the request's waiter,
+//! and releases a grant that the caller has not received. Other requests are unaffected. If the
+//! caller has already retried under the same claim, the retry has its own session, and keeps its
+//! position in the queue or its grant.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -48,12 +51,15 @@ impl LocalSessions {
         request: Envelope<Request>,
     ) -> Option<Envelope<Reply>> {
         let arrived = self.inbox.clock.now();
+        // A release, a renewal or a similar request first waits for room in the lane, as it would
+        // on a connection.
         let permit = match uses_release_lane(&request.message) {
             true => self.inbox.release_lane.acquire().await.ok(),
             false => None,
         };
-        // Reserve room for both messages first, so that a cancelled call sends both or neither. If
-        // the driver has stopped, nothing was sent, and the refusal is definitive.
+        // The call sends two messages: one opens the session, and one has the request. Reserve room
+        // for both first, so that a cancelled call sends both or neither. If the driver has
+        // stopped, nothing was sent, so the request certainly had no effect.
         let Ok(mut places) = self.inbox.messages.reserve_many(2).await else {
             return Some(Reply::Error(Reason::NotActive).into());
         };
@@ -71,6 +77,7 @@ impl LocalSessions {
             SessionMessage::Requests {
                 session: session.id,
                 arrived,
+                // A session starts at protocol level 1. The hello enables the higher levels.
                 requests: vec![Request::Hello.into(), request],
             },
         ];
@@ -95,6 +102,8 @@ impl LocalSessions {
     /// Sends a message without waiting, so that `Drop` can use it. If the channel is full, a new
     /// task sends the message.
     fn send_soon(&self, message: SessionMessage) {
+        // A closed channel or a missing runtime means that the server is stopping. The message is
+        // then dropped, and an unreleased grant expires with its lease.
         if let Err(TrySendError::Full(message)) = self.inbox.messages.try_send(message)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -112,12 +121,15 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
+    /// Polls for the request's reply. Returns `None` if the driver ends the session without one,
+    /// which means that the outcome is unknown.
     fn poll_reply(&self, cx: &mut Context<'_>) -> Poll<Option<Envelope<Reply>>> {
         loop {
             let mut next = None;
             let contents = self.outbox.take(cx, 1, |reply| next = Some(reply));
             match next {
-                // Skip announcements, which do not answer the request.
+                // Skip the announcements of the leader's address and of the protocol level. They do
+                // not answer the request.
                 Some(news) if matches!(news.message, Reply::Leader(_) | Reply::Level(_)) => {}
                 Some(reply) => return Poll::Ready(Some(reply)),
                 None if contents.ending => return Poll::Ready(None),
@@ -129,6 +141,7 @@ impl Session<'_> {
 
 impl Drop for Session<'_> {
     fn drop(&mut self) {
+        // A reply that is still in the outbox has not reached the caller.
         for reply in self.outbox.close() {
             self.sessions.give_back(&reply);
         }

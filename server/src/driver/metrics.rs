@@ -27,9 +27,11 @@ pub struct ReplyMetrics {
     pub no_leader: u64,
     /// Requests that reached a node that could not serve.
     pub not_active: u64,
-    /// Sessions that were closed because one of their requests is indeterminate.
+    /// Sessions that were closed without a reply, because the outcome of one of their acquires is
+    /// unknown.
     pub indeterminate: u64,
-    /// Commands in each batch; an empty batch only carries time.
+    /// The number of commands in each batch. An empty batch is proposed to advance the cluster's
+    /// time, or to confirm that a wait has timed out.
     pub batch_commands: Histogram,
 }
 
@@ -64,7 +66,9 @@ impl ReplyMetrics {
             Reply::Error(Reason::NotActive) => &mut self.not_active,
             // Announcements, and the error that ends a session, do not answer a request.
             Reply::Leader(_) | Reply::Level(_) | Reply::Error(_) => return,
-            // The coordinator counts these, because it knows which kind of request they answer.
+            // These replies of the higher protocol levels are left to the coordinator's metrics. A
+            // `Refused`, for example, does not show which kind of request it answers, and only the
+            // coordinator knows that.
             Reply::Refused { .. }
             | Reply::Renewed { .. }
             | Reply::Withdrawn { .. }
@@ -75,7 +79,8 @@ impl ReplyMetrics {
         *counter += 1;
     }
 
-    /// Returns these counts, plus the refused acquires and the releases of protocol level 2.
+    /// Returns a copy of these counts that includes requests under a claim (protocol level 2).
+    /// Their refusals and releases are counted by the coordinator, not by `count`.
     pub(super) fn with(&self, coordinator: &CoordinatorMetrics) -> Self {
         Self {
             busy: self.busy + coordinator.claims_busy,

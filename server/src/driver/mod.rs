@@ -10,9 +10,16 @@
 //!
 //! # Rounds
 //!
-//! The task sleeps until there is an event, and then runs a *round*. It collects the pending
-//! events, up to a limit, and passes them to the coordinator. It proposes batches while the
-//! pipeline has room. Finally it wakes each session that has new replies, once.
+//! The task sleeps until there is an event, and then runs a *round*:
+//!
+//! 1. It collects the pending events, up to a limit, and passes them to the coordinator. The
+//!    coordinator's replies go into each session's *outbox*, its queue of unwritten replies.
+//! 2. It proposes batches, unless enough are in flight already (see `pipeline`).
+//! 3. It wakes each session that has new replies, once.
+//!
+//! Besides the sessions, events come from two sources in the consensus. The *feed* delivers the
+//! outcomes of applied batches, in log order. The *status* names the leader, and the newest leader
+//! epoch that has ended. Such an epoch is called *revoked*.
 //!
 //! Requests that arrive while earlier batches are being synced go into the next batch, so batches
 //! grow by themselves under load. No timer delays a batch, because tokio's timers are accurate only
@@ -22,20 +29,23 @@
 //!
 //! - *One task decides.* Every event reaches the coordinator through this task, and every reply
 //!   leaves through it. So a session gets its replies in the order in which they were decided.
-//! - *A round handles the feed of applied batches, then the status, then the sessions.* A batch
-//!   that was applied before the end of its epoch became known is committed, so its replies are
-//!   still sent. No request reaches a coordinator whose epoch is known to be revoked. The feed and
-//!   the status can overtake each other. That is harmless, because a revocation names the last
-//!   epoch that has ended, and so means the same whenever it arrives.
+//! - *A round handles the feed, then the status, then the sessions.* Suppose that a grant is
+//!   committed just before its epoch is revoked. The feed comes first, so the client still gets
+//!   that grant. The status comes before the sessions, so no request reaches a coordinator whose
+//!   epoch is known to be revoked.
+//! - *The feed and the status may overtake each other,* because they are separate channels. Suppose
+//!   that the revocation of epoch 3 arrives after the feed has started epoch 4. The revocation
+//!   names epoch 3, so it cannot end epoch 4 by mistake.
 //! - *A paused process* (SIGSTOP, an overloaded machine) may resume in this task, before any other
 //!   task has checked that it still leads. So each round first calls [`Consensus::expire`], which
 //!   revokes the epoch if the last contact with a quorum is too old.
 //! - *Stamps are never too early.* The driver reads a batch's stamp after its last command has
 //!   arrived, and never proposes a batch twice. So a lease never starts before its request was
 //!   sent.
-//! - *No grant is lost on its way to the client.* If an outbox rejects a grant, the driver returns
-//!   it to the coordinator as undelivered. If a session took a grant but could not write it, the
-//!   grant comes back with `SessionMessage::Closed`.
+//! - *No grant is lost on its way to the client.* A grant that no client knows of would block its
+//!   key until its lease expired. So if a closing session's outbox rejects a grant, the driver
+//!   reports it to the coordinator as undelivered, and the coordinator releases it. The same
+//!   happens if a session took a grant but could not write it (`SessionMessage::Closed`).
 //! - *The driver never blocks.* Adding to an outbox and proposing never wait, so sessions can wait
 //!   for the driver without a deadlock. The memory of replies that clients do not read is limited
 //!   across all sessions (see `stalls`).
@@ -97,8 +107,9 @@ const BATCH_COMMANDS_MAX: usize = 512;
 /// The maximum number of messages from sessions that one round handles.
 const MESSAGES_PER_ROUND_MAX: usize = 64;
 
-/// Within a round, the driver proposes after this many requests. Otherwise a burst would reach the
-/// limit on acquires in flight while the lock table sat idle.
+/// Within a round, the driver proposes after this many requests. The coordinator limits the
+/// acquires that are waiting for a commit. If the driver proposed only at the end of a round, a
+/// burst could reach that limit before the lock table had been given any work.
 const REQUESTS_PER_PROPOSAL: usize = BATCH_COMMANDS_MAX;
 
 /// The maximum number of feed messages that a round handles before it continues with the sessions.
@@ -107,9 +118,9 @@ const FEEDS_PER_ROUND_MAX: usize = 64;
 /// The capacity of the driver's inbox. When it is full, sessions wait.
 const MESSAGES_MAX: usize = 1024;
 
-/// The capacity of the release lane: the maximum number of releases, renewals, withdrawals,
-/// requests about sticky grants, and steps of runs in flight, across all sessions (PROTOCOL.md,
-/// section 7).
+/// The capacity of the release lane: the maximum number of requests of holders in flight, across
+/// all sessions (PROTOCOL.md, section 7). These are releases, renewals and the other requests that
+/// [`uses_release_lane`] lists.
 pub(crate) const RELEASES_IN_FLIGHT_MAX: usize = 512;
 
 /// The longest that the driver sleeps. Waking without an event is harmless.
@@ -169,27 +180,33 @@ struct Driver<C> {
     coordinator: Coordinator,
     clock: Arc<dyn Clock>,
     consensus: C,
+    /// The lane's permits. Sessions take them, and the driver returns them.
     release_lane: Arc<Semaphore>,
     has_waiting_requests: Arc<AtomicBool>,
     outboxes: Outboxes,
+    /// Requests that ask which run of a cron schedule is current. Another thread evaluates them.
     namings: Namings,
     pipeline: Pipeline,
+    /// The identity of each session.
     requesters: Requesters,
     metrics: ReplyMetrics,
     recent_keys: RecentKeys,
+    /// How far a planned stop has progressed.
     phase: StopPhase,
     /// True once all sessions have been told to close. Any session that opens later is closed at
     /// once.
     stopped: bool,
+    /// Set to true during a stop, once no batch is in flight or the wait for that has timed out.
     quiet: watch::Sender<bool>,
+    /// Publishes the highest protocol level that this node offers.
     level: watch::Sender<Level>,
     /// Empty between events, and kept only to reuse its allocation.
     effects: Vec<Effect>,
-    /// Events caused by effects: grants that an outbox rejected, and refused requests to name a
-    /// run.
+    /// Events that arose while effects were carried out, and that the coordinator gets next. An
+    /// outbox may have rejected a grant, or `namings` may have had no room for a request.
     follow_ups: Vec<Event>,
     history: Option<Arc<History>>,
-    /// The waits that ended in this round.
+    /// The waiting times of the acquires that left their queues in this round, for the history.
     waits: Vec<Waited>,
 }
 
@@ -197,6 +214,7 @@ struct Driver<C> {
 enum Wake {
     Messages,
     Query(Query),
+    /// A schedule has been evaluated, and this is the reply for the session that asked.
     Named(SessionId, Envelope<Reply>),
     Consensus,
     StopPhase,
@@ -212,6 +230,7 @@ impl<C: Consensus> Driver<C> {
     ) {
         let mut messages = Vec::with_capacity(MESSAGES_PER_ROUND_MAX);
         let mut timer = LazyTimer::new();
+        // During a stop: the deadline for the batches that are still in flight.
         let mut quiesce_until = None;
         loop {
             let due = self.next_due(quiesce_until);
@@ -227,7 +246,8 @@ impl<C: Consensus> Driver<C> {
                 (session, reply) = self.namings.next(), if !self.namings.is_idle() => {
                     Wake::Named(session, reply)
                 }
-                // Watches are answered in bursts, so continue at once if more are due.
+                // One change can make many watches due, and the coordinator answers only some in
+                // each round. If any are left, start the next round at once.
                 () = std::future::ready(()), if self.coordinator.has_due_watches() => Wake::Timer,
                 () = timer.wait(due), if due.is_some() => Wake::Timer,
             };
@@ -257,8 +277,9 @@ impl<C: Consensus> Driver<C> {
     fn round(&mut self, wake: Wake, messages: &mut Vec<SessionMessage>) {
         let mut now = self.clock.now();
         self.consensus.expire(now);
-        // Read the status before the feed, but handle it afterwards. That way a batch that was
-        // applied before its epoch ended still gets its replies.
+        // Read the status before the feed, but handle it afterwards. If the status revokes an
+        // epoch, the batches that were applied before that are already in the feed. So their
+        // clients get their replies before the coordinator learns that the epoch has ended.
         let status = self.consensus.status();
         for _ in 0..FEEDS_PER_ROUND_MAX {
             match self.consensus.feed() {
@@ -269,7 +290,8 @@ impl<C: Consensus> Driver<C> {
         if let Some(status) = status {
             self.handle(now, Event::Status(status));
         }
-        // This comes before the requests, so that they are checked against the new rights.
+        // If the identities file has been reloaded, update each session's rights. This comes before
+        // the requests, so that they are checked against the new rights.
         for event in self.requesters.follow_reload() {
             self.handle(now, event);
         }
@@ -290,6 +312,7 @@ impl<C: Consensus> Driver<C> {
                 now = self.clock.now();
             }
         }
+        // A wait or a lease is due to expire.
         if self.coordinator.wakeup().is_some_and(|at| at <= now) {
             self.handle(now, Event::Tick);
         }
@@ -303,6 +326,8 @@ impl<C: Consensus> Driver<C> {
         self.wake_sessions();
     }
 
+    /// Finishes a round: publishes whether any request is waiting, closes sessions whose unread
+    /// replies use too much memory, and wakes those that have something to do.
     fn wake_sessions(&mut self) {
         let gauges = self.coordinator.gauges();
         let any_waits = gauges.waiters + gauges.watches > 0;
@@ -321,6 +346,7 @@ impl<C: Consensus> Driver<C> {
                 Event::Applied { epoch, applied }
             }
             Feed::FormatVersion(version) => {
+                // A newer format version can enable a higher protocol level. The level never falls.
                 let level = engine::level_of(version);
                 self.level.send_modify(|known| *known = level.max(*known));
                 Event::FormatVersion(version)
@@ -345,6 +371,8 @@ impl<C: Consensus> Driver<C> {
                 let _ = answer.send(report);
             }
             Query::Inspect { locks, answer } => {
+                // `locks` has one item for each grant, and the grants of one key are adjacent.
+                // Divide the answer's limit on waiters equally among the keys.
                 let keys = locks.chunk_by(|a, b| a.key == b.key);
                 let share = INSPECTED_WAITERS_MAX / keys.clone().count().max(1);
                 let queue_max = share.min(INSPECTED_WAITERS_PER_KEY_MAX);
@@ -403,6 +431,7 @@ impl<C: Consensus> Driver<C> {
                     return self.outboxes.end(session, Some(withdrawn));
                 };
                 self.handle(now, Event::Opened(session, requester));
+                // The driver has already closed all other sessions, so close this latecomer too.
                 if self.stopped {
                     self.outboxes.refuse(session);
                 }
@@ -457,7 +486,8 @@ impl<C: Consensus> Driver<C> {
             return;
         }
         for request in requests {
-            // The coordinator reads no clock, and a step of a run records the wall time.
+            // The coordinator reads no clock. It needs the wall time to date the begin or the
+            // finish of a run, and to compare the caller's clock with this node's.
             if let Request::Run(_) = request.message {
                 self.handle(now, Event::WallClock(self.clock.unix_ms()));
             }
@@ -494,10 +524,12 @@ impl<C: Consensus> Driver<C> {
                 }
                 Effect::Finish(session, last) => self.outboxes.end(session, last),
                 Effect::Close(session) => {
-                    // An acquire's outcome is unknown, so no reply would be true.
+                    // An acquire's outcome is unknown: another leader may still commit it. Neither
+                    // a grant nor a refusal would be certain, so close without a reply.
                     self.metrics.indeterminate += 1;
                     self.outboxes.end(session, None);
                 }
+                // The coordinator has finished with a request of the lane, so its permit is free.
                 Effect::ReleaseSettled => settled_releases += 1,
                 Effect::Denied {
                     requester,
@@ -550,9 +582,11 @@ impl<C: Consensus> Driver<C> {
         }
     }
 
-    /// Continues a planned stop once no batch is in flight, or once the wait for that has timed out
-    /// (`over`). Reports that the driver is quiet. In the last phase, it also refuses the remaining
-    /// requests and closes the sessions.
+    /// Continues a planned stop. Does nothing while a batch is in flight, unless `over` is true,
+    /// which means that the wait for those batches has timed out.
+    ///
+    /// Otherwise it sets `quiet`, for which [`DriverTask::quiesce`] is waiting. In the phase
+    /// `Stopping`, it also refuses the remaining requests and closes the sessions.
     fn advance_stop(&mut self, over: bool) {
         if self.coordinator.batches_in_flight() > 0 && !over {
             return;
@@ -573,6 +607,7 @@ impl<C: Consensus> Driver<C> {
         let tick = self.coordinator.wakeup().map(|at| {
             now + Duration::from_nanos(at.saturating_sub(self.clock.now())).min(SLEEP_MAX)
         });
+        // Ignore a deadline that has passed, or the driver would never sleep again.
         let quiesced = quiesce_until.filter(|until| *until > now);
         tick.into_iter().chain(quiesced).min()
     }

@@ -1,9 +1,13 @@
 //! Works out which run of a cron schedule a call belongs to, for clients that do not parse
-//! schedules themselves. Such a request is called a *naming*.
+//! schedules themselves.
+//!
+//! Such a request is called a *naming*. For example, a client sends `0 3 * * *`, its time zone and
+//! its current time, which is 09:00. The reply names the run of 03:00 that day. Evaluating a
+//! schedule can be slow, so the driver queues these requests here.
 //!
 //! | problem | solution |
 //! |---|---|
-//! | a schedule that never fires, or zone files on a slow disk, would block the driver | evaluate on another thread, one request at a time |
+//! | evaluation can block: a schedule that never fires takes a long search, and time zones are read from disk | evaluate on another thread, one request at a time |
 //! | a flood of requests | queue at most [`NAMINGS_MAX`] for each identity |
 //! | one identity's flood delays the jobs of others | identities take turns |
 //! | a closed session's requests could delay others for minutes | drop them ([`Namings::remove`]) |
@@ -24,6 +28,7 @@ const NAMINGS_MAX: usize = 1_024;
 /// The maximum for all identities together. A request uses up to 1.5 KiB.
 const ALL_NAMINGS_MAX: usize = 4 * NAMINGS_MAX;
 
+/// The attributes that describe the run, or the reason why the request is refused.
 type Answer = Result<Attributes, AttributeRefusal>;
 
 /// The naming requests that are queued or being evaluated.
@@ -31,6 +36,7 @@ type Answer = Result<Attributes, AttributeRefusal>;
 pub(super) struct Namings {
     /// One queue for each identity, in round-robin order. No queue is empty.
     queues: VecDeque<VecDeque<Naming>>,
+    /// The request that is being evaluated, and the task that does it.
     running: Option<(Naming, JoinHandle<Answer>)>,
 }
 
@@ -69,6 +75,7 @@ impl Namings {
             self.queues.extend((!queue.is_empty()).then_some(queue));
             (naming.clone(), spawn_blocking(move || answer(&naming)))
         });
+        // The task fails only if it panics or is cancelled. Refuse this one request then.
         let failed = |_| {
             Err(AttributeRefusal::bad(
                 name::SCHEDULE,
@@ -82,6 +89,7 @@ impl Namings {
     }
 }
 
+/// Evaluates one request. This may block.
 fn answer(naming: &Naming) -> Answer {
     let call = &naming.call;
     let invalid = |error: ScheduleError| AttributeRefusal::bad(name::SCHEDULE, error);
@@ -90,6 +98,7 @@ fn answer(naming: &Naming) -> Answer {
     let time = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
     let run = NamedRun::of_schedule(&schedule, &zone, time(call.now), call.at.map(time));
     let run = run.map_err(invalid)?;
+    // Refuse a run so old that its record may have expired, because the job could run twice.
     run.check_remembered().map_err(invalid)?;
     let mut named = Attributes::default()
         .with(name::ID, run.id)
@@ -101,8 +110,9 @@ fn answer(naming: &Naming) -> Answer {
     if run.late > 0 {
         named = named.with(name::LATE, run.late);
     }
-    // Tell an early caller when to start. If the reply were delayed instead, clients would mistake
-    // that for an outage.
+    // The call came just before the run's tick, so the reply tells the caller to sleep until then.
+    // The server does not delay the reply instead, because clients would mistake that for an
+    // outage.
     Ok(match run.early.as_secs() {
         0 => named,
         early => named.with(name::NOT_BEFORE, call.now + early),

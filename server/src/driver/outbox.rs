@@ -5,13 +5,16 @@
 //! encodes and writes it. Waking the session is a separate step, so a session that gets many
 //! replies in one round is woken only once.
 //!
-//! No grant is lost between the two. Either a reply is queued before the session closes the outbox,
-//! and the session is then responsible for it, or [`Outbox::push`] returns it to the driver.
+//! A grant that got lost here would block its key until its lease expired. So each reply has
+//! exactly one owner. If it is queued before the session closes the outbox, the session either
+//! writes it or reports it as undelivered. If it comes later, [`Outbox::push`] returns it to the
+//! driver.
 //!
-//! The outbox also counts the reads whose requests the driver has not handled yet, and the session
-//! stays at most [`READS_AHEAD_MAX`] reads ahead. Without that limit, a session could send a busy
-//! driver hundreds of thousands of requests before it saw the first reply. It would then be closed
-//! at [`REPLIES_MAX`], although its client was reading everything.
+//! The outbox also keeps a session from running ahead of the driver. A session sends the driver one
+//! message for each read of its socket. The outbox counts the reads that the driver has not handled
+//! yet, and at [`READS_AHEAD_MAX`] the session stops reading. Without that limit, a session could
+//! send a busy driver hundreds of thousands of requests. Their replies would arrive together and
+//! reach [`REPLIES_MAX`], which would close the session of a healthy client.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,9 +24,11 @@ use wire::{Envelope, LEVEL1_FRAME_BYTES_MAX, Reply};
 
 use super::stalls::reply_bytes;
 
-/// The maximum number of queued replies. It exceeds what one session can be owed with its waiters,
-/// acquires and releases all at their hard limits, with ample room for refusals and announcements.
-/// So a session reaches it only if its client reads nothing.
+/// The maximum number of queued replies. At this number the session is told to close.
+///
+/// Other limits bound the requests that one session can have outstanding. This number exceeds their
+/// sum, with ample room for refusals and announcements. So a session reaches it only if its client
+/// reads nothing.
 const REPLIES_MAX: usize = 131_072;
 
 /// The maximum number of one session's reads that may be waiting for the driver.
@@ -46,9 +51,11 @@ struct OutboxState {
     bytes: usize,
     /// True if the session's socket was full when the session last checked the outbox.
     is_stalled: bool,
+    /// True once the driver has told the session to close without writing the queued replies.
     is_cut: bool,
     /// The number of reads whose requests the driver has not handled yet.
     reads_ahead: usize,
+    /// The number of the session's acquires that are queued behind others.
     waiters: usize,
     /// No more replies will come: the session writes those in the queue and closes.
     ending: bool,
@@ -102,7 +109,8 @@ impl Outbox {
         }
     }
 
-    /// Returns the memory used by the queue, but only if the session's socket is full.
+    /// Returns the memory used by the queue if the session's socket is full. Returns `None` if the
+    /// socket is not full, or if the session has already been told to close without writing.
     pub(super) fn stalled_bytes(&self) -> Option<usize> {
         let state = self.state();
         (state.is_stalled && !state.is_cut).then_some(state.bytes)
@@ -140,8 +148,11 @@ impl Outbox {
     }
 
     /// Passes up to `count_max` replies to `each`, and registers `cx` for the next
-    /// [`wake`](Self::wake). A `count_max` of 0 signals that the socket is full. A long reply is
-    /// always taken alone, because a write that contains a grant must fit into one TLS record.
+    /// [`wake`](Self::wake). A `count_max` of 0 signals that the socket is full.
+    ///
+    /// The session sends the replies of one call in one write. A write that contains a grant must
+    /// fit into one TLS record, or the session could not tell whether the client may have read that
+    /// grant. So a reply that may exceed [`SHORT_REPLY_BYTES_MAX`] is always taken alone.
     pub(crate) fn take(
         &self,
         cx: &mut Context<'_>,
@@ -155,6 +166,7 @@ impl Outbox {
             .take(count_max)
             .take_while(|reply| is_short(reply))
             .count();
+        // Take the short replies at the front. If there are none, take the one long reply.
         let taken = short.max(1).min(state.replies.len()).min(count_max);
         // Remove them one at a time, so that the rest stay in the queue if `each` panics.
         (0..taken)
@@ -199,8 +211,10 @@ impl Outbox {
     }
 }
 
+/// Returns true if the encoded reply certainly fits into [`SHORT_REPLY_BYTES_MAX`].
 fn is_short(reply: &Envelope<Reply>) -> bool {
-    // Without a label or a list, every reply fits into a frame of level 1.
+    // Estimate the size without encoding. Apart from its label and its attributes, a reply is no
+    // longer than the longest frame of protocol level 1. A list of holders can be far longer.
     let label_bytes = match &reply.message {
         Reply::Holders { .. } => return false,
         Reply::Run { label, .. } => label.as_str().len(),

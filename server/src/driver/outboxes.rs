@@ -1,4 +1,11 @@
 //! The driver's side of all outboxes, and the list of sessions that it must wake.
+//!
+//! An outbox is one session's queue of unwritten replies. Adding to it does not wake the session.
+//! The driver first handles all pending events, and then wakes each affected session once.
+//!
+//! A session is *stalled* while its socket is full, because its client is not reading. If stalled
+//! sessions hold too much memory, the driver *cuts* some: it has them close without writing their
+//! remaining replies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,12 +32,12 @@ struct SessionOutbox {
     is_to_wake: bool,
     /// True once the session has been told to close. The coordinator no longer serves it.
     ended: bool,
-    /// True if the newest reply was [`NOT_ACTIVE`].
+    /// True if the newest reply was [`NOT_ACTIVE`], so that a stop need not send it again.
     refused: bool,
     /// The number of waiters that the session was last told of.
     waiters: usize,
-    /// The long list of holders that the session has yet to write. The coordinator sends it only
-    /// one at a time.
+    /// The *long list* that the session has yet to write: a watch's reply that names many holders.
+    /// The coordinator sends a session only one such list at a time.
     list: Option<UnsentList>,
     /// The number of consecutive checks that found the session stalled.
     stalled_checks: usize,
@@ -66,8 +73,9 @@ impl Outboxes {
         self.sessions.get(&session).is_some_and(|s| !s.ended)
     }
 
-    /// Records that the requests of one read have been handled, and wakes the session if it was
-    /// waiting for that or its number of waiters has changed.
+    /// Records that the driver has handled the requests from one read of the session's socket.
+    /// `waiters` is the number of the session's queued acquires. Marks the session to be woken if
+    /// that number has changed, or if the session had stopped reading until the driver caught up.
     pub(super) fn taken_in(&mut self, session: SessionId, waiters: usize) {
         let known = self.sessions.get(&session);
         if known.is_some_and(|s| s.outbox.remove_read_ahead() || s.waiters != waiters) {
@@ -91,6 +99,7 @@ impl Outboxes {
             Some(known) => {
                 known.list = list.or(known.list);
                 known.refused = reply.message == NOT_ACTIVE;
+                // Return `None` if the reply was queued. A rejected reply comes back as the error.
                 known.outbox.push(reply).err()?
             }
             None => reply.message,
@@ -116,6 +125,8 @@ impl Outboxes {
         self.unchecked_bytes = 0;
         let stalls = self.sessions.iter_mut().filter_map(|(session, known)| {
             let bytes = known.outbox.stalled_bytes();
+            // `bytes` is `None` unless the session is stalled. That resets its count, and leaves it
+            // out of the list.
             known.stalled_checks = bytes.map_or(0, |_| known.stalled_checks + 1);
             Some(Stall {
                 session: *session,
@@ -139,9 +150,11 @@ impl Outboxes {
         }
     }
 
-    /// Tells the session to write its queued replies, then [`NOT_ACTIVE`], and then to close. A
-    /// session that was already told to close gets no further reply: its acquire may still be
-    /// granted, so `NOT_ACTIVE` could be false.
+    /// Tells the session to write its queued replies, then [`NOT_ACTIVE`], and then to close.
+    ///
+    /// If the session was already told to close, its outbox ignores this. That matters when it was
+    /// closed because an acquire's outcome is unknown. Another leader may still grant that acquire,
+    /// so the client must not be told that it was refused.
     pub(super) fn refuse(&mut self, session: SessionId) {
         let refused = self.sessions.get(&session).is_some_and(|s| s.refused);
         self.end(session, (!refused).then_some(NOT_ACTIVE));

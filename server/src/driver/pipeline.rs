@@ -14,8 +14,9 @@ const QUICK_COMMIT_NS: u64 = 2_000_000;
 /// After a quick commit, small batches do not overlap for this many nanoseconds.
 const QUICK_PERIOD_NS: u64 = 1_000_000_000;
 
-/// This many pending requests justify a commit of their own. With a higher threshold, the nodes and
-/// a busy client would take turns waiting for each other.
+/// This many pending requests get a batch of their own even while commits are quick. With a higher
+/// threshold, a busy client could have all of its requests in one batch. The client would then be
+/// idle during each commit, and the nodes would be idle until its next requests arrived.
 const LARGE_BATCH_MIN: usize = 16;
 
 /// Tracks how quick recent commits were. Times are monotonic nanoseconds.
@@ -23,6 +24,7 @@ const LARGE_BATCH_MIN: usize = 16;
 pub(super) struct Pipeline {
     /// The sequence number of the batch that is being timed, and when it was proposed.
     timed: Option<(u64, u64)>,
+    /// Until this time, commits count as quick. Each quick commit moves it forward.
     quick_until: u64,
 }
 
@@ -36,8 +38,8 @@ impl Pipeline {
 
     /// Records that a batch was proposed while `in_flight` others were in flight.
     pub(super) fn proposed(&mut self, now: u64, sequence: u64, in_flight: usize) {
-        // One batch is timed at a time. If none is in flight, the timed one was lost, so start
-        // over.
+        // One batch is timed at a time. If no batch is in flight but one is still being timed, that
+        // batch was never applied here, as after a loss of leadership. Time this one instead.
         if self.timed.is_none() || in_flight == 0 {
             self.timed = Some((sequence, now));
         }

@@ -2,9 +2,10 @@
 //! or retire a job.
 //!
 //! Queries have a short queue of their own. So they never wait behind the sessions' backlog, and a
-//! caller that sends too many delays only other queries. The driver answers one per round, in a
-//! time that does not depend on the number of sessions, waiters or locks. Listings of the lock
-//! table are left to the consensus. Any answer also shows that the driver is running.
+//! caller that sends too many delays only other queries. The driver answers one query each time it
+//! wakes, in a time that does not depend on the number of sessions, waiters or locks. A listing of
+//! the lock table can take longer, so the driver passes it to the consensus, which owns the table,
+//! and does not wait for it. Any answer also shows that the driver is running.
 
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
 use engine::lock_table::{Census, JobListing, Listing, Lock, Summary};
@@ -21,8 +22,8 @@ pub(super) const QUERIES_MAX: usize = 16;
 /// The maximum number of waiters in one answer. Each key gets an equal share.
 pub(super) const INSPECTED_WAITERS_MAX: usize = 2048;
 
-/// The maximum number of one lock's waiters in an answer, which keeps the answer small enough for a
-/// follower to relay.
+/// The maximum number of one key's waiters in an answer. A follower's admin endpoint gets this
+/// answer from the leader, so it must be small enough to send between nodes.
 pub(super) const INSPECTED_WAITERS_PER_KEY_MAX: usize = 100;
 
 /// The driver's state at one moment.
@@ -54,7 +55,7 @@ pub struct KeyUsage {
     pub longest_queues: Vec<(Key, usize)>,
 }
 
-/// A query, with the channel for its answer.
+/// A query, with the channel for its answer. The methods of [`Queries`] describe each one.
 pub(super) enum Query {
     Report(oneshot::Sender<DriverReport>),
     Inspect {
@@ -91,8 +92,9 @@ impl Queries {
         self.ask(Query::Report).await
     }
 
-    /// Returns the holder and the queue of each of `locks`, as far as this node knows them. Of
-    /// adjacent grants of one key, only the first gets the queue.
+    /// Returns the holder and the queue of each of `locks`, as far as this node knows them. A
+    /// shared key has several grants but only one queue. If those grants are adjacent in `locks`,
+    /// the queue is listed only with the first.
     pub async fn inspect(&self, locks: Vec<Lock>) -> Option<Vec<Inspection>> {
         self.ask(|answer| Query::Inspect { locks, answer }).await
     }
@@ -103,7 +105,8 @@ impl Queries {
             .await
     }
 
-    /// Lists the first `count_max` held locks whose keys begin with `prefix`, in order of key.
+    /// Lists the first `count_max` held locks whose keys begin with `prefix`, in order of key. The
+    /// lock table also stores the records of runs, which are listed only if `with_records` is true.
     pub async fn locks(
         &self,
         prefix: String,
@@ -126,7 +129,7 @@ impl Queries {
             .flatten()
     }
 
-    /// Returns totals of the sticky grants and records.
+    /// Returns totals of the runs' records and of the sticky grants, which belong to a holder name.
     pub(crate) async fn census(&self) -> Option<Census> {
         self.ask(Query::Census).await.flatten()
     }
@@ -160,6 +163,7 @@ pub(super) fn answer_later<T: Send + 'static>(
     tokio::spawn(boxed(async move {
         tokio::select! {
             value = value => drop(answer.send(value)),
+            // The caller has stopped waiting, so abandon the work.
             () = answer.closed() => {}
         }
     }));

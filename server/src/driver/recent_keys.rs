@@ -16,11 +16,14 @@ pub(super) struct RecentKeys(VecDeque<Key>);
 impl RecentKeys {
     /// Adds the reply's key if it answers an acquire.
     pub(super) fn add(&mut self, reply: &Reply) {
+        // `Granted` and `Claimed` are both grants: the first at protocol level 1, and the second
+        // for an acquire under a claim.
         if let Reply::Granted { key, .. }
         | Reply::Claimed { key, .. }
         | Reply::TimedOut { key, .. }
         | Reply::Busy { key, .. } = reply
         {
+            // Drop the oldest key if the sample is full.
             self.0.truncate(RECENT_KEYS_MAX - 1);
             self.0.push_front(key.clone());
         }

@@ -1,9 +1,13 @@
 //! Tracks the identity of each session, and logs and counts events by identity.
 //!
-//! Handles: *a token that is withdrawn while a connection stays open for months.* The driver keeps
-//! the token with which each session authenticated. After the identities are reloaded, it looks up
-//! every token again before it handles another request. It also looks up the token of each new
-//! session, so a handshake that started before the reload cannot get in with a withdrawn token.
+//! Handles: *an auth token that an operator withdraws while a connection stays open for months.* If
+//! tokens were checked only in the handshake, that client would keep its rights. So the driver
+//! keeps the token with which each session authenticated. After the identities are reloaded, it
+//! looks up every token again before it handles another request, and ends the sessions whose token
+//! is gone.
+//!
+//! A handshake may check a token just before a reload, and open its session just afterwards. So the
+//! driver also looks up the token of each new session.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -42,6 +46,7 @@ pub(crate) struct ProvenClient {
 }
 
 impl ProvenClient {
+    /// Looks up the client's token in `identities`. Returns `None` if the token is not valid there.
     fn requester(&self, identities: &Identities) -> Option<Arc<Requester>> {
         Some(Arc::new(Requester {
             identity: Arc::clone(identities.of_session(&self.token)?),
@@ -52,13 +57,16 @@ impl ProvenClient {
 
 /// The identities of all open sessions.
 pub(super) struct Requesters {
+    /// The identities as they were last loaded. A reload replaces them at any time.
     newest: Reloadable<Identities>,
     /// The version of the identities that the coordinator's sessions use.
     in_use: Arc<Identities>,
     sessions: BTreeMap<SessionId, ProvenClient>,
     /// Denial counts, with exactly one entry for each name in `in_use`.
     denied: BTreeMap<Arc<str>, DenialCounts>,
+    /// Limits the rate of log lines about denied requests.
     denial_log: LogLimiter,
+    /// Limits the rate of log lines about expired leases.
     expiry_log: LogLimiter,
 }
 
@@ -108,6 +116,8 @@ impl Requesters {
             events.push(Event::IdentityChanged(session, requester));
             true
         });
+        // Every session got an event, and only those with a valid token were kept. So the
+        // difference is the number that are being closed.
         let sessions = events.len() - self.sessions.len();
         if sessions > 0 {
             tracing::warn!(sessions, "closing sessions whose token was withdrawn");
@@ -139,6 +149,9 @@ impl Requesters {
     }
 
     /// Logs a lease that expired without a release, unless the log is rate-limited.
+    ///
+    /// `holder` is the client that got the grant, if this leader knows it. `applicant` is what the
+    /// lock table stored about the acquire, such as its identity and its label.
     pub(super) fn expired(
         &self,
         key: &Key,
@@ -148,6 +161,8 @@ impl Requesters {
         tenure: Option<&Tenure>,
     ) {
         if let Some(dropped) = self.expiry_log.admit() {
+            // Prefer the identity in the lock table, which survives a change of leader. Not every
+            // grant has one there.
             let recorded = applicant.is_recorded().then(|| applicant.identity());
             let sticky = tenure.and_then(Tenure::sticky);
             tracing::info!(

@@ -1,10 +1,15 @@
 //! Limits the memory used by replies that clients do not read.
 //!
-//! Handles: *many clients that stop reading at once.* Each session limits its own unsent replies.
-//! But a thousand sessions, each with its own version of a long list of holders, could still
-//! exhaust the node's memory. So the driver adds up the replies behind stalled sockets, and closes
-//! sessions until the total is within the limit. The client sees a lost connection, and keeps its
-//! grants. Sessions that are not stalled need no limit here, because they write their replies as
+//! A session is *stalled* while its socket is full, because its client is not reading.
+//!
+//! Handles: *many clients that stop reading at once.* Each session limits the number of its own
+//! unsent replies, but not all replies are small. A watch's reply can be a *long list*, which names
+//! many holders of a key. A thousand stalled sessions, each with a different version of such a
+//! list, could exhaust the node's memory.
+//!
+//! So the driver adds up the replies of all stalled sessions, and closes sessions until the total
+//! is within the limit. The client of such a session sees a lost connection, and keeps the grants
+//! that it has received. Other sessions need no limit here, because they write their replies as
 //! soon as the driver yields.
 
 use std::cmp::Reverse;
@@ -19,7 +24,8 @@ const STALLED_BYTES_MAX: usize = 32 << 20;
 /// The limit is checked again after this many bytes of new replies.
 pub(super) const CHECK_AFTER_BYTES: usize = STALLED_BYTES_MAX / 4;
 
-/// The estimated memory of one reply with the longest key, allowing for a queue that is half empty.
+/// The estimated memory of one reply with the longest key. It includes the unused capacity of a
+/// queue that has just doubled in size.
 const REPLY_BYTES: usize = 256;
 
 /// Returns the memory that `reply` uses, excluding a long list, which sessions share.
@@ -35,11 +41,13 @@ pub(super) fn reply_bytes(reply: &Envelope<Reply>) -> usize {
 /// A long list that a session has not written yet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct UnsentList {
+    /// The version of the list. Sessions with an equal `UnsentList` are taken to share one copy.
     version: u64,
     pub(super) bytes: usize,
 }
 
 impl UnsentList {
+    /// Returns `None` for a short list, which [`reply_bytes`] counts instead.
     pub(super) fn of(holders: &Holders) -> Option<Self> {
         is_long_list(holders).then(|| Self {
             version: holders.version().0,
@@ -53,6 +61,7 @@ pub(super) struct Stall {
     pub(super) session: SessionId,
     /// The memory of its queue.
     pub(super) bytes: usize,
+    /// The long list that the session has yet to write, if any.
     pub(super) list: Option<UnsentList>,
     /// The number of consecutive checks that found the session stalled.
     pub(super) checks: usize,
@@ -68,8 +77,11 @@ pub(super) fn to_cut(mut stalls: Vec<Stall>) -> Vec<SessionId> {
     for stall in &mut stalls {
         stall.bytes += stall.list.map_or(0, |list| list.bytes / sharers[&list]);
     }
+    // Rank by memory times duration, so that a session that is stalled only for a moment is less
+    // likely to be closed.
     stalls.sort_by_key(|stall| Reverse(stall.bytes.saturating_mul(stall.checks)));
     let mut total: usize = stalls.iter().map(|stall| stall.bytes).sum();
+    // Take sessions from the top until the rest fit into the limit.
     let cut = stalls.iter().take_while(|stall| {
         let is_over = total > STALLED_BYTES_MAX;
         total -= stall.bytes;

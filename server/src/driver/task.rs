@@ -1,4 +1,11 @@
 //! The handle with which the server stops the driver.
+//!
+//! If the driver simply stopped, the clients of its batches in flight would never learn their
+//! outcomes. So a planned stop has three steps:
+//!
+//! 1. [`DriverTask::quiesce`] stops new proposals, and waits for the batches in flight.
+//! 2. [`DriverTask::stop`] refuses the remaining requests, and closes the sessions.
+//! 3. [`DriverTask::ended`] waits until the sessions have closed.
 
 use std::time::Duration;
 
@@ -26,6 +33,7 @@ pub(super) enum StopPhase {
 /// The driver's task.
 pub(crate) struct DriverTask {
     phase: watch::Sender<StopPhase>,
+    /// Becomes true during a stop, once no batch is in flight or the wait for that has timed out.
     quiet: watch::Receiver<bool>,
     queries: Queries,
     task: JoinHandle<()>,
@@ -53,8 +61,8 @@ impl DriverTask {
     }
 
     /// Stops proposing, and waits up to [`QUIESCE_TIMEOUT`] until no batch is in flight. Unless
-    /// that wait times out, no request is then indeterminate: each has its reply, or can safely be
-    /// refused.
+    /// that wait times out, every request's outcome is then known. A request that was proposed has
+    /// its reply, and one that was not can safely be refused.
     pub(crate) async fn quiesce(&self) {
         self.advance(StopPhase::Quiescing);
         let mut quiet = self.quiet.clone();
@@ -83,6 +91,7 @@ impl DriverTask {
         self.task.abort();
     }
 
+    /// Moves the stop to the phase `to`, unless it is already further along.
     fn advance(&self, to: StopPhase) {
         self.phase.send_modify(|phase| *phase = to.max(*phase));
     }

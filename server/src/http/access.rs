@@ -2,11 +2,15 @@
 //!
 //! Rights and prefixes are not checked here. The leader's coordinator does that, as for any client.
 //!
-//! Handles: *a web page in a developer's browser*, which can reach a server on loopback that has no
-//! token. The API ignores content types so that `curl -d` works, and any page may post such a body
-//! to any site. But the browser then sends an `Origin`, or, after DNS rebinding, an unknown `Host`.
-//! So a request without a token is refused if it has either. Requests with a token need no such
-//! check, because a page does not know the token.
+//! Handles: *a web page in a developer's browser that sends requests to a local server.* Such a
+//! server often has no auth token. Browsers let any page post plain text to any site, and the API
+//! reads every body as JSON, so that `curl -d` works. So a page could take or release locks.
+//!
+//! Two headers give such a request away. The browser adds an `Origin` to a request for another
+//! site. If the page instead points its own host name at this machine (DNS rebinding), the `Host`
+//! is a name that the server does not know. So a request without a token is refused if it has an
+//! `Origin` or an unknown `Host`. Requests with a token need no such check, because a page does not
+//! know the token.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,10 +31,14 @@ const SCHEME: &[u8] = b"Bearer ";
 /// Checks the requests of all connections.
 pub(super) struct Access {
     server: ServerView,
+    /// The host names that a request without a token may use, besides `localhost`.
     hosts: Vec<String>,
 }
 
-/// The slot of one connection, and the token with which it has authenticated.
+/// The state of one connection: its slot, and the token with which it has authenticated.
+///
+/// A node has a limited number of slots for connections. Above that limit, a connection gets a
+/// *spare* slot, on which it may only renew, release or finish a run.
 pub(super) struct Admission {
     client: SocketAddr,
     slot: ClientSlot,
@@ -41,7 +49,9 @@ pub(super) struct Admission {
 /// only for a different token or after a reload.
 struct Proven {
     caller: Arc<Caller>,
+    /// The identities against which the token was checked. A reload replaces this `Arc`.
     identities: Arc<Identities>,
+    /// Counts the connection against its identity's quota, until this is dropped.
     counted: Option<CountedConnection>,
 }
 
@@ -80,9 +90,11 @@ impl Access {
         Self { server, hosts }
     }
 
-    /// Authenticates a request, and returns its caller. After the first success, the connection can
-    /// no longer be evicted. Above a connection limit, a request is accepted only if
-    /// `is_for_holders` is true.
+    /// Authenticates a request, and returns its caller. Until its first success, a connection can
+    /// be evicted, which means closed to make room for a new one.
+    ///
+    /// `is_for_holders` is true for a renewal, a release or the finish of a run. Only these are
+    /// accepted above a connection limit.
     pub(super) fn check(
         &self,
         admission: &mut Admission,
@@ -91,13 +103,16 @@ impl Access {
     ) -> Result<Arc<Caller>, Problem> {
         let token = bearer_token(headers)?;
         let identities = self.server.identities().get();
+        // Reuse the previous request's result if neither the token nor the identities have changed.
+        // `take` leaves the connection unauthenticated if this check fails.
         let before = admission.proven.take();
         let before = before.filter(|before| before.caller.token.ct_eq(token).into());
         let proven = match before {
             Some(before) if Arc::ptr_eq(&before.identities, &identities) => before,
             before => {
-                // Keep the connection counted: as on the client port, lowering a quota closes no
-                // connection.
+                // If only the identities have changed, keep the connection's existing count.
+                // Counting it again could fail under a lowered quota, and as on the client port,
+                // lowering a quota must close no connection.
                 let counted = before.and_then(|before| before.counted);
                 self.prove(admission.client, token, identities, counted, is_for_holders)?
             }
@@ -105,12 +120,16 @@ impl Access {
         if token.is_empty() {
             self.refuse_web_pages(headers)?;
         }
+        // `establish` protects the slot from eviction. It fails if the node cannot keep the
+        // connection.
         if admission.slot.is_spare() && !is_for_holders || !admission.slot.establish() {
             return Err(node_is_full());
         }
         Ok(Arc::clone(&admission.proven.insert(proven).caller))
     }
 
+    /// Checks `token`, and counts the connection against its identity's quota unless it is already
+    /// `counted`. With `may_use_spare`, the connection may exceed that quota.
     fn prove(
         &self,
         address: SocketAddr,
@@ -166,7 +185,8 @@ fn bearer_token(headers: &HeaderMap) -> Result<&[u8], Problem> {
         .get(AUTHORIZATION)
         .map_or(SCHEME, |field| field.as_bytes());
     let (scheme, token) = field.split_at(SCHEME.len().min(field.len()));
-    // An unset shell variable leaves `Bearer` alone, which stands for the empty token.
+    // If `$TOKEN` is unset, a script sends just `Bearer`, without the trailing space. Treat that as
+    // the empty token.
     match scheme
         .trim_ascii_end()
         .eq_ignore_ascii_case(SCHEME.trim_ascii_end())

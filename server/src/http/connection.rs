@@ -5,11 +5,15 @@
 //! and closes without a response.
 //!
 //! hyper keeps reading while a request is served, and drops the request's future if the caller
-//! disconnects. A connection that has no valid token, or is above a connection limit, is closed
-//! after one response.
+//! disconnects.
 //!
-//! While an acquire is unanswered, the kernel [probes](Probes) the caller's host. This node cannot
-//! know whether the leader has queued the acquire, so it treats every slow one as queued.
+//! A connection that has no valid token is closed after one response. So is one on a *spare slot*:
+//! it is above a connection limit, and was admitted only so that a holder can renew or release.
+//!
+//! A waiter whose host has died would be granted the key, and would block it for a whole lease. So
+//! while an acquire is unanswered, the kernel [probes](Probes) the caller's host with TCP
+//! keep-alives. This node cannot know whether the leader has queued the acquire, so it starts the
+//! probes for every acquire that takes longer than [`FIRST_CHECK`].
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -50,11 +54,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// The time for the last bytes of a connection to be written.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Room for the longest key and label with every character escaped.
+/// The maximum size of a request's body. It has room for the longest key and label with every
+/// character escaped.
 const BODY_BYTES_MAX: usize = 4096;
 
-/// Room for a whole stack trace as the `reason`, because a refused finish would make the job run
-/// again.
+/// The maximum size of the body of `/v1/finish`. A script may send a whole stack trace as the
+/// `reason`. If the server refused that, the run would have no record, and the job would run again.
 const FINISH_BYTES_MAX: usize = 65_536;
 
 /// The event that a connection is waiting for, with its deadline.
@@ -62,8 +67,8 @@ const FINISH_BYTES_MAX: usize = 65_536;
 enum Phase {
     /// The rest of a request.
     Receiving(Instant),
-    /// The outcome of a request. This has no deadline, because the gateway has its own. For an
-    /// acquire, the value is the time of the next probe.
+    /// The outcome of a request. This phase has no deadline, because the gateway, which sends the
+    /// request to the leader, has its own. For an acquire, the value is the time of the next probe.
     Serving(Option<Instant>),
     /// The first byte of the next request.
     Idle(Instant),
@@ -72,7 +77,7 @@ enum Phase {
 struct State {
     phase: Phase,
     admission: Admission,
-    /// `None` once the last response is written.
+    /// `None` once hyper has finished, and [`serve`] has taken the stream back to close it.
     stream: Option<Box<dyn Socket>>,
     probes: Probes,
 }
@@ -113,8 +118,10 @@ pub(super) async fn serve(
     let last = connection.exchange(&shared).await;
     let stream = connection.state().stream.take();
     let mut stream = stream.expect("it is taken only here");
-    // Drop this now, or a server that is stopping would wait for this caller.
+    // A stopping server waits until every reference to `shared` is gone. Drop this one now, so that
+    // the stop does not wait while this connection closes.
     drop(shared);
+    // Spare slots are few, so free this one at once. `turn_away` closes the stream without it.
     if connection.state().admission.is_spare() {
         return slots.turn_away(stream, last);
     }
@@ -122,6 +129,8 @@ pub(super) async fn serve(
         stream.write_all(last.as_bytes()).await?;
         stream.shutdown().await
     };
+    // Read and discard what the caller still sends. Closing with unread input would reset the
+    // connection, which can destroy the response.
     if let Ok(Ok(())) = timeout(CLOSE_TIMEOUT, closed).await {
         discard(&mut stream).await;
     }
@@ -135,13 +144,19 @@ impl Connection {
         let mut http = http1::Builder::new()
             .max_buf_size(HEAD_BYTES_MAX)
             .max_headers(HEAD_FIELDS_MAX)
-            // Otherwise each connection would copy the body, which many connections may share.
+            // Write the head and the body as separate buffers. Otherwise hyper would copy the body,
+            // and many connections may share one large list of holders.
             .writev(true)
             .serve_connection(TokioIo::new(Watched(self.clone())), service);
         let (mut timer, mut stop) = (LazyTimer::new(), shared.stop.clone());
         let mut stopped = pin!(stop.changed());
-        // A caller that sends without pause uses up the task's tokio budget. Without budget,
-        // neither the timer nor the stop signal would fire.
+        // `limits` resolves when the connection must close: to true if a request was too slow, and
+        // to false if the connection was idle or the server is stopping. It never resolves while a
+        // request is being served.
+        //
+        // tokio gives a task a budget of operations for each poll, and a caller that sends without
+        // pause can use it all up. Then neither the timer nor the stop signal would fire, so
+        // `unconstrained` exempts them from the budget.
         let mut limits = pin!(unconstrained(poll_fn(|cx| {
             let phase = self.state().phase;
             match phase {
@@ -179,8 +194,8 @@ impl Connection {
         request: Request<Incoming>,
         shared: &Shared,
     ) -> Result<Response<Full<Bytes>>, Infallible> {
-        // Start the timeout here too, because a pipelined request was read while the previous one
-        // was being served.
+        // Normally the first byte of a request starts its timeout. But a pipelined request may have
+        // been read while the previous one was being served, so start the timeout here too.
         self.note_input();
         let route = Route::of_path(request.uri().path());
         let outcome = self.answer(route, request, shared).await;
@@ -192,8 +207,11 @@ impl Connection {
         let mut response = response(outcome, route);
         let mut state = self.state();
         state.probe(false);
-        // After an unread body, the start of the next request is unknown. And a connection without
-        // a valid token, or on a spare slot, must not keep its slot.
+        // Close the connection after this response in three cases:
+        // - The body was not read, so the start of the next request is unknown. `answer` enters the
+        //   phase `Serving` only after it has read the body.
+        // - The connection has no valid token, or is on a spare slot, so it must give up its slot.
+        // - The server is stopping, which it signals by closing the channel `stop`.
         let has_read_all = matches!(state.phase, Phase::Serving(_));
         let may_stay = state.admission.is_proven() && !state.admission.is_spare();
         if !has_read_all || !may_stay || shared.stop.has_changed().is_err() {
@@ -204,6 +222,7 @@ impl Connection {
         Ok(response)
     }
 
+    /// Checks the route and the token, reads the body, and serves the request.
     async fn answer(
         &self,
         route: Option<Route>,
@@ -252,6 +271,7 @@ async fn read(body: Incoming, route: Route) -> Result<Bytes, Problem> {
         _ => BODY_BYTES_MAX,
     };
     let too_large = || Code::TooLarge.because(format!("a body has at most {bytes_max} bytes"));
+    // If `Content-Length` is already too large, refuse without reading.
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_large());
     }

@@ -1,5 +1,5 @@
-//! The fields of a JSON body or a query. Every error names its field and never quotes the value,
-//! which may be a secret.
+//! Reads and validates the fields of a JSON body or a query. Every error names its field and never
+//! quotes the value, which may be a secret.
 //!
 //! Templates, shells and generated clients write `null` for a field that is not set, and put
 //! numbers in quotes. Windows tools add a byte order mark, or write UTF-16. All of these are
@@ -46,9 +46,12 @@ impl Fields {
         }
     }
 
-    /// Like [`of_body`](Self::of_body), for a request in which only ASCII matters. It also accepts
-    /// the invalid JSON that scripts produce when they paste in an error message: raw newlines,
-    /// another encoding, or half of a surrogate pair.
+    /// Like [`of_body`](Self::of_body), but repairs a body that is not valid JSON.
+    ///
+    /// This is for `/v1/finish`. Scripts paste an error message into its `reason`, and the message
+    /// may have raw newlines, another encoding, or half of a surrogate pair. Refusing the finish
+    /// would make the job run again. So control characters become spaces, and bytes outside ASCII
+    /// become `?`. The other fields are plain ASCII, so the repair cannot change their values.
     pub(super) fn of_ascii_body(body: &[u8], known: &[&str]) -> Result<Self, Problem> {
         Self::of_body(body, known).or_else(|problem| {
             let ascii = body.iter().map(|&byte| match byte {
@@ -61,6 +64,7 @@ impl Fields {
             let ascii = String::from_iter(ascii)
                 .replace("\\ud", "\\u1")
                 .replace("\\uD", "\\u1");
+            // If the repair did not help, report the error in the body as it was sent.
             Self::of_body(ascii.as_bytes(), known).map_err(|_| problem)
         })
     }
@@ -69,7 +73,10 @@ impl Fields {
     pub(super) fn of_query(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
         let pairs = Query::<Vec<(String, String)>>::try_from_uri(uri);
         let Query(pairs) = pairs.map_err(|_| bad("the query is malformed"))?;
-        // The parser replaces invalid UTF-8, which would turn one key into another.
+        // The parser turns invalid UTF-8 into the replacement character, U+FFFD, so the request
+        // would name a different key. But a key may also really contain U+FFFD, either literally or
+        // percent-encoded as `%EF%BF%BD`. So count that character before and after parsing: any
+        // extra one stands for invalid bytes.
         let raw = uri.query().unwrap_or_default().to_ascii_uppercase();
         let sent = raw.matches("%EF%BF%BD").count() + raw.matches('\u{fffd}').count();
         let decoded = pairs.iter().flat_map(|(_, text)| text.matches('\u{fffd}'));
@@ -81,12 +88,14 @@ impl Fields {
             .into_iter()
             .map(|(name, text)| (name, text.into()))
             .collect();
+        // The map keeps only one value for each name.
         if values.len() < count {
             return Err(bad("the query repeats a parameter"));
         }
         Self::new(values, known)
     }
 
+    /// Refuses any field that is not in `known`, and treats `null` as an absent field.
     fn new(mut values: Map<String, Value>, known: &[&str]) -> Result<Self, Problem> {
         let Some(unknown) = values.keys().find(|name| !known.contains(&name.as_str())) else {
             values.retain(|_, value| !value.is_null());
@@ -120,12 +129,13 @@ impl Fields {
         }
     }
 
-    /// Returns the field `wait`, or its default.
+    /// Returns the field `wait`. The default is 0, which means not to wait.
     pub(super) fn wait(&self) -> Result<Wait, Problem> {
         Ok(Wait(self.seconds("wait", 0..=u8::MAX)?.unwrap_or(0)))
     }
 
-    /// Returns the field `lease` of a grant with a handle, or its default.
+    /// Returns the field `lease` of an ordinary grant, or its default. A lock that belongs to a
+    /// holder name can have a longer lease, which the module `sticky` reads itself.
     pub(super) fn lease(&self) -> Result<Lease, Problem> {
         let seconds = self.seconds("lease", 1..=LEASE_SECONDS_MAX)?;
         let lease = Lease::from_seconds(seconds.unwrap_or(LEASE_SECONDS_DEFAULT));
@@ -151,14 +161,18 @@ impl Fields {
         }
     }
 
-    /// Returns the field `limit`, or its default.
+    /// Returns the field `limit`: how many clients may hold the key at once. The default is 1.
     pub(super) fn limit(&self) -> Result<Limit, Problem> {
         let limit = self.number("limit", 1..=HOLDERS_MAX)?.unwrap_or(1);
         Ok(Limit::new(limit).expect("it is within the bounds"))
     }
 
-    /// Returns the field `attempt`, or its default. Generated clients send the default with every
-    /// acquire, so only a later attempt needs a claim.
+    /// Returns the field `attempt`, which is 1 by default.
+    ///
+    /// A higher attempt retries an earlier acquire, so it needs the `claim` of that acquire. An
+    /// acquire with a `holder` has no claim, and so cannot have a higher attempt. The value 1 is
+    /// always accepted, because clients that are generated from the OpenAPI description send the
+    /// default with every acquire.
     pub(super) fn attempt(&self) -> Result<u32, Problem> {
         match self.number("attempt", 1..=u32::MAX)?.unwrap_or(1) {
             2.. if self.has("holder") => Err(bad("`attempt` cannot be used with `holder`")),
@@ -183,7 +197,10 @@ impl Fields {
         }
     }
 
-    /// Returns the key, id or holder of an acquire; `None` if it is absent.
+    /// Returns a key, a run's id or a holder name; `None` if the field is absent.
+    ///
+    /// It refuses names that look like a script's mistake, such as one with an unexpanded variable
+    /// or with quotes around it. The caller can send `"literal": true` to allow those two.
     pub(super) fn name(&self, field: &str) -> Result<Option<String>, Problem> {
         let literal = Literal {
             is_given: self.flag("literal")? == Some(true),
@@ -233,6 +250,7 @@ impl Fields {
     where
         T: TryFrom<u64> + PartialOrd + Display,
     {
+        // A string can be ambiguous in a way that has its own error message, so check that first.
         if let Some(Value::String(_)) = self.values.get(name) {
             self.text(name, duration::check_unambiguous)?;
         }
@@ -240,6 +258,8 @@ impl Fields {
         self.whole(name, bounds, " of seconds", parse)
     }
 
+    /// Reads a whole number within `bounds`, from a JSON number or from a string that `parse`
+    /// accepts. `of_unit` is inserted into the error message.
     fn whole<T>(
         &self,
         name: &str,

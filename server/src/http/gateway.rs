@@ -1,14 +1,22 @@
 //! Sends a request to the leader, which may be this node or another, and retries when that is safe.
 //!
-//! Each try ends in one of three ways: with a reply, with a refusal by a node that cannot serve, or
-//! with an unknown outcome. After a refusal, an acquire was certainly not granted, so the gateway
-//! resends it with the rest of its wait. After an unknown outcome it may have been granted, so the
-//! route decides what to do. All other requests, such as renewals, withdrawals and watches, are
-//! safe to resend in both cases.
+//! Each try ends in one of three ways:
 //!
-//! Handles: *a leader that goes silent.* The tunnel to such a leader stays open for seconds. So a
-//! request that is safe to resend abandons the tunnel as soon as this node learns of a new leader.
-//! The time that it lost there does not count against its wait for a leader.
+//! 1. The leader replies, and the gateway returns the reply.
+//! 2. A node refuses the request because it cannot serve. An acquire was then certainly not
+//!    granted, so the gateway resends it with the rest of its wait.
+//! 3. The outcome is unknown, for example because the connection to the leader broke. An acquire
+//!    may then have been granted, so the gateway returns [`Failure::Unknown`], and the route
+//!    decides what to do.
+//!
+//! All other requests are *repeatable*: they are safe to resend in both case 2 and case 3. Examples
+//! are renewals, watches and *withdrawals*, which end whatever a claim holds or waits for.
+//!
+//! Handles: *a leader that goes silent.* A follower sends its requests through a *tunnel*, its
+//! connection to the leader. The tunnel to a silent leader stays open for seconds, while the holder
+//! of a lock may urgently need to renew. So a repeatable request abandons the tunnel as soon as
+//! this node learns of a new leader. If its first try was slow, it also gets extra time to reach
+//! the new leader.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -39,7 +47,8 @@ const LEADER_WAIT_MIN: Duration = Duration::from_secs(2);
 /// cluster or node learns of its leader just before it applies that switch.
 const SWITCH_WAIT: Duration = Duration::from_secs(2);
 
-/// A try with no reply this long after the end of its wait has an unknown outcome.
+/// How long a try may go without a reply, beyond the request's own `wait`. After that, its outcome
+/// counts as unknown.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a try may continue after the server has started to stop.
@@ -71,11 +80,13 @@ pub(super) enum Failure {
 /// The leader's reply, or the reason why there is none.
 pub(super) type Outcome = Result<Reply, Failure>;
 
-/// See the [module](self).
+/// Sends this node's HTTP requests to the leader; see the [module](self).
 pub(super) struct Gateway {
+    /// The way to this node's own driver, used when this node leads or is in single mode.
     local: LocalSessions,
-    /// `None` in single mode.
+    /// The way to another node that leads. `None` in single mode.
     follower: Option<Follower>,
+    /// One permit for each withdrawal that may run in the background.
     withdrawals: Arc<Semaphore>,
     metrics: Arc<HttpMetrics>,
     /// Closed when the server stops.
@@ -105,7 +116,8 @@ impl Gateway {
     }
 
     /// Like [`call`](Self::call), but with attributes on the request and the reply, which need
-    /// protocol level 4. `wait` sets how long it waits for a leader.
+    /// protocol level 4. The gateway looks for a leader for `wait`, and at least for
+    /// [`LEADER_WAIT_MIN`].
     pub(super) async fn call_with(
         &self,
         caller: &Caller,
@@ -119,7 +131,8 @@ impl Gateway {
         }
     }
 
-    /// Returns true if the cluster has switched to level 4, as far as this node knows.
+    /// Returns true if grants have slots, which number the holders of a shared key from 0. That is
+    /// so once the cluster has switched to protocol level 4, as far as this node knows.
     pub(super) fn has_slots(&self) -> bool {
         self.local.level() >= Level::Four
     }
@@ -160,8 +173,8 @@ impl Gateway {
         }));
     }
 
-    /// Retries until the leader replies. No new try starts after `patience` has run out, but one
-    /// that is in progress may continue.
+    /// Retries until the leader replies. `patience` is how long to keep trying. No new try starts
+    /// after it has run out, but one that is in progress may continue.
     async fn retry(
         &self,
         caller: &Caller,
@@ -169,7 +182,10 @@ impl Gateway {
         mut patience: Duration,
     ) -> Result<Envelope<Reply>, Failure> {
         let (started, mut pause) = (Instant::now(), PAUSE_MIN);
+        // True for renewals, releases and the like. An acquire is not among them.
         let changes_a_grant = uses_release_lane(&request.message);
+        // `may_have_run` becomes true once a failed try may have changed a grant. `switch_due` is
+        // when to stop waiting for the cluster to switch its format version.
         let (mut may_have_run, mut switch_due) = (false, None);
         let (mut is_first, limit) = (true, started + patience + ANSWER_TIMEOUT);
         loop {
@@ -178,9 +194,11 @@ impl Gateway {
             let failure = match tried.await {
                 Ok(reply) => match reply.message {
                     Reply::Error(Reason::AuthFailed) => return Err(Failure::Unauthorized),
+                    // The leader does not offer the protocol level of this request yet.
                     Reply::Error(Reason::BadOp) => Failure::NotUpgraded,
                     Reply::Moved(_) | Reply::Error(_) => {
-                        // A leader that steps down also refuses the renewals that it has proposed.
+                        // The node does not serve. If it has just stepped down, it may already have
+                        // proposed this renewal or release, and the next leader may commit it.
                         may_have_run |= changes_a_grant;
                         Failure::NoLeader
                     }
@@ -196,8 +214,9 @@ impl Gateway {
                 Err(failure) => failure,
             };
             let elapsed = started.elapsed();
-            // The first try may have spent its time on a silent leader, so allow time to find the
-            // next one.
+            // The first try may have used up the patience on a silent leader. So allow another
+            // `LEADER_WAIT_MIN` to find the next leader, but extend the patience to no more than
+            // `ANSWER_TIMEOUT`.
             if take(&mut is_first) && is_repeatable(&request) {
                 patience = patience.max(ANSWER_TIMEOUT.min(elapsed + LEADER_WAIT_MIN));
             }
@@ -245,6 +264,8 @@ impl Gateway {
         }
     }
 
+    /// Sends the request once: through the tunnel if another node leads, and otherwise to this
+    /// node's own driver.
     async fn try_once(
         &self,
         caller: &Caller,
@@ -256,8 +277,10 @@ impl Gateway {
                     TunnelError::OldFormat => Failure::NotUpgraded,
                     TunnelError::Unreachable => Failure::NoLeader,
                 })?;
-                // Before the format switch, the leader may not know this frame. It would then close
-                // the tunnel, in which other requests are waiting.
+                // Until the cluster has switched to a format version with this request's protocol
+                // level, the leader may run an older release that cannot decode it. That leader
+                // would close the tunnel, and so fail all other requests in it. Level 2 is always
+                // safe, because every release that has tunnels knows it.
                 if request.level() > self.local.level().max(Level::Two) {
                     return Err(Failure::NotUpgraded);
                 }
@@ -273,6 +296,8 @@ impl Gateway {
                 tokio::select! {
                     biased;
                     reply = relayed => reply?,
+                    // Another node has become the leader. Give up this try, with an unknown
+                    // outcome, so that `retry` sends the request there.
                     () = follower.outdated(&link), if is_repeatable(&request) => None,
                 }
             }
@@ -284,9 +309,12 @@ impl Gateway {
         reply.ok_or(Failure::Unknown)
     }
 
-    /// Adds the attribute `details`, which requests the grant's slot, if that slot can be other
-    /// than 0. This is decided for each try, because a node that has just started learns its
-    /// protocol level only when it finds its leader.
+    /// Adds the attribute `details`, which asks the leader to report the grant's slot. An ordinary
+    /// exclusive lock always has slot 0, so it does not ask. A request that already has an
+    /// attribute need not ask either, because any attribute has that effect.
+    ///
+    /// This is decided for each try, because a node that has just started learns its protocol level
+    /// only when it finds its leader.
     fn asking_for_slot(&self, mut request: Envelope<Request>) -> Envelope<Request> {
         let has_slot = match &request.message {
             Request::Claim(acquire) => acquire.limit != Limit::EXCLUSIVE,
@@ -298,6 +326,7 @@ impl Gateway {
         request
     }
 
+    /// Waits until this node's view of the leadership changes. In single mode it never does.
     async fn leader_changed(&self) {
         match &self.follower {
             Some(follower) => follower.status_changed().await,
@@ -306,8 +335,11 @@ impl Gateway {
     }
 }
 
-/// Guards a grant that has not reached the caller yet. If the request is dropped while `withdrawal`
-/// is set, the grant is withdrawn.
+/// Guards a grant that has not reached the caller yet.
+///
+/// If the caller disconnects, the request's future is dropped, and this guard with it. The guard
+/// then sends `withdrawal` in the background, so that the key is not blocked until the lease
+/// expires. Set `withdrawal` to `None` once the grant needs no such cleanup.
 pub(super) struct Undelivered<'a> {
     pub(super) gateway: &'a Arc<Gateway>,
     pub(super) caller: &'a Arc<Caller>,
@@ -322,7 +354,8 @@ impl Drop for Undelivered<'_> {
     }
 }
 
-/// Returns true if `request` is safe to resend after an unknown outcome.
+/// Returns true if `request` is safe to resend after an unknown outcome. Only the two kinds of
+/// acquire are not: `Claim`, and `Named`, which queues for a lock under a holder name.
 fn is_repeatable(request: &Envelope<Request>) -> bool {
     !matches!(request.message, Request::Claim(_) | Request::Named(_))
 }
@@ -350,8 +383,11 @@ pub(super) fn wait_after(Wait(seconds): Wait, delay: Duration) -> Wait {
     Wait(seconds.saturating_sub(delay.as_secs().try_into().unwrap_or(u8::MAX)))
 }
 
-/// Converts `delay` to the milliseconds that can safely be added to a lease. Like the leader, it
-/// subtracts 0.1 % to allow for clocks that run at different rates.
+/// Converts `delay` to the milliseconds that can safely be added to a lease.
+///
+/// A caller counts its lease from when it sent its request, so the server adds the time before the
+/// grant. Overstating that time would let the caller outlive its lease. So, like the leader, this
+/// subtracts 0.1 % for clocks that run at different rates, and returns 0 on overflow.
 pub(super) fn sure_millis(delay: Duration) -> u32 {
     u32::try_from((delay - delay / 1000).as_millis()).unwrap_or(0)
 }

@@ -1,9 +1,14 @@
 //! The handle of a grant: everything that a renewal or a release needs, as one string.
 //!
+//! The string is URL-safe base64 of a layout byte, the fencing token, the claim and the key.
+//!
 //! The server keeps no record of handles, so each is valid on every node. A handle needs no
 //! signature either: the lock table acts only if both the token and the claim match, and the claim
-//! is a secret. A run's handle also contains the terms of its record, which the leader checks as it
-//! would for any client.
+//! is a secret.
+//!
+//! The handle of a run also contains the [`RunTerms`], from which the finish writes the run's
+//! record. A caller gains nothing by altering them, because the leader checks them as it does for
+//! any client.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -24,11 +29,14 @@ pub(super) struct Handle {
     pub(super) key: Key,
 }
 
-/// The terms of a run's record.
+/// The values from which a run's record is written when the run finishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RunTerms {
+    /// The job's key and the run's id.
     pub(super) key: RunKey,
+    /// How long the record is kept.
     pub(super) remember: StickyLease,
+    /// The label of the caller that does the work.
     pub(super) runner: Label,
 }
 
@@ -54,8 +62,11 @@ impl Handle {
         let (layout, rest) = bytes.split_first()?;
         let (token, rest) = rest.split_first_chunk()?;
         let (claim, rest) = rest.split_first_chunk()?;
+        // The key, and for a run its id, lifetime and label. The label is last, so it may have
+        // spaces.
         let mut words = str::from_utf8(rest).ok()?.splitn(4, ' ');
-        // In a withdrawal, token 0 would mean any grant of the claim.
+        // Refuse token 0. A release is sent as a withdrawal, in which 0 means any token. So such a
+        // handle could end a newer grant of the same claim.
         let token = Some(u64::from_be_bytes(*token)).filter(|token| *token != 0)?;
         let handle = Self {
             token: Token::new(token),

@@ -1,14 +1,15 @@
 //! Lists the current holders in the response to an acquire that found its key held.
 //!
-//! The list comes from a watch that is sent with the caller's token, so the leader decides whether
-//! the caller may read the key. A watch returns only tokens and labels. The other details come from
-//! this node's own lock table, for the grants that it has already applied.
+//! A *lookup* collects that list in two steps. First it sends a watch to the leader, with the
+//! caller's auth token, so that the leader decides whether the caller may read the key. The watch
+//! returns only the holders' fencing tokens and labels. Then the lookup reads the other details
+//! from this node's own lock table. A follower's table may lag, so those details can be missing.
 //!
-//! Handles: *many callers that try a key with a thousand holders.* Requests that are refused at the
-//! same time share one lookup, and a response lists only the first few holders. Only one lookup
-//! reads the lock table at a time, which leaves room in the driver's query queue for renewals and
-//! health checks. The list is optional: if a lookup is slow, or there are too many, the refusal is
-//! sent without it.
+//! Handles: *many callers that try a key with a thousand holders.* Their lookups could fill the
+//! driver's queue of queries, which renewals and health checks need too. So requests that are
+//! refused at the same time share one lookup, and only one lookup reads the lock table at a time. A
+//! response lists only the first few holders. The list is optional: if a lookup is slow, or there
+//! are too many, the refusal is sent without it.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -36,13 +37,15 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The lookups in progress on this node.
 pub(super) struct Lookups {
+    /// Weak references, so that a lookup ends when no request is waiting for it.
     in_progress: Mutex<Vec<Weak<Lookup>>>,
     /// Locked while the lock table is read.
     queries: tokio::sync::Mutex<Queries>,
 }
 
 struct Lookup {
-    /// The caller's token, the key and the limit.
+    /// The caller's auth token, the key, and the acquire's limit on holders. Requests share a
+    /// lookup only if all three are equal, so no caller sees a list that it may not read.
     question: (Vec<u8>, Key, Limit),
     /// `None` if the caller may not read the key, or the leader did not answer.
     answer: OnceCell<Option<Problem>>,
@@ -66,6 +69,7 @@ impl Lookups {
     ) -> Option<Problem> {
         let lookup = self.join((caller.token.clone(), key.clone(), limit))?;
         let answer = lookup.answer.get_or_init(|| async {
+            // A watch that knows no version and does not wait returns the current holders at once.
             let watch = Request::Watch(Watch {
                 wait: Wait(0),
                 owner: OWNER,
@@ -110,13 +114,15 @@ impl Lookups {
     }
 }
 
-/// Returns the refusal of an acquire with `limit`. `locks` may lack some of `holders`.
+/// Builds the refusal of an acquire whose limit on holders was `limit`. `holders` is the leader's
+/// list, and `locks` has this node's details, which may be missing for some holders.
 fn explain(holders: &Holders, locks: &[Lock], limit: Limit) -> Problem {
     let lock_of = |token: Token| {
         let at = locks.binary_search_by_key(&token, |lock| lock.grant.token);
         at.ok().map(|at| &locks[at])
     };
     let describe = |(token, label): (Token, &str)| {
+        // Not every grant has its identity and its limit stored in the table.
         let lock = lock_of(token).filter(|lock| lock.applicant.is_recorded());
         let sticky = lock.and_then(Lock::sticky);
         Holder {
@@ -148,6 +154,7 @@ fn explain(holders: &Holders, locks: &[Lock], limit: Limit) -> Problem {
     problem
 }
 
+/// Describes a holder for people: by its holder name or else its label, and by its token.
 fn name(holder: &Holder) -> String {
     let Holder { token, label, .. } = holder;
     let label = Some(label).filter(|label| !label.is_empty());
@@ -157,11 +164,15 @@ fn name(holder: &Holder) -> String {
     }
 }
 
-/// Explains a refusal that is surprising given `count` holders. `limit` is that of the acquire, and
-/// `lowest` is the lowest limit among the holders, if known.
+/// Explains a refusal that would surprise the caller, or returns `None` if it is obvious.
+///
+/// `count` is the number of holders, `limit` is the acquire's limit on holders, and `lowest` is the
+/// lowest limit among the holders, if known. For example, an acquire with limit 5 is refused
+/// although the key has only 2 holders, because one of them acquired with limit 2.
 fn reason(count: usize, limit: u16, lowest: Option<u16>) -> Option<String> {
     let has_room = |limit: u16| count < usize::from(limit);
-    // Readers and writers exclude each other on purpose.
+    // An exclusive acquire that meets shared holders, or the reverse, is an ordinary read-write
+    // lock. Its limits differ on purpose, so it needs no explanation.
     let (writer, reader) = (Limit::EXCLUSIVE.get(), Limit::SHARED.get());
     match lowest {
         _ if count == 0 => None,

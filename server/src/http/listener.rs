@@ -1,9 +1,12 @@
 //! Accepts HTTP connections and runs their TLS handshakes.
 //!
-//! HTTP connections share the slots of the client port, so `MAX_CONNECTIONS` limits both together.
-//! A connection can be evicted until its first request with a valid token, by the rules of
-//! [`support::admission`]. A full node still reads one request on a spare slot. It serves a
-//! renewal, a release or a finish, and responds with 429 to any other authenticated request.
+//! Each connection occupies a *slot*. HTTP connections share their slots with the client port, so
+//! `MAX_CONNECTIONS` limits both together. Until its first request with a valid token, a connection
+//! can be *evicted*: closed to make room for a new one, by the rules of [`support::admission`].
+//!
+//! Holders must be able to reach a node whose slots are all taken. So a full node gives a new
+//! connection a *spare* slot, and reads one request from it. It serves a renewal, a release or the
+//! finish of a run, and responds with 429 to any other authenticated request.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -33,18 +36,21 @@ pub(super) async fn accept_all(
     let mut acceptor = Acceptor::new(listener, "HTTP connections");
     loop {
         let (socket, client) = acceptor.accept().await;
+        // `true` allows a spare slot. The metrics count such a connection as turned away.
         let admitted = server.slots().admit(client.ip(), true);
         match &admitted {
             Some((slot, _)) if !slot.is_spare() => server.metrics().connections.add_one(),
             _ => server.metrics().record(client, ClientFailure::TurnedAway),
         }
         let Some((slot, eviction)) = admitted else {
-            // With TLS, close without a response, because the handshake would need a slot.
+            // Not even a spare slot is free. Without TLS, send a 429 and close. With TLS, close
+            // without a response, because the handshake would need a slot.
             let last = match tls {
                 None => connection::last_response(node_is_full(), &shared.metrics),
                 Some(_) => String::new(),
             };
             server.slots().turn_away(Box::new(socket), last);
+            // Let other tasks run, even during a flood of connections.
             yield_now().await;
             continue;
         };
@@ -89,7 +95,8 @@ async fn open(
 ) -> Option<Box<dyn Socket>> {
     let Some(tls) = tls else {
         if let TcpStream::System(socket) = &socket {
-            // The connection reports a timeout or an error itself.
+            // Wait for the request's head before hyper allocates its buffers. Ignore the result:
+            // `connection::serve` meets the same timeout or error, and handles it.
             let _ = timeout_at(deadline, request_head::arrived(socket)).await;
         }
         return Some(Box::new(socket));

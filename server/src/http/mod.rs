@@ -4,12 +4,12 @@
 //! |---|---|
 //! | `listener` | accepts connections and runs TLS, within the slots of the client port |
 //! | `connection` | HTTP/1.1 on one connection, and its time limits |
-//! | `access`, `hosts` | bearer tokens and connection quotas; keeps web pages out |
+//! | `access`, `hosts` | checks bearer tokens and connection quotas; refuses requests from web pages |
 //! | `routes` | turns an HTTP request into a request of protocol level 2, and the reply into JSON |
-//! | `sticky` | the same for a lock that belongs to a holder name, at level 3 |
-//! | `once`, `run_plan` | the same for the runs of a job, at level 4; the run that a request names |
-//! | `fields`, `handle` | the input, and the handle of a grant |
-//! | `problem`, `outcomes` | the errors, and the one that each refusal or failure becomes |
+//! | `sticky` | does the same for a sticky lock, which belongs to a holder name; needs level 3 |
+//! | `once`, `run_plan` | do the same for the runs of a job, which need level 4; work out which run a request is for |
+//! | `fields`, `handle` | validate a request's fields; encode the string with which a caller renews or releases its grant |
+//! | `problem`, `outcomes` | define the error responses; choose one for each refusal or failure |
 //! | `held` | names the holders when an acquire finds its key held |
 //! | `holder_lists` | renders a list of holders once for all requests that get it |
 //! | `own_lease` | looks up a grant's lease, for a renewal that specifies none |
@@ -75,13 +75,16 @@ pub(crate) struct Http {
 }
 
 impl Http {
-    /// Serves `port`, if there is one. A node without one still answers the requests that other
-    /// nodes relay, because it may become their leader.
+    /// Starts the API on `port`, if there is one. `node` is `None` in single mode.
+    ///
+    /// A cluster node without an HTTP port still serves the requests that followers relay to it
+    /// over the peer port, because it may become their leader.
     pub(crate) fn start(port: Option<Port>, server: &Server, node: Option<Arc<Node>>) -> Self {
         let (running, stop) = watch::channel(());
         let (local, view) = (server.local_sessions(), server.view());
         let metrics = Arc::<HttpMetrics>::default();
         let mut tasks = JoinSet::new();
+        // A tunnel is the connection on which one follower relays its requests.
         if let Some(tunnels) = node.as_ref().and_then(|node| node.tunnels()) {
             let identities = view.identities().clone();
             let leader = relay::Leader::new(local.clone(), identities, stop.clone());
@@ -110,7 +113,7 @@ impl Http {
         Arc::clone(&self.metrics)
     }
 
-    /// Waits until one of its tasks panics.
+    /// Waits until one of the API's tasks panics. If none does, this never returns.
     pub(crate) async fn failed(&mut self) {
         while let Some(ended) = self.tasks.join_next().await {
             if let Err(error) = ended {

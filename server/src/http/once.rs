@@ -1,17 +1,25 @@
-//! The routes that run a job once. The node acquires the job's key and begins the run, as a client
-//! of protocol level 4 would. The response has a handle with everything that the finish needs, so
-//! the caller can send the finish to any node.
+//! The routes that run a job once. Many callers may ask for the same run, and only one should do
+//! the work. The caller that does is the *runner*.
+//!
+//! 1. A caller posts to `/v1/once`. This node acquires the job's key for it, as a client of
+//!    protocol level 4 would.
+//! 2. The node sends the *begin*, which asks the leader whether the run already has a record. If it
+//!    has, the node releases the key, and the response tells the caller to skip the work.
+//! 3. Otherwise the response has a *handle*, a string with everything that the last step needs. The
+//!    caller does the work.
+//! 4. The caller posts the handle to `/v1/finish`, on any node. The *finish* writes the record and
+//!    releases the key. The record is kept for the time `remember`.
 //!
 //! | fault | what happens |
 //! |---|---|
-//! | a begin is sent twice | each copy gets its own random claim, so it waits like any other caller |
-//! | the caller disconnects before the response | the grant is withdrawn |
+//! | a request to `/v1/once` is sent twice | each copy gets its own random claim, so it waits like any other caller |
+//! | the caller disconnects before the response | the node withdraws the grant, which frees the key |
 //! | the response is lost | the lease expires, and the run counts as interrupted |
 //! | the leader dies during the wait | a new attempt replaces any grant of the previous one |
-//! | the wait lasts longer than `remember` | a missing record no longer proves that the job has not run, so the caller gets no handle |
-//! | this node's clock is slow | the leader refuses a run whose record may have expired |
+//! | the wait lasts longer than `remember` | another caller's record may have expired meanwhile, so this caller gets no handle |
+//! | this node's clock is slow, so it names an old run | the leader refuses the run if its record may have expired |
 //! | a finish arrives after an outage | it counts unless the grant has ended, which only the lock table decides |
-//! | a finish is sent twice | the record knows the claim that wrote it, and keeps its outcome |
+//! | a finish is sent twice | the record stores the claim that wrote it, so the copy is recognised, and the first outcome stands |
 //! | a finish has an invalid `reason` | the reason is cleaned up, because refusing the finish would make the job run again |
 
 use std::sync::Arc;
@@ -65,8 +73,8 @@ pub(super) async fn begin(
     let (now, arrived) = (SystemTime::now(), Instant::now());
     let (gateway, wait, lease) = (&shared.gateway, fields.wait()?, fields.lease()?);
     let plan = RunPlan::of(gateway, caller, &fields, now).await?;
-    // An early request continues as if it had arrived at its tick: `wait` and `remember` count
-    // from there.
+    // A request may arrive a few seconds before its run's tick. The job must not start early, so
+    // sleep until the tick. `wait` and `remember` then count from there.
     let started = arrived + plan.early;
     if !plan.early.is_zero() {
         let slept = gateway.sleep_until(started).await;
@@ -84,6 +92,7 @@ pub(super) async fn begin(
         key: key.clone(),
         label: terms.runner.clone(),
     };
+    // If this function fails or is dropped while it has the key, this guard withdraws the grant.
     let mut grant = Undelivered {
         gateway,
         caller,
@@ -91,6 +100,7 @@ pub(super) async fn begin(
     };
     let (token, lease_ms) = match acquire(&mut grant, request, started).await {
         Err(held) if held.code == Code::Held => {
+            // List the current holder in the error, if that can be looked up.
             let named = shared
                 .lookups
                 .refusal(gateway, caller, key, Limit::EXCLUSIVE);
@@ -98,12 +108,14 @@ pub(super) async fn begin(
         }
         outcome => outcome?,
     };
+    // After a wait as long as `remember`, another caller may have done the run, and its record may
+    // have expired. A missing record would then prove nothing.
     let check_in_time = || {
         let is_in_time = started.elapsed().as_secs() < u64::from(u32::from(terms.remember));
         is_in_time.then_some(()).ok_or(Code::Held.because(TOO_LATE))
     };
-    // Check before the begin, so that a caller that will not run the job does not use up an
-    // attempt.
+    // Check before the begin, because a begin counts against the run's `max_attempts` even if the
+    // caller never does the work.
     check_in_time()?;
     let handle = Handle { token, claim, key };
     let request = step(&handle, terms, plan.step, RunOutcome::Started);
@@ -145,18 +157,22 @@ pub(super) async fn begin(
     }
     // Check again, because the begin may have waited for an election.
     check_in_time()?;
+    // The caller now gets the grant, so disarm the guard.
     grant.withdrawal = None;
     run["handle"] = handle.encode_run(terms).into();
     run["token"] = token.get().to_string().into();
-    // The caller counts its lease from when it sent the request.
+    // The caller counts its lease from when it sent the request, so add the time slept until the
+    // tick.
     run["lease_ms"] = (lease_ms + u64::from(sure_millis(plan.early))).into();
     run["attempt"] = details.parse::<u32>(name::ATTEMPT).into();
     run["last_success"] = details.get(name::LAST_SUCCESS).into();
     Ok(run)
 }
 
-/// Acquires the job's key, and leaves the withdrawal of any possible grant in `grant`. Returns the
-/// token, and the milliseconds of its lease from `started`.
+/// Acquires the job's key, and retries with a higher attempt after an unknown outcome. Returns the
+/// token, and the time from `started` to the end of the lease, in milliseconds.
+///
+/// As soon as a grant may exist, this arms the guard `grant` with the request that withdraws it.
 async fn acquire(
     grant: &mut Undelivered<'_>,
     mut request: ClaimedAcquire,
@@ -166,8 +182,8 @@ async fn acquire(
     loop {
         let delay = started.elapsed();
         request.wait = wait_after(wait, delay);
-        // Attributes need protocol level 4. Sending one makes an older cluster refuse the request
-        // now, instead of refusing the begin after the wait.
+        // The begin will need protocol level 4, and so does any attribute. Send one with the
+        // acquire, so that an older cluster refuses the request now, instead of after the wait.
         let details = Attributes::default().with(name::DETAILS, "");
         let sent = Envelope::new(Request::Claim(request.clone()), details);
         let answer = gateway.call_with(caller, sent, request.wait).await;
@@ -185,8 +201,8 @@ async fn acquire(
                 let waited_ms = u64::from(waited_ms) + u64::from(sure_millis(delay));
                 return Ok((token, waited_ms + 1000 * u64::from(request.lease.seconds())));
             }
-            // The key may have been granted, with a token that we do not know. So a withdrawal has
-            // to cover the whole claim.
+            // The key may have been granted, with a token that this node does not know. A
+            // withdrawal without a token ends whatever the claim holds.
             Err(Failure::Unknown) => grant.withdrawal = Some(withdrawal(None)),
             _ => return Err(run_problem(answer)),
         }
@@ -203,6 +219,7 @@ pub(super) async fn finish(
     caller: &Caller,
     body: &[u8],
 ) -> Result<Value, Problem> {
+    // Parse leniently: a `reason` with invalid characters must not get the finish refused.
     let fields = Fields::of_ascii_body(body, &["handle", "ok", "retry_failed", "reason"])?;
     let (handle, terms) = fields.required("handle", |text| match Handle::decode(text) {
         Some((handle, Some(terms))) => Ok((handle, terms)),
@@ -224,6 +241,7 @@ pub(super) async fn finish(
     }
     let request = Envelope::new(step(&handle, &terms, RunStep::Finish, outcome), attributes);
     match gateway.call_with(caller, request, Wait(0)).await {
+        // Report the outcome in the record. If this finish is a repeat, that is the first one's.
         (Ok(Reply::Run { .. }), record) => {
             Ok(json!({ "outcome": record.get(name::OUTCOME).unwrap_or(outcome.as_str()) }))
         }
@@ -231,8 +249,9 @@ pub(super) async fn finish(
     }
 }
 
-/// Builds the request for one step of a run. The label ends with `outcome`, because clients of
-/// protocol level 3 read it from there.
+/// Builds the request for a begin or a finish. Its label is the runner's label followed by
+/// `outcome`, such as `host-1 ok`. Clients of protocol level 3 get no attributes, so they read a
+/// record's outcome from the end of its label.
 fn step(handle: &Handle, terms: &RunTerms, step: RunStep, outcome: RunOutcome) -> Request {
     // Shorten the runner's label, at a character boundary, to leave room for the outcome.
     let mut ends = (0..LABEL_BYTES_MAX - outcome.as_str().len()).rev();

@@ -1,4 +1,7 @@
 //! Converts refusals and failures into the errors of the HTTP API.
+//!
+//! A *refusal* is a reply in which the leader declines a request. A [`Failure`] means that there is
+//! no usable reply. Both become a [`Problem`], which is the body of an error response.
 
 use wire::{Attributes, Cause, Reply, name};
 
@@ -24,14 +27,18 @@ pub(super) fn problem(outcome: Outcome) -> Problem {
         Err(Failure::Unauthorized) => {
             Code::Unauthorized.because("the leader does not accept this bearer token")
         }
+        // A reply that the route did not expect proves nothing, so it counts as unknown too.
         Ok(_) | Err(Failure::Unknown) => {
             Code::OutcomeUnknown.because("the leader did not answer; it is safe to retry")
         }
     }
 }
 
-/// Like [`problem`], for a step of a run and the attributes of its reply.
+/// Like [`problem`], for the begin or the finish of a run, whose reply may have attributes.
 pub(super) fn run_problem((outcome, attributes): (Outcome, Attributes)) -> Problem {
+    // Some refusals carry their own explanation and cause as attributes. `VOLATILE` means that a
+    // server in single mode would forget the run, and `SLOW_CLOCK` that the caller's clock is so
+    // far behind that it could repeat an old one.
     if let Some(message) = attributes.get(name::MESSAGE) {
         let code = match attributes.get(name::CAUSE) {
             Some(name::UNKNOWN_ATTRIBUTE) => Code::NotUpgraded,
@@ -42,6 +49,8 @@ pub(super) fn run_problem((outcome, attributes): (Outcome, Attributes)) -> Probl
     }
     let problem = problem(outcome);
     match problem.code {
+        // The refusal does not say which right is missing, so mention the one that is easy to
+        // overlook.
         Code::Forbidden => problem.and(". A `remember` above 250 s needs the right `sticky`"),
         _ => problem,
     }
@@ -49,7 +58,8 @@ pub(super) fn run_problem((outcome, attributes): (Outcome, Attributes)) -> Probl
 
 fn refusal(cause: Cause) -> Problem {
     let (code, detail) = match cause {
-        // An HTTP request sends no ping, so it is never silent.
+        // `Silent` refuses the waiters of a client that has stopped sending pings. An HTTP request
+        // sends none, so this cause cannot occur, and is listed only for completeness.
         Cause::Limit | Cause::Silent => (
             Code::Limit,
             "a limit of the server or the identity's quota is reached",

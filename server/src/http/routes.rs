@@ -1,11 +1,21 @@
 //! The routes of the API. Each sends one request of protocol level 2, and converts the reply to
 //! JSON. Requests with a holder name go to [`sticky`], and runs go to [`once`].
 //!
-//! Handles: *a request that a proxy or `curl --retry` sends twice.* Without a claim, the two copies
-//! are separate acquires. With a claim they have the same attempt number, so the lock table refuses
-//! the second. A release names both the token and the claim, so it cannot end a newer grant. The
-//! server withdraws a whole claim only if it generated that claim itself, because then no caller
-//! can be holding a grant under it.
+//! A grant's response includes a *handle*, a string that encodes the key, the token and the claim.
+//! The caller sends it back to renew or release. A release is sent to the leader as a *withdrawal*,
+//! which ends what a claim holds.
+//!
+//! Handles: *a request that a proxy or `curl --retry` sends twice.*
+//!
+//! - If an acquire has no claim, the server generates one for each copy, so they are separate
+//!   acquires.
+//! - If it has a claim, both copies have the same attempt number, so the lock table refuses the
+//!   second.
+//! - A release names both the token and the claim, so a late copy cannot end a newer grant.
+//!
+//! A withdrawal without a token would end any grant of its claim, even one that a retry has
+//! obtained since. So the server sends one only for a claim that it generated itself, which no
+//! caller knows.
 
 use std::sync::Arc;
 
@@ -78,6 +88,7 @@ impl Route {
         let route = route.ok_or_else(unknown)?;
         match route.method() {
             allowed if allowed == *method => Ok(route),
+            // Some proxies check health with HEAD.
             _ if route == Self::Ready && method == Method::HEAD => Ok(route),
             allowed => Err(Code::MethodNotAllowed.because(format!("this path takes {allowed}"))),
         }
@@ -146,6 +157,7 @@ async fn acquire(shared: &Shared, caller: &Arc<Caller>, body: &[u8]) -> Result<V
         "key", "lease", "wait", "label", "limit", "claim", "attempt", "holder", "urgent", "literal",
     ];
     let fields = Fields::of_body(body, &known)?;
+    // These two calls only validate. They refuse names that look like a script's mistake.
     fields.name("key")?;
     fields.name("holder")?;
     let is_urgent = fields.flag("urgent")? == Some(true);
@@ -156,6 +168,7 @@ async fn acquire(shared: &Shared, caller: &Arc<Caller>, body: &[u8]) -> Result<V
     };
     match outcome {
         Err(held) if held.code == Code::Held => {
+            // List the current holders in the error, if they can be looked up.
             let (key, limit) = (fields.required("key", str::parse)?, fields.limit()?);
             let named = Box::pin(shared.lookups.refusal(gateway, caller, key, limit));
             Err(named.await.unwrap_or(held))
@@ -167,6 +180,7 @@ async fn acquire(shared: &Shared, caller: &Arc<Caller>, body: &[u8]) -> Result<V
     }
 }
 
+/// Serves an acquire without a `holder`. It uses the caller's claim, or else a random one.
 async fn acquire_with_claim(
     gateway: &Arc<Gateway>,
     caller: &Arc<Caller>,
@@ -190,6 +204,7 @@ async fn acquire_with_claim(
             .unwrap_or_default(),
     });
     let request = Envelope::new(request, fields.urgency()?);
+    // This check comes last, so that an invalid field is reported before the missing `lease`.
     if !fields.has("lease") {
         return Err(Code::BadRequest.because(NEEDS_LEASE));
     }
@@ -200,6 +215,7 @@ async fn acquire_with_claim(
         }) => Ok(json!({
             "token": token.get().to_string(),
             "handle": Handle { token, claim, key }.encode(),
+            // The caller counts from when it sent the request, so include the time that it waited.
             "lease_ms": u64::from(waited_ms) + 1000 * u64::from(lease.seconds()),
         })),
         // The caller knows its own claim, so its next attempt can replace any grant.
@@ -220,7 +236,8 @@ async fn acquire_with_claim(
         }
         other => Err(problem(other)),
     }?;
-    // The only holder of a key has slot 0, so an ordinary lock needs no attribute.
+    // A slot numbers the holders of a key from 0. The only holder of an exclusive lock always has
+    // slot 0, so the gateway did not ask the leader for it.
     let implied = (limit == Limit::EXCLUSIVE && gateway.has_slots()).then_some(0_u16);
     if let Some(slot) = attributes.parse(name::SLOT).or(implied) {
         grant["slot"] = slot.into();
@@ -289,6 +306,7 @@ async fn holders(shared: &Shared, caller: &Caller, uri: &Uri) -> Result<Bytes, P
     }
 }
 
+/// Reads the field `lease`, and adds to an error how to get a longer one.
 fn lease(fields: &Fields) -> Result<Lease, Problem> {
     let hint = "; a longer lease needs a lock that is acquired with `holder`";
     fields.lease().map_err(|problem| problem.and(hint))
@@ -301,6 +319,7 @@ fn is_by_name(fields: &Fields) -> Result<bool, Problem> {
     Ok(by_name.iter().any(|name| fields.has(name)))
 }
 
+/// Reads the field `handle`. A run's handle is accepted too, and its extra terms are ignored.
 fn handle(fields: &Fields) -> Result<Handle, Problem> {
     let parse = |text: &str| Handle::decode(text).ok_or("it is not a handle from /v1/acquire");
     Ok(fields.required("handle", parse)?.0)

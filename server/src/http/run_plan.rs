@@ -1,5 +1,9 @@
 //! Works out which run a request to `/v1/once` is for, and with which options.
 //!
+//! A request names its run in one of three ways: by an `id` of its own, by a period (`per`), or by
+//! a cron `schedule`. The result is a [`RunPlan`], from which the route builds the *begin*: the
+//! request that asks the leader whether the run still has to be done.
+//!
 //! The run is chosen by this node's clock at the moment when the request arrives, however long the
 //! request then waits.
 
@@ -30,28 +34,35 @@ struct Naming {
     remember_seconds: u64,
     /// When the next run is due, in Unix seconds.
     due: Option<u64>,
-    /// The run's tick and the following one.
+    /// The run's tick and the following one, in Unix seconds. `None` for a run with an `id`.
     ticks: Option<(u64, u64)>,
+    /// How many seconds after its schedule's tick the request arrived.
     late: Option<u64>,
+    /// How long before its tick or period the request arrived.
     early: Duration,
 }
 
 /// A run, and the step that begins it.
 pub(super) struct RunPlan {
+    /// The values from which the run's record is written.
     pub(super) terms: RunTerms,
+    /// The kind of begin.
     pub(super) step: RunStep,
+    /// The options that are sent with the begin.
     pub(super) attributes: Attributes,
     /// How long before its tick or period the request arrived.
     pub(super) early: Duration,
 }
 
 impl RunPlan {
+    /// Validates the request's fields, and plans its run. `now` is when the request arrived.
     pub(super) async fn of(
         gateway: &Gateway,
         caller: &Caller,
         fields: &Fields,
         now: SystemTime,
     ) -> Result<Self, Problem> {
+        // This call only validates. It refuses a key that looks like a script's mistake.
         fields.name("key")?;
         fields.exclude("id", &["per", "schedule", "tz", "grace"])?;
         fields.exclude("per", &["schedule", "tz"])?;
@@ -59,7 +70,8 @@ impl RunPlan {
         let remember = fields.seconds("remember", 1..=u64::from(STICKY_SECONDS_MAX))?;
         let grace = fields.seconds("grace", 0..=u64::from(GRACE_SECONDS_MAX))?;
         let attempts_max = fields.number("max_attempts", 1..=u64::from(ATTEMPTS_MAX))?;
-        // `ticketing jobs` should name the runner even if it gave no label.
+        // Without a label, use the caller's IP address, so that `ticketing jobs` can still show
+        // where the job ran.
         let address = || caller.address.ip().to_canonical().to_string().parse().ok();
         let runner = fields.text("label", str::parse::<Label>)?.or_else(address);
         let naming = if fields.has("schedule") {
@@ -67,6 +79,7 @@ impl RunPlan {
         } else {
             by_id_or_period(fields, remember, now)?
         };
+        // `details` asks for the attributes of the reply, such as a record's outcome.
         let mut attributes = Attributes::default().with(name::DETAILS, "");
         for (name, value) in [
             (name::DUE, naming.due),
@@ -87,6 +100,8 @@ impl RunPlan {
                 remember: StickyLease::from_seconds(remember).map_err(bad)?,
                 runner: runner.unwrap_or_default(),
             },
+            // With `max_attempts`, the begin itself writes the record. So an attempt is counted
+            // even if its caller dies before the finish.
             step: attempts_max.map_or(RunStep::Begin, |_| RunStep::BeginAtMostOnce),
             attributes,
             early: naming.early,
@@ -94,6 +109,7 @@ impl RunPlan {
     }
 }
 
+/// Names the run of a request that has an `id` or a `per`. This needs no request to the leader.
 fn by_id_or_period(
     fields: &Fields,
     remember: Option<u64>,
@@ -105,7 +121,8 @@ fn by_id_or_period(
         ));
     }
     let id = fields.name("id")?;
-    // A longer period would outlast its record, and run twice.
+    // The period is limited to the longest lifetime of a record. With a longer one, the record
+    // would expire during the period, and the job would run again.
     let period = fields.seconds("per", 1..=u64::from(STICKY_SECONDS_MAX))?;
     let run = match (id, period) {
         (Some(id), _) => {
@@ -125,8 +142,8 @@ fn by_id_or_period(
     })
 }
 
-/// Asks the leader to evaluate the schedule. The leader does that on a separate thread, under one
-/// limit for all callers.
+/// Asks the leader which run of the request's `schedule` is current. Evaluating a schedule can be
+/// slow, and the leader already has a separate thread and a bounded queue for that.
 async fn by_schedule(
     gateway: &Gateway,
     caller: &Caller,
@@ -137,10 +154,12 @@ async fn by_schedule(
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut attributes = Attributes::default().with(name::NOW, now.as_secs());
     for name in [name::SCHEDULE, name::TZ] {
+        // Both fields are required. Copy each into the attribute of the same name.
         fields.required(name, |text| attributes.push(name, text.trim()))?;
     }
-    // A step with the attribute `schedule` only asks which run it is, so the token, the id and the
-    // lifetime are placeholders.
+    // The protocol has no request of its own for this question. A begin with the attribute
+    // `schedule` asks it, and starts nothing. So the token, the id and the lifetime below are
+    // placeholders.
     let request = Request::Run(Box::new(Run {
         step: RunStep::Begin,
         remember: StickyLease::from_seconds(1).expect("it is within the bounds"),
@@ -154,6 +173,8 @@ async fn by_schedule(
     let (outcome, named) = gateway.call_with(caller, request, fields.wait()?).await;
     match (outcome, named.parse(name::ID), named.parse(name::REMEMBER)) {
         (Ok(Reply::Run { .. }), Some(id), Some(remember_seconds)) => {
+            // `not_before` is present only if the request came before its tick. Otherwise `start`
+            // is 0, and `early` becomes zero.
             let start = Duration::from_secs(named.parse(name::NOT_BEFORE).unwrap_or(0));
             Ok(Naming {
                 id,
@@ -164,8 +185,9 @@ async fn by_schedule(
                 early: start.saturating_sub(now),
             })
         }
-        // This request changes nothing even if it reached the leader, so both errors are
-        // definitive.
+        // There was no reply. But this request changes nothing even if it reached the leader, so
+        // the caller need not be told that the outcome is unknown. If there is a leader, it was too
+        // busy. Otherwise report that there is none.
         (Err(Failure::Unknown), ..) if gateway.has_leader() && !gateway.is_stopping() => {
             Err(Code::Limit.because("the leader has not evaluated the schedule in time"))
         }

@@ -1,22 +1,36 @@
-//! The routes for sticky locks, which belong to a holder name and outlive the request that took
-//! them.
+//! The routes for sticky locks. A sticky lock belongs to a *holder name* that the caller chooses,
+//! such as `deploy-42`, and its lease may last for days or forever. Any later request with that
+//! name can renew or release it.
 //!
-//! The node acquires in three steps, as a client of protocol level 3 would. It first asks whether
-//! the name already holds the key on the caller's terms. If not, it queues for a grant with a short
-//! lease. It then converts that grant into the sticky one.
+//! The node acquires in three steps, as a client of protocol level 3 would:
 //!
-//! Handles: *a caller that disconnects, or a node that dies, while the request is queued.* Only a
-//! short grant is ever queued for, and only the request's own future converts it. So once the node
-//! has noticed a disconnect, the caller gets no long lease. A short grant that is not converted is
-//! withdrawn by its claim. That withdrawal cannot end a converted grant, which has no claim, and
-//! which a retry of the request may be using. If the node sees the grant before the disconnect, the
-//! name holds the lock, just as after a lost response.
+//! 1. It asks whether the name already has a grant that satisfies this request. If so, the leader
+//!    extends that grant, and the acquire is done.
+//! 2. Otherwise the node queues for a *short grant*: an ordinary grant under a random claim, with a
+//!    lease of at most 10 s.
+//! 3. It *converts* the short grant into the sticky one, which has the full lease and no claim.
 //!
-//! Handles: *a paused node that reads a release long after its caller gave up.* By then the caller
-//! may have released the lock through another node, and acquired it again. So a release first looks
-//! up the grant's token. That round trip gives the connection time to notice the disconnect and
-//! drop the request. If the pause comes after the lookup, the release has the old token, and cannot
-//! end the new grant.
+//! Handles: *a caller that disconnects, or a node that dies, while the request is queued.* If the
+//! request queued for the full lease, the key could be granted for days to a caller that has gone.
+//! With the steps above, such a caller gets at most the short grant. Step 3 is sent by the
+//! request's own future, and a disconnect drops that future.
+//!
+//! A short grant that is not converted is withdrawn: the node asks the leader to end whatever the
+//! claim holds. That is safe even if the conversion did succeed, and a retry of the request is now
+//! using the lock. A converted grant has no claim, so the withdrawal does not match it.
+//!
+//! If the node converts before it notices the disconnect, the name holds the lock, just as if the
+//! response had been lost.
+//!
+//! Handles: *a release that arrives late.* Suppose that node A is paused:
+//!
+//! 1. A caller sends a release to A, gets no response, and disconnects.
+//! 2. The caller releases through node B, and acquires the lock again under the same name.
+//! 3. A resumes and reads the old release, which must not end the new grant.
+//!
+//! So a release takes two requests to the leader. The first looks up the grant's token, and the
+//! second releases that token. During the lookup, A notices the disconnect and drops the request.
+//! If A was paused after the lookup instead, it has the old token, which cannot end the new grant.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,8 +53,8 @@ use super::relay::Caller;
 /// at most this long.
 const SHORT_LEASE_SECONDS: u8 = 10;
 
-/// The maximum number of rounds for one acquire. It starts over after each failover, and after each
-/// race with another request of the same name.
+/// How many times one acquire may go through the three steps. It starts over after each failover,
+/// and after each race with another request of the same name.
 const ROUNDS_MAX: usize = 16;
 
 const NEEDS_LEASE: &str = "`holder` needs `lease`, because nothing renews such a lock: add how \
@@ -61,17 +75,20 @@ pub(super) async fn acquire(
     fields: &Fields,
 ) -> Result<Value, Problem> {
     fields.exclude("holder", &["claim"])?;
+    // This call only validates. The attempt is not used, but one above 1 is refused.
     fields.attempt()?;
     let lease = lease(fields)?.ok_or_else(|| bad(NEEDS_LEASE))?;
     let by_name = by_name(fields, Some(lease))?;
     let (wait, limit, started) = (fields.wait()?, fields.limit()?, Instant::now());
     let wait_left = || wait_after(wait, started.elapsed());
+    // Steps 1 and 3 are both `Stick` requests. Their field `short` tells the leader which is meant.
     let in_form = |form: StickForm| {
         let mut request = by_name.clone();
         request.short = form.short();
         Request::Stick(request).into()
     };
     for _ in 0..ROUNDS_MAX {
+        // Step 1: extend the name's grant, if it has one.
         let (delay, request) = (started.elapsed(), in_form(StickForm::Acquire(limit)));
         match gateway.call_with(caller, request, wait_left()).await {
             // The name does not hold the key, or its grant does not count because the cluster is in
@@ -79,6 +96,7 @@ pub(super) async fn acquire(
             (outcome, _) if is_refused(&outcome, Cause::Ended) => {}
             answer => return acquired(answer, delay),
         }
+        // Step 2: queue for the short grant.
         let claim = draw_claim()?;
         let acquire = ClaimedAcquire {
             wait: wait_left(),
@@ -103,6 +121,7 @@ pub(super) async fn acquire(
             Ok(Reply::Claimed { token, .. }) => token,
             // Another request of this name got the key first, and the next round finds it.
             outcome if is_refused(&outcome, Cause::HeldByName) => continue,
+            // The short grant may exist. Withdraw it, and start over if any of the wait is left.
             Err(Failure::Unknown) => {
                 gateway.withdraw_in_background(caller, withdrawal());
                 match wait_left().0 {
@@ -112,6 +131,8 @@ pub(super) async fn acquire(
             }
             other => return Err(problem(other)),
         };
+        // Step 3: convert. If the caller disconnects or the conversion fails, dropping this guard
+        // withdraws the short grant. A successful conversion disarms it.
         let mut short = Undelivered {
             gateway,
             caller,
@@ -122,9 +143,11 @@ pub(super) async fn acquire(
         if matches!(outcome, Ok(Reply::Sticky { .. })) {
             short.withdrawal = None;
         }
-        // `Ended` asks the caller to start over. The short grant may have ended, or a release by
-        // name may have barred its conversion, or the name may have got another grant meanwhile
-        // that does not satisfy this request.
+        // If the conversion is refused with `Ended`, start over at step 1. There are three causes:
+        // - The short grant has ended.
+        // - A release by this name arrived meanwhile. The leader then forbids the conversion, in
+        //   case it belongs to the acquire that the release was meant to undo.
+        // - The name has got another grant meanwhile, which does not satisfy this request.
         if !is_refused(&outcome, Cause::Ended) {
             return acquired((outcome, attributes), delay);
         }
@@ -150,6 +173,8 @@ pub(super) async fn release(
     fields: &Fields,
 ) -> Result<Value, Problem> {
     let given = fields.text("token", parse_token)?;
+    // A lookup is a `Stick` request too, and the protocol requires a lease in it. The lease of 1 s
+    // has no effect.
     let mut look_up = by_name(fields, StickyLease::from_seconds(1).ok())?;
     look_up.short = StickForm::LookUp.short();
     let (key, holder) = (look_up.key.clone(), look_up.holder.clone());
@@ -160,6 +185,7 @@ pub(super) async fn release(
         })
     };
     let token = match gateway.call(caller, Request::Stick(look_up)).await {
+        // If the caller gave a token, release only that grant, even if the name now has another.
         Ok(Reply::Sticky { token, .. }) => given.unwrap_or(token),
         outcome if is_refused(&outcome, Cause::Ended) => return Err(not_held()),
         outcome if is_refused(&outcome, Cause::HeldByName) => {
@@ -180,7 +206,8 @@ pub(super) async fn release(
     }
 }
 
-/// Returns the request that extends the grant of the name in `fields`.
+/// Builds a `Stick` request for the key and the holder name in `fields`. As it is, the request
+/// renews the name's grant. Setting its field `short` turns it into one of the other forms.
 fn by_name(fields: &Fields, lease: Option<StickyLease>) -> Result<Box<Stick>, Problem> {
     Ok(Box::new(Stick {
         lease,
@@ -192,6 +219,7 @@ fn by_name(fields: &Fields, lease: Option<StickyLease>) -> Result<Box<Stick>, Pr
     }))
 }
 
+/// Reads the field `lease`, which is a time or the word `forever`. Returns `None` if it is absent.
 fn lease(fields: &Fields) -> Result<Option<StickyLease>, Problem> {
     if fields.is("lease", "forever") {
         return Ok(Some(StickyLease::FOREVER));
@@ -219,6 +247,7 @@ fn is_refused(outcome: &Outcome, expected: Cause) -> bool {
     matches!(outcome, Ok(Reply::Refused { cause, .. }) if *cause == expected)
 }
 
+/// Like [`granted`], but after an unknown outcome it tells the caller that it may hold the lock.
 fn acquired(answer: (Outcome, Attributes), delay: Duration) -> Result<Value, Problem> {
     match answer {
         (Err(Failure::Unknown), _) => Err(Code::OutcomeUnknown.because(UNKNOWN)),
@@ -232,6 +261,8 @@ fn granted(
     (outcome, attributes): (Outcome, Attributes),
     delay: Duration,
 ) -> Result<Value, Problem> {
+    // A refusal can carry its own explanation. For example, a server in single mode refuses sticky
+    // locks, because it would forget them at a restart.
     if let Some(message) = attributes.get(name::MESSAGE) {
         return Err(Code::Forbidden.because(message.to_owned()));
     }
@@ -244,6 +275,8 @@ fn granted(
     else {
         return Err(problem(outcome));
     };
+    // The caller counts its lease from when it sent the HTTP request, so add the time that passed
+    // before the `Stick` was sent. A lease that lasts forever becomes `null`.
     let lease_ms = (left_ms != Reply::NO_END).then(|| left_ms + u64::from(sure_millis(delay)));
     let token = token.get().to_string();
     let mut grant = json!({ "token": token, "lease_ms": lease_ms, "durable": durable });
@@ -253,9 +286,12 @@ fn granted(
     Ok(grant)
 }
 
+/// Like [`outcomes::problem`], with messages that suit a lock with a holder name.
 fn problem(outcome: Outcome) -> Problem {
     match outcome {
         _ if is_refused(&outcome, Cause::Ended) => Code::Ended.because(NOT_HELD),
+        // The general message ends with "its maximum hold", which is the longest time for which an
+        // identity may hold a key. This text continues that sentence.
         _ if is_refused(&outcome, Cause::Forbidden) => outcomes::problem(outcome).and(&format!(
             ", which counts from the holder's grant. \
              A lease above {LEASE_SECONDS_MAX} s needs the right `sticky`"

@@ -1,9 +1,10 @@
 //! One authenticated client connection: reads its requests, writes its replies, and closes it.
 //!
-//! One task owns the stream. It decodes the requests of each read and sends them to the driver as
-//! one message, writes the replies that the driver has put into its outbox, and enforces its
-//! [timeouts](super::timeouts). A single poll function does all of this, so the session adds no
-//! wake-ups to those of its socket and the driver.
+//! One task owns the stream. It decodes the requests of each read, and sends them to the driver as
+//! one message. The driver puts its replies into the session's *outbox*, a queue from which the
+//! task takes and writes them. The task also enforces the session's [timeouts](super::timeouts). A
+//! single poll function does all of this, so the session adds no wake-ups to those of its socket
+//! and the driver.
 //!
 //! # Backpressure
 //!
@@ -13,9 +14,10 @@
 //!   write. So a client that does not read its replies cannot send more requests.
 //! - The driver has not yet handled several earlier reads, whose replies are therefore still to
 //!   come.
-//! - A request is waiting for a permit of the *release lane*, the queue for releases, renewals,
-//!   withdrawals, requests about sticky grants, and the steps of runs. A full lane delays such a
-//!   request instead of refusing it.
+//! - A request is waiting for a permit of the *release lane*. The lane is the queue for releases,
+//!   renewals and the other requests of holders ([`uses_release_lane`] lists them). Each such
+//!   request needs one of a fixed number of permits. If none is free, the request is delayed
+//!   instead of refused.
 //! - The driver's inbox is full.
 //!
 //! # How a session ends
@@ -31,9 +33,12 @@
 //! | the session's task panics | cut; see below |
 //!
 //! To *cut* a session is to close it without writing its remaining replies. A session whose flush
-//! takes too long is cut too. In every case the session first shuts down sending, and then reports
-//! to the driver which grants certainly did not reach the client, so that they can be released. Any
-//! further input is discarded for a moment.
+//! takes too long is cut too.
+//!
+//! However it ends, the session first shuts down the sending side of its socket. Then it reports to
+//! the driver which grants certainly did not reach the client. The driver has those grants
+//! released, because no client would use them. For a moment afterwards, the server reads and
+//! discards whatever the client still sends.
 //!
 //! A client is cut for being slow only after one more attempt to write: when the timer wakes the
 //! task, the task writes first and checks the time afterwards. So a client is never blamed because
@@ -41,15 +46,20 @@
 //!
 //! # Waiters that go silent
 //!
-//! While the session has queued acquires, the kernel [probes](super::probes) the client's host.
-//! That does not detect a frozen process, or a dead host behind a proxy. So a client that has ever
-//! sent a ping also loses its queued acquires if it sends nothing for `SILENCE_MAX`. It keeps its
-//! connection and its grants.
+//! A waiter whose client has died would be granted the key, and would block it for a whole lease.
+//! So while the session has queued acquires, the kernel [probes](super::probes) the client's host
+//! with TCP keep-alives, and breaks the connection if the host is dead.
+//!
+//! The probes detect neither a frozen process nor a dead host behind a proxy. Pings do. A client
+//! that sends one ping promises to keep sending them while it waits. If such a client then sends
+//! nothing for `SILENCE_MAX`, it loses its queued acquires. It keeps its connection and its grants.
 //!
 //! # Sessions on a spare slot
 //!
-//! A session [above a connection limit](super::slots) exists only so that holders can renew and
-//! release. It drops acquires and watches, and soon ends with `E not_active`. That reply tells the
+//! Each connection occupies one of a limited number of *slots*. If waiters took them all, a holder
+//! could not connect to renew or release. So a connection above the limit gets a [spare
+//! slot](super::slots), on which it can send only the requests of holders. Such a session drops
+//! acquires and watches, and soon ends with the error reply `not_active`. That reply tells the
 //! client that the dropped requests had no effect.
 //!
 //! # Panics
@@ -92,8 +102,8 @@ const UNSENT_REPLIES_MAX: usize = 256;
 /// How long a session on a spare slot accepts requests.
 const SPARE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long it still accepts them after it has dropped an acquire or a watch. This is not zero,
-/// because a holder may send a renewal right after such a request.
+/// How long a session on a spare slot still accepts requests after it has dropped an acquire or a
+/// watch. This is not zero, because a holder may send a renewal right after such a request.
 const SPARE_WAITER_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// An authenticated connection; see the [module](self).
@@ -106,15 +116,18 @@ pub(super) struct Session<T> {
     metrics: Arc<ServerMetrics>,
     read_buffer: ReadBuffer,
     write_buffer: WriteBuffer,
+    /// The request that is waiting for a permit, if any. No later request is decoded meanwhile.
     waiting_release: Option<WaitingRelease>,
-    /// The protocol level used for decoding. The coordinator checks that the server offers it.
+    /// The protocol level used for decoding. The coordinator checks that the server offers the
+    /// level that a request needs.
     level: Level,
-    /// True once the client has sent a ping, which commits it to showing that it is alive.
+    /// True once the client has sent a ping. From then on, silence costs it its queued acquires.
     sends_pings: bool,
     /// True once the client has sent a watch.
     watches: bool,
     /// The number of this session's acquires that are queued behind others.
     waiters: usize,
+    /// Controls how often the kernel probes the client's host.
     probes: Probes,
     /// True if the session is on a spare slot, and so serves only holders.
     is_spare: bool,
@@ -150,7 +163,8 @@ enum SessionEvent {
     EndOfInput,
     /// The waiting request has received its permit.
     ReleasePermitted(Envelope<Request>, OwnedSemaphorePermit),
-    /// A long list of holders has been written.
+    /// A reply that lists many holders of a key has been written. A session gets only one such
+    /// *long list* at a time, so the driver must be told before it sends the next.
     ListWritten,
     /// All replies are written, and none will follow.
     Flushed,
@@ -208,6 +222,7 @@ impl<T: ClientStream> Session<T> {
             self.abandon().await;
             return None;
         };
+        // If the driver has gone, the loop ended early, so do not assume a complete flush.
         let flushed = served.unwrap_or(false);
         // Shut down first. Otherwise a grant could still be sent after it has been reported as
         // undelivered.
@@ -231,6 +246,7 @@ impl<T: ClientStream> Session<T> {
             session: self.id,
             undelivered: grants(self.outbox.close()).collect(),
         };
+        // As in `run`: if the driver has stopped, the grants expire with their leases.
         let _ = self.inbox.send(closed).await;
     }
 
@@ -280,9 +296,19 @@ impl<T: ClientStream> Session<T> {
                 }
                 SessionEvent::TimedOut(SessionTimeout::Quiet) => {
                     self.probes.check(&self.stream);
-                    // If the client's host has died, a later reply would restart the kernel's
-                    // timeout, and keep the session's other waiters queued for longer. Writing a
-                    // keep-alive now starts that timeout early; see `probes`.
+                    // Write a keep-alive, which is a lone newline, if the client may get one reply
+                    // while another of its requests keeps waiting. That takes at least two waiters,
+                    // or a waiter and a watch. Without the keep-alive, this could happen:
+                    //
+                    // 1. The client waits for keys A and B, and its host dies.
+                    // 2. Just before the kernel gives up on the host, the session writes the grant
+                    //    of A.
+                    // 3. The kernel starts its timeout again, counting from that unacknowledged
+                    //    write. So the dead waiter stays in the queue of B for twice as long.
+                    //
+                    // The kernel counts from the oldest unacknowledged byte, so after a keep-alive,
+                    // step 2 does not restart the timeout. A client that sends pings needs none,
+                    // because the check below notices its silence.
                     if !self.sends_pings && self.waiters + usize::from(self.watches) > 1 {
                         self.write_buffer.add_keep_alive();
                     }
@@ -303,8 +329,11 @@ impl<T: ClientStream> Session<T> {
         }
     }
 
-    /// Sends `first` and all complete frames in the read buffer to the driver, as one message.
-    /// Stops at a request that has to wait for a permit.
+    /// Sends all complete frames in the read buffer to the driver, as one message. Stops at a
+    /// request that has to wait for a permit.
+    ///
+    /// `first` is a request that had to wait in an earlier call, with the permit that it has now
+    /// received. It goes ahead of the others.
     async fn send_requests(
         &mut self,
         first: Option<(Envelope<Request>, OwnedSemaphorePermit)>,
@@ -314,6 +343,8 @@ impl<T: ClientStream> Session<T> {
         let malformed = self.decode(&mut requests, &mut permits);
         if !requests.is_empty() {
             let arrived = self.inbox.clock.now();
+            // Count this read until the driver has handled it. The session stops reading if too
+            // many are outstanding.
             self.outbox.add_read_ahead();
             let requests = SessionMessage::Requests {
                 session: self.id,
@@ -345,7 +376,10 @@ impl<T: ClientStream> Session<T> {
                     let request = &envelope.message;
                     self.read_buffer.consume(consumed);
                     self.timeouts.frame.stop();
-                    // Switch now, because frames of a higher level may follow in this same read.
+                    // A hello asks for a protocol level above 1. Frames of that level may follow in
+                    // this same read, so the session cannot wait for the coordinator's reply. It
+                    // decodes the frames of all levels from here on, and the coordinator refuses
+                    // those that the server does not offer.
                     if matches!(request, Request::Hello) {
                         self.level = Level::Four;
                     }
@@ -359,7 +393,8 @@ impl<T: ClientStream> Session<T> {
                         self.timeouts.end_spare_within(SPARE_WAITER_TIMEOUT);
                         continue;
                     }
-                    // The replies to a watch can be large, and would pile up in the kernel.
+                    // The replies to a watch can be large. If the client did not read them, the
+                    // kernel would buffer megabytes. So the first watch limits that buffer.
                     if matches!(request, Request::Watch(_)) && !replace(&mut self.watches, true) {
                         limit_unsent(&self.stream);
                     }
@@ -382,6 +417,7 @@ impl<T: ClientStream> Session<T> {
                     requests.push(envelope);
                 }
                 Decode::Incomplete(keep_alives) => {
+                    // Drop the lone newlines that a client may send between frames.
                     self.read_buffer.consume(keep_alives);
                     // Part of a frame has arrived, so the rest must follow in time.
                     if !self.read_buffer.pending().is_empty() {
@@ -416,12 +452,16 @@ impl<T: ClientStream> Session<T> {
         let Ok((contents, flushed)) = self.poll_write(cx) else {
             return Poll::Ready(SessionEvent::Lost);
         };
+        // The driver has picked this session to free the memory of unread replies. The session ends
+        // just as if its own stall timeout had expired.
         if contents.is_cut {
             return Poll::Ready(SessionEvent::TimedOut(SessionTimeout::Stall));
         }
         if self.write_buffer.take_written_list() {
             return Poll::Ready(SessionEvent::ListWritten);
         }
+        // `ending` means that the outbox accepts no more replies. The session closes once it has
+        // written the queued ones, and `answered` starts the timeout for that.
         if contents.ending {
             if flushed && contents.left == 0 {
                 return Poll::Ready(SessionEvent::Flushed);
@@ -431,6 +471,8 @@ impl<T: ClientStream> Session<T> {
         if let Some((release, permit)) = self.poll_waiting_release(cx) {
             return Poll::Ready(SessionEvent::ReleasePermitted(release, permit));
         }
+        // The four conditions below are the end of the input and the module's rules for
+        // backpressure. `is_ahead` means that the driver has yet to handle several earlier reads.
         let too_many_unsent = contents.left + self.write_buffer.replies() > UNSENT_REPLIES_MAX;
         let reading = !self.input_ended
             && self.waiting_release.is_none()
@@ -441,6 +483,7 @@ impl<T: ClientStream> Session<T> {
         self.timeouts.frame.set_reading(reading);
         self.waiters = contents.waiters;
         self.timeouts.silence.update(self.waiters > 0, reading);
+        // Frequent probes are needed only while a dead host could be granted a key.
         if self.waiters == 0 {
             self.probes.relax(&self.stream);
         }
@@ -448,10 +491,13 @@ impl<T: ClientStream> Session<T> {
             return Poll::Ready(event);
         }
         match self.timeouts.next(too_many_unsent) {
-            // A client that sends without pause uses up the task's tokio budget, and timers do not
-            // fire without budget. These two timeouts must fire regardless. The others must wait
-            // for budget, because without it the socket has not really been polled, and the client
-            // would be blamed unfairly.
+            // tokio gives a task a budget of operations for each poll. Once the budget is used up,
+            // sockets and timers return `Pending` even if they are ready. A client that sends
+            // without pause can use up the budget in every poll, and so keep a timer from firing.
+            //
+            // These two timeouts limit how long the client keeps its slot, so they bypass the
+            // budget. The others must not. Without budget, the socket has not really been polled,
+            // so the client would be blamed for bytes that it has already sent or read.
             Some((at, timeout @ (SessionTimeout::Spare | SessionTimeout::Flush))) => {
                 let reached = pin!(unconstrained(self.timer.wait(Some(at)))).poll(cx);
                 reached.map(|()| SessionEvent::TimedOut(timeout))
@@ -541,6 +587,7 @@ async fn catch_panic<F: Future>(future: F) -> std::thread::Result<F::Output> {
     .await
 }
 
+/// Returns the key and the token of each grant among `replies`.
 fn grants(replies: impl IntoIterator<Item = Reply>) -> impl Iterator<Item = (Key, Token)> {
     let grant = |reply: Reply| reply.grant().map(|(key, token)| (key.clone(), token));
     replies.into_iter().filter_map(grant)

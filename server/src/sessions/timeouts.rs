@@ -1,5 +1,9 @@
 //! The timeouts of a session. The session reports its events here, and asks which timeout is due
 //! next.
+//!
+//! A session normally closes in two stages. When its input ends, it waits for the replies to the
+//! requests that it has already read ([`SessionTimeout::Answers`]). When no more replies will come,
+//! it writes those that are left ([`SessionTimeout::Flush`]).
 
 use std::time::Duration;
 
@@ -8,8 +12,8 @@ use wire::SILENCE_MAX;
 
 use super::probes::{CHECK_PERIOD, FIRST_CHECK};
 
-/// How long a frame may take from its op byte to its newline, not counting the time in which the
-/// server does not read.
+/// How long a request's frame may take to arrive, from its first byte to its final newline. The
+/// time in which the server does not read is not counted.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the socket may accept no bytes while too many replies are unsent.
@@ -18,10 +22,11 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long requests are still answered after the input has ended.
 const ANSWERS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the last replies may take to be written.
+/// How long the last replies may take to be written, if the server ends a session whose input is
+/// still open.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The same, after the wait for outstanding replies has already timed out.
+/// How long the last replies may take to be written after [`ANSWERS_TIMEOUT`] has expired.
 const LATE_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeouts of a session.
@@ -35,9 +40,11 @@ pub(super) enum SessionTimeout {
     Answers,
     /// The last replies are still unwritten.
     Flush,
-    /// A client with queued acquires has sent nothing for another period.
+    /// It is time to check on a client that has queued acquires and is sending nothing. This
+    /// timeout repeats, and does not end the session; see [`SilenceTimer`].
     Quiet,
-    /// A session on a spare slot has used up its time.
+    /// A session on a spare slot has used up its time. Such a session is above the limit on
+    /// connections, and is admitted only briefly, so that a holder can renew or release.
     Spare,
 }
 
@@ -50,8 +57,11 @@ pub(super) struct Timeouts {
     pub(super) silence: SilenceTimer,
     /// When the socket stopped accepting bytes, and how many it had accepted by then.
     stalled: Option<(Instant, u64)>,
+    /// The deadline for outstanding replies. It is set when the input ends.
     answers_until: Option<Instant>,
+    /// The deadline for writing the last replies. It is set when no more replies will come.
     flush_until: Option<Instant>,
+    /// When a session on a spare slot must stop reading.
     spare_until: Option<Instant>,
 }
 
@@ -60,6 +70,8 @@ impl Timeouts {
     pub(super) fn written(&mut self, bytes_taken: u64, flushed: bool) {
         self.stalled = match self.stalled {
             _ if flushed => None,
+            // The socket has accepted nothing since the last attempt, so the stall continues. Any
+            // progress restarts it.
             Some((since, before)) if before == bytes_taken => Some((since, before)),
             _ => Some((Instant::now(), bytes_taken)),
         };
@@ -81,6 +93,8 @@ impl Timeouts {
 
     /// Starts the timeout for the flush, unless it is already running. No more replies will come.
     pub(super) fn answered(&mut self) {
+        // If the input has ended, the flush keeps the deadline that was set then. So waiting for
+        // the replies and writing them share one `ANSWERS_TIMEOUT`.
         let answers_until = self.answers_until;
         self.flush_until
             .get_or_insert_with(|| answers_until.unwrap_or_else(|| Instant::now() + FLUSH_TIMEOUT));
@@ -96,6 +110,7 @@ impl Timeouts {
     /// `too_many_unsent` replies.
     pub(super) fn next(&self, too_many_unsent: bool) -> Option<(Instant, SessionTimeout)> {
         let stalled = self.stalled.filter(|_| too_many_unsent);
+        // Once the flush has a deadline, no more replies are awaited.
         let answers_until = self.answers_until.filter(|_| self.flush_until.is_none());
         let limits = [
             self.frame.deadline().map(|at| (at, SessionTimeout::Frame)),
@@ -115,11 +130,12 @@ impl Timeouts {
 /// because the client cannot finish the frame then.
 #[derive(Debug, Default)]
 pub(super) struct FrameTimer {
-    /// The time that the frame has left, counted from `since` if that is set; `None` between
-    /// frames.
+    /// The time that the current frame had left when the timer last started or paused. `None`
+    /// between frames.
     left: Option<Duration>,
-    /// When the timer last began to run.
+    /// When the timer last started or resumed. `None` while it is paused, and between frames.
     since: Option<Instant>,
+    /// True while the server is reading from the socket.
     reading: bool,
 }
 
@@ -169,15 +185,19 @@ impl FrameTimer {
 
 /// Measures for how long a client with queued acquires has sent nothing.
 ///
-/// Periods are counted as they pass, and only those in which the server was reading. So neither
-/// backpressure nor a pause of this process is held against the client.
+/// The timer divides the silence into *periods*, each of which ends with a check. The first lasts
+/// [`FIRST_CHECK`], and the others [`CHECK_PERIOD`]. A check adds its period to the total only if
+/// the server is reading, and if the check itself is on time. So the client is not blamed when the
+/// server stopped reading, or when this process was paused.
 #[derive(Debug, Default)]
 pub(super) struct SilenceTimer {
-    /// `None` without queued acquires.
+    /// When the current period ends. `None` while the timer is stopped.
     next_check: Option<Instant>,
-    /// The length of the period that ends then.
+    /// The length of the current period.
     period: Duration,
+    /// The sum of the periods that have counted as silence.
     silent_for: Duration,
+    /// True while the server is reading from the socket.
     reading: bool,
 }
 
@@ -185,13 +205,15 @@ impl SilenceTimer {
     /// Lets the timer run while the session has waiters.
     pub(super) fn update(&mut self, has_waiters: bool, reading: bool) {
         self.reading = reading;
+        // The two differ if the timer must start or stop. Either way, the count begins again.
         if has_waiters != self.next_check.is_some() {
             self.next_check = has_waiters.then(|| Instant::now() + FIRST_CHECK);
             (self.period, self.silent_for) = (FIRST_CHECK, Duration::ZERO);
         }
     }
 
-    /// Notes that bytes were read. The next [`update`](Self::update) starts the timer again.
+    /// Records that the client has sent something, which ends its silence. This stops the timer, so
+    /// that the next [`update`](Self::update) starts it again from zero.
     pub(super) fn received(&mut self) {
         self.next_check = None;
     }
@@ -200,7 +222,9 @@ impl SilenceTimer {
     pub(super) fn period_ended(&mut self) -> bool {
         let now = Instant::now();
         let due = self.next_check.replace(now + CHECK_PERIOD);
-        // After a pause, timers can fire before the runtime has noticed what the socket holds.
+        // A check that is over a period late means that this process was paused. The client's bytes
+        // may then be waiting in the socket, unnoticed by the runtime, so the period does not
+        // count.
         let was_paused = due.is_some_and(|due| now > due + CHECK_PERIOD);
         if self.reading && !was_paused {
             self.silent_for += self.period;
@@ -208,6 +232,7 @@ impl SilenceTimer {
         self.period = CHECK_PERIOD;
         let is_silent = self.silent_for >= SILENCE_MAX;
         if is_silent {
+            // Start over, so that the same silence is not reported at every later check.
             self.silent_for = Duration::ZERO;
         }
         is_silent

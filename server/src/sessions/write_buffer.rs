@@ -2,13 +2,19 @@
 //!
 //! # Grants that did not reach the client
 //!
-//! When a session ends, the server releases the grants that it could not write. That is safe only
-//! if the client cannot have read them, so when in doubt, a grant counts as delivered. On a plain
-//! socket, a reply may have reached the client once the socket has accepted its last byte. With
-//! TLS, a client cannot read a record until it has the record's last byte, and each write is one
-//! record ([`ACCEPTED_BYTES_MAX`]). So no reply of a write reaches the client before the write is
-//! flushed. To keep that true, the session shuts down the raw socket
-//! ([`shut_down`](super::stream::shut_down)) before it asks for the undelivered grants.
+//! When a session ends, the server releases the grants that it could not write. Releasing a grant
+//! that the client has read would give the key two holders. So when in doubt, a grant counts as
+//! delivered. The rule depends on the stream:
+//!
+//! - *A plain socket.* A reply may have reached the client once the socket has accepted its last
+//!   byte.
+//! - *TLS* encrypts data in units called records, and a client can decrypt a record only when it
+//!   has all of it. Each write here is small enough to be one record ([`ACCEPTED_BYTES_MAX`]). So
+//!   until the write has been flushed, the client can read none of its replies.
+//!
+//! Closing a TLS stream in the ordinary way would send the rest of an unflushed record, and deliver
+//! its grants after all. So the session shuts down the raw socket instead
+//! ([`shut_down`](super::stream::shut_down)), and only then asks for the undelivered grants.
 
 use std::io;
 use std::pin::Pin;
@@ -25,7 +31,8 @@ use crate::driver::SHORT_REPLY_BYTES_MAX;
 /// The maximum number of replies in one write.
 pub(super) const REPLIES_PER_WRITE_MAX: usize = 64;
 
-// A longer reply has a write of its own.
+// A full write of short replies must fit into one TLS record. A reply that is longer than
+// `SHORT_REPLY_BYTES_MAX` does not count here, because the outbox hands it over alone.
 const _: () = assert!(REPLIES_PER_WRITE_MAX * SHORT_REPLY_BYTES_MAX <= ACCEPTED_BYTES_MAX);
 
 /// The replies of one write.
@@ -36,12 +43,15 @@ pub(super) struct WriteBuffer {
     accepted: usize,
     /// The number of replies in `bytes`.
     replies: usize,
-    /// The grants among them, each with the end of its frame in `bytes`.
+    /// The grants among those replies, each with the offset in `bytes` at which its frame ends.
     grants: Vec<(usize, Key, Token)>,
-    /// A long list of holders, and how many bytes of its shared frames have been copied to `bytes`.
-    /// Copying one piece at a time also keeps a TLS stream's buffer small.
+    /// The *long list* that is being written, and the number of its bytes that have been copied to
+    /// `bytes` so far. A long list is a watch's reply that names many holders. It is encoded once,
+    /// and shared by all sessions that get it. Copying it one piece at a time keeps this buffer
+    /// small, and a TLS stream's buffer too.
     list: Option<(Arc<Holders>, usize)>,
-    /// A long list was flushed, and the driver was not told yet.
+    /// True if a long list has been flushed, and the driver has not been told yet. The driver sends
+    /// the next list only after that.
     has_written_list: bool,
 }
 
@@ -66,7 +76,7 @@ impl WriteBuffer {
         }
     }
 
-    /// Adds a lone newline, unless a write is in progress.
+    /// Adds the protocol's keep-alive, which is a lone newline, unless a write is in progress.
     pub(super) fn add_keep_alive(&mut self) {
         if self.bytes.is_empty() {
             self.bytes.push(b'\n');
@@ -112,6 +122,7 @@ impl WriteBuffer {
             self.bytes.clear();
             self.grants.clear();
             self.accepted = 0;
+            // A long list continues with its next piece, and the loop writes that too.
             self.copy_from_list();
         }
         self.has_written_list |= self.list.take().is_some();
@@ -119,15 +130,18 @@ impl WriteBuffer {
         Poll::Ready(Ok(()))
     }
 
-    /// Counts all accepted bytes as delivered, because the stream may have written them when it
-    /// failed.
+    /// Counts as delivered every grant whose bytes the stream has accepted. Call this when a read
+    /// has failed: a TLS stream then tries to send an alert, and with it the bytes that it had
+    /// buffered.
     pub(super) fn assume_accepted_reached(&mut self) {
         self.grants.retain(|(end, ..)| *end > self.accepted);
     }
 
-    /// Returns the grants that certainly did not reach the client. They never will, because the
-    /// socket is closed.
+    /// Returns the grants that certainly did not reach the client. The caller must have shut down
+    /// the socket, so that they cannot reach it later either.
     pub(super) fn into_undelivered<T: ClientStream>(self) -> impl Iterator<Item = (Key, Token)> {
+        // The number of bytes that the client may have read. With TLS there are none: a finished
+        // flush empties `grants`, so any that remain are in an incomplete record.
         let reached = if T::REACHES_WHEN_FLUSHED {
             0
         } else {

@@ -1,5 +1,8 @@
-//! The in-memory state of Raft's log: everything that has been submitted to the WAL, whether
-//! durable or not, and a cache of the latest entries.
+//! The in-memory state of Raft's log: everything that has been submitted to the write-ahead log
+//! (WAL), whether durable or not, and a cache of the latest entries.
+//!
+//! An entry is *live* if it has been appended, and neither truncated nor purged. The WAL's queue
+//! numbers all submitted operations from 1, and reports how many of them are durable.
 
 use std::collections::VecDeque;
 
@@ -19,14 +22,21 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct SubmittedLog<C: LogTypes> {
     /// The newest vote whose term and candidate are durable.
     pub(super) vote: Option<VoteOf<C>>,
-    /// Number of the newest submitted vote.
+    /// The number of the newest submitted vote. A store numbers its votes from 1.
     pub(super) vote_number: u64,
+    /// The newest entry that is known to be committed.
     pub(super) committed: Option<LogIdOf<C>>,
+    /// The last entry that has been purged.
     pub(super) purged: Option<LogIdOf<C>>,
+    /// The last live entry, or `purged` if there is none.
     pub(super) last: Option<LogIdOf<C>>,
-    /// The live entries, as `first..next`. `None` while the next entry may have any index.
+    /// The indices of the live entries, as `first..next`.
+    ///
+    /// It is `None` if the log has no entries and has never been purged. Nothing then determines
+    /// where the log starts, so the next entry may have any index. After a purge it is always
+    /// `Some`, even if the range is empty, because the next entry must follow the purged ones.
     range: Option<(u64, u64)>,
-    /// The newest entries, up to `next`.
+    /// The newest live entries, without gaps. The last of them has the index `next - 1`.
     cache: VecDeque<CachedEntry<C>>,
     cache_bytes: usize,
 }
@@ -58,6 +68,8 @@ impl<C: LogTypes> SubmittedLog<C> {
         let range = recovered
             .entries
             .map(|entries| (entries.first, entries.next));
+        // If there are live entries, read the last one, because only the entry itself has its log
+        // id. The filter ensures that `next - 1` is at least `first`, and the loop runs once.
         if let Some((first, next)) = range.filter(|(first, next)| first < next) {
             let index = (next - 1).max(first);
             for location in wal.locate(index, next, usize::MAX)? {
@@ -67,6 +79,7 @@ impl<C: LogTypes> SubmittedLog<C> {
         let committed = recovered.committed.as_ref().map(decode_id).transpose()?;
         // The committed log id is written after the entries that it covers, so they must all be
         // there.
+        // `next` is the index after the committed entry, and `end` the one after the last entry.
         let (next, end) = (committed.next_index(), last.next_index());
         if next > end {
             let what = format!("committed log entries {end} to {} are missing", next - 1);
@@ -96,6 +109,7 @@ impl<C: LogTypes> SubmittedLog<C> {
         let mut kept = Vec::new();
         for entry in entries {
             let index = entry.index();
+            // The largest index is refused too, because the index after it would overflow.
             if next.is_some_and(|next| next != index) || index == u64::MAX {
                 return Err(Error::Refused(format!("entry {index} would leave a hole")));
             }
@@ -139,14 +153,18 @@ impl<C: LogTypes> SubmittedLog<C> {
         let Some((first, end)) = self.range.filter(|(_, end)| next < *end) else {
             return;
         };
+        // Remove one cached entry for each truncated one. The cache may have fewer.
         for _ in next.max(first)..end {
             let Some(cached) = self.cache.pop_back() else {
                 break;
             };
             self.cache_bytes -= cached.bytes;
         }
-        // Entries before the first live one cannot be truncated, so `last` is live or purged.
+        // If live entries remain (`next > first`), `last` is the newest of them. Otherwise the log
+        // ends at the last purged entry, even if the caller named an earlier one: a truncation
+        // cannot undo a purge.
         self.last = if next > first { last } else { self.purged };
+        // A log that is now empty and was never purged may start again at any index; see `range`.
         let range = (first, next.max(first));
         self.range = Some(range).filter(|_| next > first || self.purged.is_some());
     }
@@ -189,7 +207,12 @@ where
         bytes_max: usize,
     ) -> Result<ReadPlan<C>, Error> {
         let (first, next) = self.range.unwrap_or((0, 0));
+        // Limit the request to the live entries. If it lies outside them, `end` can now be below
+        // `start`.
         let (start, end) = (start.max(first), end.min(next));
+        // Entries before `cached_start` come from the disk, and the others from the cache. The
+        // clamp keeps that boundary inside the request. `end.max(start)` is needed because `clamp`
+        // panics if its upper bound is below its lower one.
         let cached_start = self.cache_first().clamp(start, end.max(start));
         let on_disk = wal.locate(start, cached_start, bytes_max)?;
         let mut bytes: usize = on_disk.iter().map(EntryLocation::bytes).sum();
@@ -200,6 +223,7 @@ where
             let wanted = end.saturating_sub(cached_start) as usize;
             for entry in self.cache.iter().skip(skipped as usize).take(wanted) {
                 bytes += entry.bytes;
+                // Stop at the size limit, unless the result would then be empty.
                 if bytes > bytes_max && !(on_disk.is_empty() && cached.is_empty()) {
                     break;
                 }
@@ -214,7 +238,7 @@ where
     }
 }
 
-/// Encodes a value that may have at most `bytes_max` bytes.
+/// Encodes a value, and fails if the result is longer than `bytes_max`.
 pub(super) fn encode(value: &impl HasFormat, bytes_max: usize) -> Result<Vec<u8>, Error> {
     let bytes =
         codec::encode(&value.to_format()).map_err(|error| Error::Refused(error.to_string()))?;
@@ -227,6 +251,8 @@ pub(super) fn encode(value: &impl HasFormat, bytes_max: usize) -> Result<Vec<u8>
     Ok(bytes)
 }
 
+/// Decodes a value that the WAL has returned. `what` names it in the error. The WAL has verified
+/// the bytes, so a failure means that they are of another type, not that they are corrupt.
 fn decode<T: HasFormat>(bytes: &[u8], what: &str) -> Result<T, Error> {
     codec::decode(bytes, bytes.len())
         .map(|Formatted(value)| value)

@@ -1,4 +1,5 @@
-//! Writes whole blocks of a segment, so that the writes can bypass the page cache.
+//! Writes whole blocks of a segment, which is one file of the log, so that the writes can bypass
+//! the page cache. Such a write is called *direct* (`O_DIRECT`).
 //!
 //! A direct write costs less CPU than a write to the cache and its writeback, and the kernel
 //! accounts for it at its true size. It is still followed by a sync, which empties the device's
@@ -20,8 +21,9 @@ const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// The handles through which a segment is written.
 pub(crate) struct BlockWriter {
+    /// The ordinary handle, which goes through the page cache.
     buffered: Arc<dyn DiskFile>,
-    /// The direct handle, or the buffered one.
+    /// The handle in use: the direct one if that works, and otherwise a clone of `buffered`.
     file: Arc<dyn DiskFile>,
     /// A buffer in which the blocks of a write are aligned, as direct I/O requires.
     memory: Vec<u8>,
@@ -29,6 +31,8 @@ pub(crate) struct BlockWriter {
 
 impl BlockWriter {
     pub(crate) fn open(directory: &dyn Directory, segment: &Segment) -> Self {
+        // The last write to a segment ends at the end of the file. So direct writes are possible
+        // only if the file's size is a multiple of the block size.
         let direct = match segment.bytes as usize % BLOCK_BYTES {
             0 => directory.open_direct(&segment::name(segment.number)),
             _ => None,
@@ -53,6 +57,7 @@ impl BlockWriter {
             self.memory = Vec::new();
         }
         match written {
+            // The file system rejects direct writes (`EINVAL`); see the module's documentation.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 tracing::debug!(%error, "direct write refused; using the page cache");
                 self.file = Arc::clone(&self.buffered);

@@ -1,4 +1,6 @@
-//! The disk reserve: spare segment files that keep the log working on a full disk.
+//! The disk reserve: spare files that keep the log working on a full disk.
+//!
+//! The log is stored in *segments*, which are files of a fixed size.
 //!
 //! Identical nodes fill their disks at the same time. If their logs then needed a new file, all
 //! nodes would fail within milliseconds, and none could restart, because starting needs to write
@@ -9,18 +11,22 @@
 //! returns files to the reserve. The log therefore needs space from the file system only to refill
 //! the reserve. If that fails, the node purges its log early.
 //!
-//! Purged segments are kept beyond the reserve, up to [`SPARE_PLACES`] files. Otherwise each new
-//! segment would have to be filled with zeros first, which would double what the disk writes.
+//! A purge can free more files than the reserve needs. The log keeps those too, up to
+//! [`SPARE_PLACES`] spare files in all. A new file has to be filled with zeros before it can be a
+//! segment, so deleting files and creating them again would double what the disk writes.
 //!
 //! The reserve is *low* when half of it is used and cannot be replaced. A leader then refuses
 //! acquires, and leaves the rest for releases, snapshots and a restart.
 //!
 //! **Writes can outpace purges,** for example while a follower catches up, or while releases
-//! continue during a slow snapshot. The writer cannot wait for a purge, because the purge is a
-//! record further back in its own queue. So entries wait before they reach Raft, until
-//! [`DiskReserve::has_room`] reports that they fit into the files that the log owns. That check
-//! ignores the segment that is being written, which leaves room for the small records that cannot
-//! wait: votes, purges, and the entries that Raft creates itself.
+//! continue during a slow snapshot. If the writer ran out of files, it could not wait for a purge
+//! to free one. A purge is itself a record, and would be stuck behind the waiting write in the
+//! writer's queue.
+//!
+//! So entries wait before they reach Raft, until [`DiskReserve::has_room`] reports that they fit
+//! into the files that the log owns. Some small records cannot wait there: votes, purges, and the
+//! entries that Raft creates itself. To leave room for those, the check does not count the free
+//! part of the segment that is being written.
 //!
 //! The metadata and snapshot files have their full size from the first start, so they need no new
 //! space either. All of this holds for file systems that write in place (ext4, XFS). A
@@ -40,7 +46,8 @@ pub const SPARE_SEGMENTS: usize = 8;
 /// Maximum number of spare files: the reserve, and the segments that one purge usually frees.
 pub(crate) const SPARE_PLACES: usize = SPARE_SEGMENTS + 12;
 
-/// The spare files, by the numbers in their names.
+/// The spare files. The one at index 3 is named `3.spare`, and `None` means that there is no such
+/// file.
 pub(crate) type SpareFiles = [Option<Arc<dyn DiskFile>>; SPARE_PLACES];
 
 /// The state of the disk reserve. The log updates it, and any thread may read it.
@@ -48,8 +55,9 @@ pub(crate) type SpareFiles = [Option<Arc<dyn DiskFile>>; SPARE_PLACES];
 pub struct DiskReserve {
     segment_bytes: u64,
     block_bytes: usize,
+    /// The number of spare files.
     spares: AtomicU64,
-    /// True if the next segment has been prepared.
+    /// True if a file has been set aside as the next segment. That file is no longer a spare.
     prepared: AtomicBool,
     /// Bytes of the records that are submitted and not written yet, with their padding.
     unwritten: AtomicU64,
@@ -76,7 +84,7 @@ impl DiskReserve {
         }
     }
 
-    /// Updates the number of files.
+    /// Updates the number of spare files.
     pub(crate) fn set_spares(&self, spares: usize) {
         self.spares.store(spares as u64, Ordering::SeqCst);
     }
@@ -112,12 +120,15 @@ impl DiskReserve {
     /// without a new file. The caller must include entries that it has admitted but that Raft may
     /// not have submitted yet.
     pub fn has_room(&self, entry_bytes: usize) -> bool {
-        // With the reads in this order, a race with the writer can only underestimate the room.
+        // The writer may run between these reads. It uses up a file before it subtracts the bytes
+        // that it wrote there from `unwritten`. So read `unwritten` first and the files afterwards:
+        // a race can then only underestimate the room.
         let bytes = self.padded(entry_bytes) + self.unwritten.load(Ordering::SeqCst);
         let prepared = u64::from(self.prepared.load(Ordering::SeqCst));
         let files = prepared + self.spares.load(Ordering::SeqCst);
-        // Count the bytes twice, because an entry that does not fit into a segment leaves up to its
-        // own length unused there.
+        // A record never spans two segments. If an entry does not fit into the rest of a segment,
+        // that rest stays unused, and it can be almost as long as the entry. So count the bytes
+        // twice. Each segment also loses room to its first record, the head.
         2 * bytes <= files * (self.segment_bytes - padded_head_bytes_max(self.block_bytes) as u64)
     }
 
@@ -143,7 +154,8 @@ impl DiskReserve {
         self.disk_free_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Returns the bytes of the reserve.
+    /// Returns the current size of the reserve in bytes. Spare files beyond a full reserve are not
+    /// counted.
     pub fn bytes(&self) -> u64 {
         (self.spares.load(Ordering::Relaxed) * self.segment_bytes).min(self.bytes_wanted())
     }

@@ -1,10 +1,13 @@
 //! The state that results from the log's records: the latest vote, the live entries, and their
-//! positions.
+//! positions. An entry is *live* if it has been appended, and neither truncated nor purged.
 //!
 //! The writer applies each operation as it writes it, and recovery applies the same operations as
-//! it reads them, so both reach the same state. The head of each segment stores the state at its
-//! start. So earlier segments can be dropped once their entries are purged, and recovery can check
-//! its own state against the writer's.
+//! it reads them, so both reach the same state.
+//!
+//! The log is stored in numbered files, called *segments*. The first record of each, its *head*,
+//! stores the state at that point. So recovery can start at any head, and earlier segments can be
+//! dropped once their entries are purged. At each later head, recovery checks its own state against
+//! the writer's.
 
 use std::collections::VecDeque;
 
@@ -22,7 +25,7 @@ pub(crate) struct WalState {
     /// The live entries. `None` if the log never had one, or if all of them were truncated and none
     /// purged: then the next entry may have any index.
     pub(crate) entries: Option<EntryRange>,
-    /// No segment before this one is needed.
+    /// The number of the oldest segment that recovery needs.
     pub(crate) oldest: u64,
 }
 
@@ -58,22 +61,29 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    /// Returns where the record would begin if all segments since the first were one file, each of
-    /// this size.
+    /// Returns the record's offset in the log as a whole, as if all segments were joined into one
+    /// file and each had `segment_bytes` bytes. Only differences between such offsets are
+    /// meaningful.
     fn log_offset(self, segment_bytes: u32) -> u64 {
         self.segment * u64::from(segment_bytes) + u64::from(self.offset)
     }
 }
 
-/// The state and the positions of the live entries. A position has 16 bytes, less than a third of
-/// the shortest entry's record, and is dropped when the entry is purged.
+/// The state and the positions of the live entries.
+///
+/// Its memory needs no limit of its own. A position has 16 bytes, less than a third of the shortest
+/// entry's record, and is dropped when the entry is purged.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     state: WalState,
-    /// The positions of the entries `known..entries.next`. `known` exceeds `entries.first` only
-    /// during recovery. Recovery starts at the oldest segment that is needed, whose head may refer
-    /// to earlier entries that were later purged or truncated.
+    /// The positions of the entries `known..entries.next`.
     positions: VecDeque<Position>,
+    /// The index of the first entry in `positions`. Normally that is the first live entry.
+    ///
+    /// During recovery it can be higher. Suppose that recovery starts at segment 5, whose head says
+    /// that entries 100 to 199 are live. They were in earlier segments, so their positions are
+    /// unknown, and `known` is 200. A later record purges or truncates them, which is why those
+    /// segments were no longer needed.
     known: u64,
 }
 
@@ -98,6 +108,7 @@ impl Index {
     pub(crate) fn apply(&mut self, op: &Op, segment: u64, offset: u32) -> Result<(), String> {
         match op {
             Op::Vote(vote) => {
+                // Votes are numbered from 1, so a gap means that one has been lost.
                 let number = self.state.vote.as_ref().map_or(0, |vote| vote.number);
                 if number.checked_add(1) != Some(vote.number) {
                     return Err(format!("vote {} follows vote {number}", vote.number));
@@ -106,6 +117,8 @@ impl Index {
             }
             Op::Committed(id) => self.state.committed = Some(id.clone()),
             Op::Entry { index, bytes } => {
+                // Entries must be consecutive. The largest index is refused, because the index
+                // after it would overflow.
                 let next = self.state.entries.map_or(*index, |entries| entries.next);
                 if *index != next || next == u64::MAX {
                     return Err(format!("entry {index} where entry {next} must follow"));
@@ -126,6 +139,8 @@ impl Index {
                 snapshot,
                 oldest,
             } => {
+                // A repeated purge drops no entries, but it can still free segments, by raising
+                // `oldest` below.
                 if self
                     .state
                     .purged
@@ -145,6 +160,7 @@ impl Index {
         Ok(())
     }
 
+    /// Appends the entry `index`.
     fn push(&mut self, index: u64, position: Position) {
         match &mut self.state.entries {
             Some(entries) => entries.next = index + 1,
@@ -159,13 +175,16 @@ impl Index {
         self.positions.push_back(position);
     }
 
+    /// Drops the entries from `next` on.
     fn truncate(&mut self, next: u64) {
         let Some(entries) = self.state.entries.filter(|entries| next < entries.next) else {
             return;
         };
+        // A truncation cannot reach back before the first live entry.
         let next = next.max(entries.first);
         self.known = self.known.min(next);
         self.positions.truncate((next - self.known) as usize);
+        // A log that is now empty and was never purged may start again at any index.
         self.state.entries = Some(EntryRange {
             first: entries.first,
             next,
@@ -173,6 +192,8 @@ impl Index {
         .filter(|_| next > entries.first || self.state.purged.is_some());
     }
 
+    /// Drops the entries up to and including `index`. If that is beyond the last entry, the log
+    /// becomes empty, and continues at `index + 1`.
     fn purge(&mut self, index: u64) {
         let first = index.saturating_add(1);
         let before = self
@@ -183,6 +204,7 @@ impl Index {
             first: before.first.max(first),
             next: before.next.max(first),
         };
+        // Drop the positions of the purged entries, as far as there are any.
         let dropped = entries
             .first
             .saturating_sub(self.known)
@@ -225,6 +247,8 @@ impl Index {
     pub(crate) fn entry_before(&self, upto: u64, bytes: u64, segment_bytes: u32) -> Option<u64> {
         let end = self.position(upto)?.log_offset(segment_bytes);
         let is_far = |position: &Position| position.log_offset(segment_bytes) + bytes <= end;
+        // Positions are in ascending order, so the first `far` entries are far enough back. The
+        // result is the last of them.
         let far = self.positions.partition_point(is_far) as u64;
         Some(self.known + far.checked_sub(1)?)
     }

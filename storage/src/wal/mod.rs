@@ -1,4 +1,9 @@
-//! The write-ahead log: numbered segments of checksummed records, with one writer.
+//! The write-ahead log (WAL): checksummed records in numbered files, with one writer.
+//!
+//! The files are called *segments*, and the first record of each is its *head*. Every other record
+//! is an *operation*: it saves a vote, appends an entry, truncates or purges the log, or notes what
+//! is committed. An entry is *live* until it is truncated or purged. Callers submit operations to a
+//! queue, with a callback that is called their *completion*.
 //!
 //! The WAL handles bytes and indices, and knows nothing of Raft: it does not compare votes or
 //! decode entries. It guarantees the following:
@@ -16,7 +21,7 @@
 //! | [`index`] | the state of the log after some records |
 //! | [`segment`] | files of records, their names and heads |
 //! | [`padding`] | keeps each write out of the blocks of earlier ones |
-//! | [`watermark`] | how far everything was acknowledged |
+//! | [`watermark`] | a small file that records how far the log is durable |
 //! | [`disk_reserve`] | spare segments for a full disk |
 //! | [`segment_pool`] | prepares and recycles segments in the background |
 //! | [`loaded_segment`], [`unused_files`], [`recovery`] | open a log, and distinguish a torn write from corruption |
@@ -76,14 +81,17 @@ pub(crate) struct Wal {
     directory: Arc<dyn Directory>,
     segment_bytes: u32,
     queue: Arc<WriteQueue>,
+    /// The positions of the live entries and their segments, which the writer keeps up to date.
     live: Arc<Mutex<LiveSegments>>,
     watermark: Arc<Mutex<WatermarkFile>>,
     metrics: Arc<LogMetrics>,
     reserve: Arc<DiskReserve>,
+    /// The state that recovery found at startup.
     recovered: WalState,
-    /// `None` in a simulation.
+    /// The writer's thread. `None` in a simulation, which runs everything on one thread.
     thread: Option<JoinHandle<()>>,
-    /// The writer of a simulation, until a write fails.
+    /// In a simulation, the writer that [`Wal::step`] runs. `None` otherwise, and after a failed
+    /// write.
     writer: Mutex<Option<Writer>>,
 }
 
@@ -152,6 +160,8 @@ impl Wal {
             released: Vec::new(),
             metrics: Arc::clone(&metrics),
         };
+        // The log ends in the middle of a block. Appending there would rewrite that block, and a
+        // power cut could then destroy the records that are already in it.
         if log.is_unpadded {
             writer.leave_unpadded_block()?;
         }
@@ -180,6 +190,8 @@ impl Wal {
     /// Writes the queued operations. A simulation calls this, because it has no writer thread.
     pub(crate) fn step(&self) {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        // `step` returns false after a failed write. Drop the writer then, so that it writes no
+        // more.
         writer.take_if(|writer| !writer.step());
     }
 
@@ -211,7 +223,7 @@ impl Wal {
         segment::entry_bytes_max(self.segment_bytes, self.directory.block_bytes())
     }
 
-    /// Returns the watermark, in which the metadata records its generation.
+    /// Returns the watermark. The metadata shares that file, and records there how new it must be.
     pub(crate) fn watermark(&self) -> Arc<Mutex<WatermarkFile>> {
         Arc::clone(&self.watermark)
     }
@@ -228,18 +240,20 @@ impl Wal {
     /// Verifies that the disk has all durable records of a segment, if it is still needed.
     pub(crate) fn verify(&self, number: u64) -> Result<(), Error> {
         let directory = &*self.directory;
-        // Read the watermark first. The writer may append to the segment meanwhile, but never
-        // before this offset.
+        // Read the watermark before the segment. The writer may append meanwhile, but it never
+        // changes the bytes that this watermark covers.
         let durable = self
             .watermark
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .watermark();
-        // Holding a reference to a segment keeps it from being recycled.
+        // Hold references to this segment and the next, whose head is read below. Otherwise a purge
+        // could recycle their files during the check.
         let live = self.live();
         let [segment, _next] =
             [number, number + 1].map(|number| live.segments.get(&number).cloned());
         drop(live);
+        // There is nothing to verify if the segment has been purged, or has no durable records yet.
         let Some(segment) = segment.filter(|_| number <= durable.segment) else {
             return Ok(());
         };
@@ -247,11 +261,14 @@ impl Wal {
         // Verify the bytes on the disk, not a cached copy.
         segment.file.drop_cache().map_err(failed)?;
         let loaded = LoadedSegment::read(directory, self.store_id, number)?;
+        // The segment that is being written must reach the watermark's offset. The 0 means that no
+        // particular record number is required.
         if number == durable.segment {
             return loaded.check_reaches(durable.offset, 0);
         }
-        // An unreadable head means that the next segment is corrupt, and its repair drops this one
-        // too.
+        // An older segment must have every record up to the one with which the next segment starts.
+        // If the next head is unreadable, require nothing (0). That segment is then corrupt itself,
+        // and its repair drops this one too.
         let next = Beginning::read(directory, number + 1)
             .ok()
             .and_then(|next| next.head);
@@ -269,7 +286,8 @@ impl Wal {
         WatermarkFile::open(&*self.directory).map(drop)
     }
 
-    /// Stops adding records to a segment, so that it is dropped once its entries have been purged.
+    /// Retires a corrupt segment. The writer adds no more records to it, so it is dropped once its
+    /// entries have been purged.
     pub(crate) fn abandon(&self, number: u64) -> Result<(), Error> {
         let mut live = self.live();
         live.abandoned = live.abandoned.max(number);
@@ -284,6 +302,7 @@ impl Wal {
             index: purged.index,
             id: purged.id,
             snapshot: purged.snapshot,
+            // A placeholder. The writer fills in the oldest segment that is still needed.
             oldest: 0,
         }];
         let done = Completion::none();
@@ -299,6 +318,7 @@ impl Wal {
         let Some(last) = entries.end.checked_sub(1).filter(|last| first <= *last) else {
             return 0;
         };
+        // The distance ends where the last entry starts, so add that entry's length.
         let distance = live.index.distance(first, last, self.segment_bytes);
         let position = live.index.position(last);
         distance.unwrap_or(0) + position.map_or(0, |position| position.bytes.into())

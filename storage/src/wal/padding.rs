@@ -3,20 +3,27 @@
 //! Handles: *an interrupted write that leaves garbage in every block that it touches.* If such a
 //! block held acknowledged records, they would be lost, possibly on all nodes at once.
 //!
-//! From format version 3 on, a single [filler](super::record) record takes the rest of the block,
-//! if it fits.
+//! Padding consists of records, because recovery expects records without gaps. There are two kinds.
 //!
-//! **Cut records.** Releases that use earlier versions know no filler, and expect records without
-//! gaps. So for them, padding consists of records that change nothing: truncations far beyond the
-//! last entry. These have a fixed length, so the last one rarely ends exactly at the block
-//! boundary. It is then *cut*, and the next write starts with the rest of it. Until that write, the
-//! log ends before the cut record, and neither the watermark nor any `synced` field covers it. So
-//! losing the next block loses nothing that was acknowledged. In every version, a gap that is too
-//! short for a filler gets a cut record.
+//! **A filler** is a single [record](super::record) that takes the rest of the block. It is used
+//! from format version 3 on, if the gap is long enough for it.
 //!
-//! A padding record depends only on the salt and on its sequence number. So recovery can recognise
-//! a cut one, and a later process can complete it. For the same reason, the stale bytes of a
-//! recycled file cannot complete it.
+//! **Padding records** are used otherwise, because the releases with earlier formats know no
+//! filler. Each is a truncation far beyond the last entry, so it changes nothing. They have a fixed
+//! length of 40 bytes, so the last one rarely ends exactly at the block boundary. Suppose that 96
+//! bytes of a block are left:
+//!
+//! 1. The write ends with two whole padding records, and the first 16 bytes of a third. That third
+//!    record is called *cut*.
+//! 2. For now, the log ends before the cut record. Nothing claims that it is durable: neither the
+//!    watermark nor the `synced` field of any record.
+//! 3. The next write starts in the next block, with the other 24 bytes. If a power cut tears that
+//!    write, the log still ends before the cut record, and nothing acknowledged is lost.
+//!
+//! A padding record depends only on its sequence number and on the segment's salt, the random key
+//! for the hashes of its records. So recovery can compute what a cut record should be and recognise
+//! it, and the writer can complete it after a restart. The stale bytes in a recycled file cannot
+//! complete it by accident, because they were written under another salt.
 //!
 //! **A log that ends without padding** was written by an earlier release, or its last write was
 //! torn. Its last block must not be rewritten either, so the [writer](super::writer) continues in a
@@ -43,8 +50,8 @@ pub(crate) fn write_record(out: &mut Vec<u8>, segment: &Segment, sequence: u64) 
     write_records(out, segment, sequence, 1);
 }
 
-/// Appends padding records to `out`, from `end` to the end of its block. Returns the end of the
-/// last complete one.
+/// Appends padding records to `out`, from `end` to the end of its block. The last one may be cut.
+/// Returns the end of the last complete one.
 pub(crate) fn fill(out: &mut Vec<u8>, segment: &Segment, end: End, block_bytes: usize) -> End {
     let gap = next_block(segment, end.offset, block_bytes) - end.offset as usize;
     let length = out.len() + gap;
@@ -57,7 +64,7 @@ pub(crate) fn fill(out: &mut Vec<u8>, segment: &Segment, end: End, block_bytes: 
     }
 }
 
-/// Like [`fill`], for a log that is written in format version `version`.
+/// Like [`fill`], but writes a single filler if format version `version` and the gap allow that.
 pub(crate) fn fill_in_version(
     out: &mut Vec<u8>,
     segment: &Segment,
@@ -66,6 +73,8 @@ pub(crate) fn fill_in_version(
     version: u8,
 ) -> End {
     let gap = next_block(segment, end.offset, block_bytes) - end.offset as usize;
+    // `STICKY` is version 3, which introduced fillers. Like any record, a filler needs a length
+    // that is a multiple of `ALIGNMENT`.
     if version < support::format_version::STICKY
         || gap < RECORD_BYTES
         || !gap.is_multiple_of(ALIGNMENT)
@@ -75,6 +84,7 @@ pub(crate) fn fill_in_version(
     let header = RecordHeader {
         salt: segment.salt,
         sequence: end.sequence,
+        // Padding makes no claim about what is durable.
         synced: 0,
         version,
     };
@@ -92,16 +102,21 @@ pub(crate) fn next_block(segment: &Segment, offset: u32, block_bytes: usize) -> 
         .min(segment.bytes as usize)
 }
 
+/// Appends `count` whole padding records, numbered from `first`.
 fn write_records(out: &mut Vec<u8>, segment: &Segment, first: u64, count: usize) {
     let secret = segment.salt.hash(b"padding");
     for sequence in (0..count as u64).map(|number| first.saturating_add(number)) {
         let header = RecordHeader {
             salt: segment.salt,
             sequence,
+            // These two fields are constants, so that the bytes are the same whenever, and by
+            // whichever release, the record is written.
             synced: 0,
             version: VERSION_MIN,
         };
-        // The top bit puts the index beyond any real entry, so the truncation drops nothing.
+        // The top bit puts the index beyond any real entry, so the truncation drops nothing. The
+        // other bits depend on the salt, so that the end of a cut record cannot be predicted
+        // either.
         let next = (1 << 63) | (secret ^ sequence);
         record::write_op(out, header, &Op::Truncate { next });
     }

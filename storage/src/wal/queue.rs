@@ -1,4 +1,9 @@
 //! The queue of pending writes, between the log's callers and its writer thread.
+//!
+//! A caller submits a *request*, which has one or more operations and a callback. The writer takes
+//! several requests at a time as a *batch*, writes and syncs them together, and runs their
+//! callbacks. Operations are numbered from 1 in the order of submission, and become durable in that
+//! order.
 
 use std::collections::VecDeque;
 use std::io;
@@ -61,8 +66,11 @@ pub(crate) struct WriteQueue {
     pending: Mutex<Pending>,
     /// Wakes the writer thread.
     filled: Condvar,
+    /// Wakes the callers that are waiting for room in the queue.
     drained: Notify,
     failure: Failure,
+    /// Is told how many bytes are still to be written, so that it can tell whether more would fit
+    /// on the disk.
     reserve: Arc<DiskReserve>,
     /// The number of submitted operations that are durable.
     durable: AtomicU64,
@@ -71,6 +79,7 @@ pub(crate) struct WriteQueue {
 #[derive(Default)]
 struct Pending {
     requests: VecDeque<WriteRequest>,
+    /// The size of the records in `requests`.
     bytes: usize,
     /// The number of operations that were ever submitted.
     submitted: u64,
@@ -165,7 +174,10 @@ impl WriteQueue {
     }
 
     /// Returns the next batch of requests, and the committed log id to write after them. Returns
-    /// `None` if there is nothing to write. The id alone is written only once the queue is closed.
+    /// `None` if there is nothing to write.
+    ///
+    /// A new committed log id is not worth a sync of its own, so it normally waits for a request.
+    /// The exception is a closed queue, for which there will be no later write.
     pub(crate) fn next_batch(&self) -> Option<(Vec<WriteRequest>, Option<Vec<u8>>)> {
         let mut pending = self.lock();
         if pending.requests.is_empty() && !pending.closed {
@@ -180,7 +192,9 @@ impl WriteQueue {
             batch.push(request);
         }
         pending.bytes -= taken;
-        // Hold the id back while requests remain, because its entry may be among them.
+        // Hold the id back while requests remain, because the entry that it names may be among
+        // them. If the id reached the disk first and the node crashed, recovery would conclude that
+        // a committed entry had been lost.
         let committed = match pending.requests.is_empty() {
             true => pending.committed.take(),
             false => None,
@@ -206,6 +220,7 @@ impl WriteQueue {
     pub(crate) fn fail(&self, batch: Vec<WriteRequest>, why: &str) {
         self.failure.set(why);
         let later = std::mem::take(&mut self.lock().requests);
+        // Release the callers that are waiting for room, which would otherwise wait forever.
         self.lock().bytes = 0;
         self.drained.notify_waiters();
         for request in batch.into_iter().chain(later) {

@@ -1,14 +1,14 @@
-//! The encoding of the records in a segment.
+//! The encoding of the records in a segment, which is one file of the log.
 //!
 //! A record is a header of 32 bytes and a payload, padded with zeros to a multiple of 8:
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 0..8 | hash of everything after this field, padding included; its key is the segment's [salt](super::salt) |
+//! | 0..8 | hash of everything after this field, padding included; its key is the segment's random [salt](super::salt) |
 //! | 8..16 | sequence: counts the records of the whole log, without a gap |
 //! | 16..20 | synced: everything before this offset of this segment was durable when the record was written |
 //! | 20..24 | length of the payload |
-//! | 24..28 | the first bytes of the salt |
+//! | 24..28 | the first bytes of the salt, with which most other data can be rejected without hashing |
 //! | 28 | kind |
 //! | 29 | format version of the payload |
 //! | 30..32 | zero |
@@ -17,8 +17,9 @@
 //! records in a recycled file and records that a client has forged. The chance of an error is 2^-64
 //! in each case.
 //!
-//! The payload of a *filler* is all zeros, and is compared instead of hashed. That detects the same
-//! corruption, and saves hashing most of a block in each write.
+//! A *filler* is a record that pads a write to the end of its disk block. Its payload is all zeros,
+//! so a reader checks for zeros instead of hashing it. That detects the same corruption, and saves
+//! hashing most of a block in each write.
 
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +40,7 @@ pub(crate) const SMALL_BYTES_MAX: usize = 240;
 /// is fixed, so that a corrupt length cannot turn it into a different vote.
 const VOTE_BYTES: usize = 8 + 2 + SMALL_BYTES_MAX;
 
-/// The kind of the first record of a segment, in every version.
+/// The kind of a segment's first record, its *head*. This number is the same in every version.
 pub(super) const KIND_HEAD: u8 = 1;
 const KIND_VOTE: u8 = 2;
 const KIND_ENTRY: u8 = 3;
@@ -49,8 +50,8 @@ const KIND_COMMITTED: u8 = 6;
 /// Fills the rest of a block, from format version 3 on.
 const KIND_FILLER: u8 = 7;
 
-/// An encoded vote with its number. Votes are counted, so that two copies can be compared without
-/// decoding them.
+/// An encoded vote with its number. The log and the metadata each have a copy of the vote, and the
+/// numbers show which is newer without decoding them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NumberedVote {
     /// 1 for the first vote of this store.
@@ -82,6 +83,7 @@ pub(crate) enum Op {
 impl Op {
     /// Returns the length of this operation's record.
     pub(crate) fn record_bytes(&self) -> usize {
+        // Each 8 is one `u64` of the payload, and a purge has three; see `write_payload`.
         record_bytes(match self {
             Op::Vote(_) => VOTE_BYTES,
             Op::Entry { bytes, .. } => return Op::entry_record_bytes(bytes.len()),
@@ -137,7 +139,8 @@ impl Op {
         }
     }
 
-    /// Reads a payload of version 1; `None` if it is not one of that kind.
+    /// Reads the payload of a record of this `kind`. Returns `None` if the kind is unknown, or the
+    /// payload is not valid for it. Payloads have had the same layout in all versions so far.
     pub(super) fn read_payload(kind: u8, payload: &[u8]) -> Option<Op> {
         match kind {
             KIND_VOTE => {
@@ -176,7 +179,7 @@ impl Op {
                 })
             }
             KIND_COMMITTED => Some(Op::Committed(payload.to_vec())),
-            // Drops nothing, like the padding of earlier versions.
+            // A filler must have no effect, so it is read as a truncation beyond every entry.
             KIND_FILLER => Some(Op::Truncate { next: u64::MAX }),
             _ => None,
         }
@@ -221,6 +224,7 @@ pub(crate) fn write_filler(out: &mut Vec<u8>, header: RecordHeader, bytes: usize
 /// Appends the first record of a segment to `out`.
 pub(crate) fn write_head(out: &mut Vec<u8>, version: u8, sequence: u64, payload: &[u8]) {
     let header = RecordHeader {
+        // The head contains the segment's salt, so it is hashed with a fixed key instead.
         salt: Salt::HEAD,
         sequence,
         synced: 0,
@@ -300,16 +304,19 @@ impl Record<'_> {
 /// Reads the record at the start of `bytes`, if it is intact and belongs to the segment with this
 /// salt.
 pub(crate) fn read<'a>(bytes: &'a [u8], salt: &Salt) -> Option<Record<'a>> {
-    // Compares the salt before it hashes anything: see the salt's documentation.
+    // `sequence` compares the first bytes of the salt. Doing that first keeps recovery from hashing
+    // megabytes for each stretch of client data that merely looks like a header.
     let sequence = sequence(bytes, salt)?;
     let header = bytes.first_chunk::<HEADER_BYTES>()?;
     let length = u32::from_le_bytes(*header[20..].first_chunk()?) as usize;
+    // The last two bytes of the header must be zero, and the payload must fit into `bytes`.
     if header[VERSION_AT + 1..] != [0; 2] || length > bytes.len() {
         return None;
     }
     let record = bytes.get(..record_bytes(length))?;
     let (hashed, zeros) = split_hashed(record);
     if salt.hash(hashed) != u64::from_le_bytes(*header.first_chunk()?)
+        // True if a filler's payload has any byte that is not zero.
         || zeros.iter().fold(0, |bits, byte| bits | byte) != 0
     {
         return None;

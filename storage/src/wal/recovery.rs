@@ -1,5 +1,9 @@
 //! Opens a log, and decides whether it ends in a torn write or is corrupt.
 //!
+//! The log is stored in numbered files, called *segments*. The first record of each is its *head*,
+//! which stores the state of the log at that point. A write is *torn* if a crash let only a part of
+//! it reach the disk.
+//!
 //! **Torn or corrupt?** Reading stops at zeros, at stale records in a recycled file, or at bytes
 //! that are not a record. Either the rest was never acknowledged, because a crash interrupted the
 //! write, or it has been lost. Dropping acknowledged records would let this node vote twice, or
@@ -7,27 +11,33 @@
 //! So recovery cuts the log only where nothing proves that more of it was durable. There are three
 //! kinds of proof:
 //!
-//! 1. The [watermark](super::watermark). After a process crash it covers everything that was
-//!    acknowledged. After a power cut it covers what was acknowledged when it last reached the
-//!    disk.
-//! 2. A later record in the same segment whose `synced` field is past the gap. Each write records
-//!    where the previous one ended, so after a power cut everything except the last write is
-//!    proven.
+//! 1. The [watermark](super::watermark), a small file that records how far the log has been synced.
+//!    After a process crash it covers everything that was acknowledged. It is not synced with each
+//!    append, so after a power cut it may cover less.
+//! 2. An intact record beyond the point where reading stopped. Each record's field `synced` says
+//!    how far the segment was durable when the record was written. If that offset is past the
+//!    point, durable records are missing. So every write is proven by the next one, and only the
+//!    last is not.
 //! 3. The head of a later segment, which is written only once everything before it is durable.
 //!
-//! One case cannot be detected: the *disk* corrupts the last write before a *power cut*. Only a
-//! second copy could distinguish that from a write that never finished.
+//! One case cannot be detected. The disk corrupts the last synced write, and a power cut also loses
+//! the update of the watermark that covered it. No proof is then left, so recovery takes that write
+//! for one that never finished, and cuts it off.
 //!
-//! **Completeness.** The newest segment names the oldest one that is still needed. Every segment in
-//! between must exist, and its records must reach the head of the next. A file whose size differs
-//! from that in its head is corrupt. Sequence numbers must have no gaps, the state in each head
-//! must equal the state after the preceding records, and in the end the position of every live
-//! entry must be known.
+//! **Completeness.** The newest segment names the oldest one that is still needed. Recovery checks
+//! that:
 //!
-//! **Stray records.** A power cut may keep the second half of the last write and lose the first. If
-//! new records later happened to end where one of those stray records starts, it would come back to
-//! life. So recovery overwrites stray records with zeros, and syncs that, before anything is
-//! appended. It does not touch the block in which the log ends; see [`padding`].
+//! - every segment in between exists, and has the size that its head states;
+//! - the records' sequence numbers have no gaps, within a segment or from one to the next;
+//! - the state in each head equals the state after the preceding records;
+//! - in the end, it has found every entry that was neither truncated nor purged.
+//!
+//! **Stray records.** A power cut may keep the second half of the last write and lose the first.
+//! The log then ends before the lost half, and intact *stray* records lie beyond its end. If new
+//! records later happened to end just where a stray one starts, the next recovery would read it as
+//! part of the log. So recovery overwrites stray records with zeros, and syncs that, before
+//! anything is appended. It leaves out the block in which the log ends, because a torn write there
+//! could destroy valid records; see [`padding`].
 //!
 //! **A sync comes first.** If the process was killed between a write and its sync, the records that
 //! recovery read may exist only in the page cache. Raft will build on them, so they are synced
@@ -52,6 +62,7 @@ use crate::error::Error;
 /// An opened log.
 #[derive(Debug)]
 pub(crate) struct RecoveredLog {
+    /// The state of the log, and the positions of its entries.
     pub(crate) index: Index,
     /// The segments that are needed, by number.
     pub(crate) segments: BTreeMap<u64, Arc<Segment>>,
@@ -59,10 +70,12 @@ pub(crate) struct RecoveredLog {
     pub(crate) offset: u32,
     /// The next record's number.
     pub(crate) sequence: u64,
-    /// The block with `offset` has records, and no padding up to its end.
+    /// True if the log ends in the middle of a block, without padding. The writer must deal with
+    /// that before it appends.
     pub(crate) is_unpadded: bool,
     /// The watermark, already moved to `offset` if the log is padded.
     pub(crate) watermark: WatermarkFile,
+    /// The files of the disk reserve.
     pub(crate) spares: SpareFiles,
     /// The segment after the newest, if it was prepared already.
     pub(crate) prepared: Option<Segment>,
@@ -81,6 +94,7 @@ pub(crate) fn create(
     // Name the file only once it has its head. Otherwise the garbage of an interrupted write would
     // make the log look used.
     let temporary = "first.tmp";
+    // The callback could cancel the creation by returning false.
     let first = segment::create_file(directory, temporary, segment_bytes, |_| Ok(true))?;
     let first = first.expect("the callback never stops it");
     let first = Segment::unused(1, segment_bytes, first).map_err(failed)?;
@@ -88,6 +102,7 @@ pub(crate) fn create(
         oldest: 1,
         ..WalState::default()
     };
+    // The head is record 1, so the padding after it starts with record 2.
     let mut head = Head::new(store_id, &first, state).record(VERSION_MIN, 1);
     let end = End {
         offset: head.len() as u32,
@@ -108,6 +123,8 @@ pub(crate) fn create(
 /// Returns true if the files show that a log was ever opened here, and are not just left over from
 /// an interrupted [`create`].
 pub(crate) fn is_used(directory: &dyn Directory) -> Result<bool, Error> {
+    // Opening a log moves the watermark to a segment, and those are numbered from 1. A missing or
+    // corrupt watermark proves nothing, so the segments decide then.
     match WatermarkFile::open(directory) {
         Ok(file) if file.watermark().segment > 0 => return Ok(true),
         Err(error @ Error::Io { .. }) => return Err(error),
@@ -115,6 +132,7 @@ pub(crate) fn is_used(directory: &dyn Directory) -> Result<bool, Error> {
     }
     for number in list_segments(directory)? {
         let beginning = Beginning::read(directory, number)?;
+        // Reconstruct the bytes that `create` writes: the head of segment 1, and its padding.
         let mut created = Vec::new();
         if let Some(HeadRecord { head, length, .. }) = &beginning.head {
             if number > 1 {
@@ -142,7 +160,8 @@ pub(crate) fn is_used(directory: &dyn Directory) -> Result<bool, Error> {
                 directory.block_bytes(),
             );
         }
-        // Earlier releases left zeros after the head.
+        // Any other byte shows that the log was used. Zeros do not count, because earlier releases
+        // wrote no padding, and left zeros after the head.
         let is_new = |(at, byte): (usize, &u8)| *byte != 0 && created.get(at) != Some(byte);
         if beginning.bytes.iter().enumerate().any(is_new) {
             return Ok(true);
@@ -161,8 +180,9 @@ pub(crate) fn open(
     remove_temporary_files(directory)?;
     let numbers = list_segments(directory)?;
     let (newest, unused) = load_newest(directory, store_id, &numbers, &watermark)?;
-    // Check this before reading the other segments, because its records determine which of them are
-    // needed.
+    // Check the end of the newest segment first, because its records determine which older segments
+    // are needed. `strays` is the number of bytes from that end to the end of the last stray
+    // record.
     let strays = newest.check_end(watermark.watermark())?;
     let oldest = newest.oldest_needed()?;
     let last = newest.segment.number;
@@ -185,8 +205,10 @@ pub(crate) fn open(
     };
     let is_unpadded = !newest.is_padded(end, directory.block_bytes());
     let watermark = finish(directory, &replay, &newest, strays, is_unpadded, watermark)?;
-    // The zeros can complete a torn record that ends in zeros. Every later startup would read that
-    // record, so this one must too. The end only moves forward, so the recursion terminates.
+    // `finish` has overwritten the stray records with zeros. That can complete a torn record by
+    // accident, if its missing part consisted of zeros. Every later startup would read that record,
+    // so this one must too: start over if the end of the log has moved. The end only moves forward,
+    // so the recursion terminates.
     if strays > 0 && LoadedSegment::read(directory, store_id, last)?.end() != newest.end() {
         return open(directory, store_id, segment_bytes);
     }
@@ -208,7 +230,7 @@ pub(crate) fn open(
     })
 }
 
-/// Removes the files of interrupted preparations.
+/// Removes the files that were still being filled with zeros when the process stopped.
 fn remove_temporary_files(directory: &dyn Directory) -> Result<(), Error> {
     let failed = |error| Error::io("list", &directory.path(""), error);
     let names = directory.list().map_err(failed)?;
@@ -227,6 +249,7 @@ pub(super) fn list_segments(directory: &dyn Directory) -> Result<BTreeSet<u64>, 
         .collect())
 }
 
+/// Returns the error for the missing segment `number`.
 pub(super) fn missing(directory: &dyn Directory, number: u64, newest: u64) -> Error {
     let what = format!("the segment is missing (the newest is {newest})");
     Error::corrupted(&directory.path(&segment::name(number)), what)
@@ -240,6 +263,8 @@ fn load_newest(
     numbers: &BTreeSet<u64>,
     watermark: &WatermarkFile,
 ) -> Result<(LoadedSegment, Vec<u64>), Error> {
+    // Search from the highest number down for an intact head. A file without one was prepared but
+    // never used, unless the watermark shows that the log had already reached it.
     let acknowledged = watermark.watermark().segment;
     let mut unused = Vec::new();
     for number in numbers.iter().rev().copied() {
@@ -256,10 +281,11 @@ fn load_newest(
         }
         unused.push(number);
     }
+    // No segment has a head. Every log has at least segment 1.
     Err(missing(directory, acknowledged.max(1), 0))
 }
 
-/// The records that were read so far.
+/// The state that results from the records that have been read so far.
 struct Replay {
     index: Index,
     /// The next record's number.
@@ -314,7 +340,8 @@ impl Replay {
     }
 }
 
-/// Makes the end of the newest segment durable, without the stray records after it.
+/// Completes recovery. It checks that no entry is missing, overwrites the stray records with zeros,
+/// syncs the newest segment, and moves the watermark to the end of the log.
 fn finish(
     directory: &dyn Directory,
     replay: &Replay,
@@ -333,17 +360,22 @@ fn finish(
     if strays > 0 {
         tracing::info!(path = %path.display(), end, strays, "a torn write is cut off");
     }
+    // Start at the next block boundary, so that no block with valid records is rewritten. Without
+    // strays `zeros` is empty, but the syncs are still needed.
     let start = padding::next_block(&newest.segment, replay.end, directory.block_bytes());
     let zeros = vec![0; (replay.end as usize + strays).saturating_sub(start)];
     file.write_at(start as u64, &zeros)
         .and_then(|()| file.sync())
         .and_then(|()| directory.sync())
-        // After a kill, the watermark's newer slot may be unsynced and the other may be garbage. So
-        // sync it before updating it.
+        // The watermark has two slots, and an update must leave one of them intact. If the last
+        // process was killed, the newer slot may exist only in the page cache, and the other may be
+        // garbage. So make the newer one durable before updating.
         .and_then(|()| watermark.sync())
         .and_then(|()| {
             watermark.update(|watermark| {
-                // The writer may have to pad the last block in place, and moves the watermark then.
+                // Do not cover an unpadded block yet. The writer may have to pad it in place, and
+                // if a power cut tore that write, the watermark would make the log look corrupt.
+                // The writer moves the watermark afterwards.
                 if !is_unpadded {
                     (watermark.segment, watermark.offset) = (replay.segment, end);
                 }

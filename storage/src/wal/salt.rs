@@ -1,12 +1,18 @@
-//! The salt: a secret for each segment, which keeps bytes chosen by a client or a peer from passing
-//! as records.
+//! The salt: a secret for each segment (one file of the log), which keeps bytes chosen by a client
+//! or a peer from passing as records. The salt is stored in the segment's first record, its *head*.
 //!
-//! **The attack.** Recovery reads a segment until it finds bytes that are not a record, and then
-//! searches the rest for records that would prove a loss. In a recycled file, the rest consists
-//! mostly of clients' keys from the file's previous use. A client that knows the format and can
-//! predict sequence numbers could choose a key that looks like a future record. If the log ended
-//! just there, recovery would accept that record, or refuse to start because of the loss that it
-//! "proves". That would happen on every node, because all of them have the same entries.
+//! **The attack.** Recovery reads a segment until it finds bytes that are not a record. It then
+//! searches the rest of the file, because an intact record there can prove that acknowledged
+//! records were lost. Files are recycled without being erased, so without a salt this could happen:
+//!
+//! 1. A client that knows the format acquires a key whose bytes look like a record, with a sequence
+//!    number that the log will reach later.
+//! 2. The entry with that key is purged, and its file becomes a new segment. The key's bytes are
+//!    still in the file.
+//! 3. The node restarts while the log ends just before those bytes. Recovery accepts the forged
+//!    record, or refuses to start because of the loss that it "proves".
+//!
+//! That could happen on every node, because all of them have the same entries.
 //!
 //! **The defence.** Each segment has a salt of 128 random bits. It is generated when a new or
 //! recycled file becomes a segment, and is durable in the head before the first record is written.
@@ -21,23 +27,27 @@
 //!   were written before the salt was generated.
 //! - *Inside the segment's own records.* A power cut can lose the start of a record and keep its
 //!   payload, so the search finds clients' keys. Those clients did not know the salt.
-//! - *In a torn record* whose end is left over from the file's previous use. That end would have to
-//!   match the hash of a start that was unknown when it was written. (With a CRC it could, because
-//!   whether one end can replace another does not depend on the start.)
-//! - *In the head*, which contains the salt, and so is hashed with a fixed key that everyone knows.
-//!   Only the log writes at the start of a file: first zeros, which are synced before the file is
-//!   named as a segment, and then one head after another. A head contains its segment's number, so
-//!   an old head cannot pass for a new one. The end of a torn head is harmless too, as in any torn
-//!   record, because the salt is in its start.
+//! - *In a torn record,* whose start was written but whose end is left over from the file's
+//!   previous use. To pass, that old end would have to fit a hash that was computed later, under a
+//!   salt that did not exist yet. (A CRC would not be enough, even with a secret start. An attacker
+//!   can construct two different ends that give the same CRC after any start.)
+//! - *In the head.* The head contains the salt, so its own hash uses a fixed key that everyone
+//!   knows. But no client's bytes ever lie at the start of a file. The log first writes zeros
+//!   there, and syncs them before the file is named as a segment. After that it writes only heads
+//!   there. A head contains its segment's number, so an old head cannot pass for a new one. A torn
+//!   head is as harmless as any other torn record, because the new salt is in its start.
 //! - *In the length fields of forged headers.* Hashing as many bytes as each header claims could
 //!   delay startup by hours. So every header contains the first bytes of the salt in the clear, and
 //!   recovery compares those first.
 //!
 //! **A power cut before the first record.** The head is synced before the first record is written.
-//! A segment without an intact head therefore has no records, and is reused with a new salt. With
-//! an intact head it is the newest segment, and none of the bytes after the head match its salt. If
-//! the salt is corrupted later, the head's hash no longer matches. The watermark is synced together
-//! with the head, so such a segment is reported as corrupt, and not mistaken for an empty one.
+//! So there are two cases. If the head is torn, the segment has no records, and is reused with a
+//! new salt. If the head is intact, the segment is the newest one and is empty, because none of the
+//! old bytes after the head match its salt.
+//!
+//! **A salt that is corrupted later** makes the head's hash fail, so the segment looks unused. But
+//! the watermark, the file that records how far the log is durable, was synced right after the
+//! head. It shows that the segment was in use, so recovery reports the corruption.
 //!
 //! **The other files in a data directory** need no salt, because recovery does not search them. It
 //! reads each from the start, up to a length that it knows from elsewhere:

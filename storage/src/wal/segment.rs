@@ -1,4 +1,6 @@
-//! Segments: files of a fixed size, numbered from 1.
+//! Segments: the files of the log. They have a fixed size, and are numbered from 1. The first
+//! record of a segment is its *head*, which identifies it and stores the state of the log at that
+//! point.
 //!
 //! | name | meaning |
 //! |---|---|
@@ -31,6 +33,7 @@ pub(crate) const SEGMENT_BYTES_MAX: u32 = 256 << 20;
 /// The maximum size of a head, in bytes. All of its fields are small.
 pub(crate) const HEAD_BYTES_MAX: usize = 2 << 10;
 
+/// The first bytes of every head's payload.
 pub(super) const MAGIC: [u8; 8] = *b"TICKLOG\0";
 
 /// An open segment.
@@ -118,6 +121,8 @@ impl Head {
             1..=5 => codec::decode(record.payload, HEAD_BYTES_MAX).ok(),
             version => return Err(UnknownVersion(version)),
         };
+        // A recycled file starts with the intact head of its previous use, which has another
+        // number.
         let head = head.filter(|head| head.magic == MAGIC && head.number == number);
         Ok(head.map(|head| HeadRecord {
             head,
@@ -140,16 +145,19 @@ pub(crate) fn spare_name(place: usize) -> String {
 /// Returns the number in a segment's name.
 pub(crate) fn number(name: &str) -> Option<u64> {
     let number = u64::from_str_radix(name.strip_suffix(".log")?, 16).ok()?;
+    // Accept only the exact spelling that `name` produces.
     (self::name(number) == name).then_some(number)
 }
 
 /// Returns the length of the largest entry that fits into a new segment.
 pub(crate) fn entry_bytes_max(segment_bytes: u32, block_bytes: usize) -> usize {
+    // 16 bytes cover the entry's index, which takes 8, and the alignment of its record.
     segment_bytes as usize - padded_head_bytes_max(block_bytes) - HEADER_BYTES - 16
 }
 
-/// Returns the maximum offset of a segment's first operation: the blocks of its head, plus the rest
-/// of a cut padding record, which is at most a header.
+/// Returns the maximum offset of a segment's first operation. The head is padded to whole blocks.
+/// The last padding record may not fit, and its rest then starts the next block. That rest is at
+/// most [`HEADER_BYTES`] long.
 pub(crate) fn padded_head_bytes_max(block_bytes: usize) -> usize {
     HEAD_BYTES_MAX.next_multiple_of(block_bytes) + HEADER_BYTES
 }

@@ -1,5 +1,9 @@
 //! Prepares the next segment and recycles old ones, on a background thread.
 //!
+//! A segment is one file of the log. The writer *releases* a segment when all of its entries have
+//! been purged. The pool then *recycles* the file, by renaming it to be a spare. To *prepare* a
+//! segment, the pool renames a spare file, or fills a new file with zeros if there is no spare.
+//!
 //! Filling a segment with zeros takes longer than many appends, and even a directory sync takes
 //! longer than one. So both are done ahead of time, not while an append is waiting. On disk the log
 //! consists of the live segments, one prepared segment, and the files of the [disk
@@ -39,6 +43,7 @@ struct Shared {
     directory: Arc<dyn Directory>,
     segment_bytes: u32,
     requests: Mutex<Requests>,
+    /// Signals a change of `requests`, in either direction.
     changed: Condvar,
     reserve: Arc<DiskReserve>,
 }
@@ -97,6 +102,7 @@ impl SegmentPool {
             .spawn({
                 let shared = Arc::clone(&shared);
                 move || {
+                    // This guard tells a waiting writer when the thread ends, even by a panic.
                     let _ended = ThreadEnd(&shared);
                     shared.run(spares);
                 }
@@ -143,6 +149,7 @@ impl SegmentPool {
                 Some(Ok(segment)) if segment.number == number => return Ok(segment),
                 Some(Err(error)) if failed_before => return Err(error),
                 Some(Err(_)) => failed_before = true,
+                // Nothing is ready yet, or only a segment with another number, which is of no use.
                 Some(Ok(_)) | None => {}
             }
             if requests.ended {
@@ -175,7 +182,7 @@ impl Drop for SegmentPool {
         self.shared.lock().closed = true;
         self.shared.changed.notify_all();
         if let Some(thread) = self.thread.take() {
-            // The hook has reported a panic there, and no segment is needed any more.
+            // An error means that the thread panicked, which the panic hook has already reported.
             let _ = thread.join();
         }
     }
@@ -196,11 +203,13 @@ impl Shared {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Asks the thread to prepare segment `number`.
     fn ask(&self, requests: &mut Requests, number: u64) {
         requests.wanted = Some(number);
         self.changed.notify_all();
     }
 
+    /// Takes the result of the last preparation, if there is one.
     fn take_ready(&self, requests: &mut Requests) -> Option<Result<Segment, Error>> {
         self.reserve.set_prepared(false);
         requests.ready.take()
@@ -211,6 +220,15 @@ impl Shared {
         self.reserve.set_spares(spares.iter().flatten().count());
     }
 
+    /// Runs the thread until the pool is dropped. Each turn does the first of these that applies:
+    ///
+    /// 1. Recycle a released segment.
+    /// 2. Prepare the segment that the writer wants.
+    /// 3. Sleep until the next check, if that is not due yet.
+    /// 4. Retry the released segments that were still being read.
+    /// 5. Create a file that the reserve is missing.
+    ///
+    /// The lock is released for all work on files, so that the writer does not wait for it.
     fn run(&self, mut spares: SpareFiles) {
         let mut next_check = Instant::now();
         // Purged segments that are still being read, and so must not be reused yet.
@@ -218,12 +236,15 @@ impl Shared {
         let mut requests = self.lock();
         while !requests.closed {
             let has_spare = spares.iter().any(Option::is_some);
-            // Prepare the next segment before recycling purged ones. Otherwise a purged file might
-            // be deleted as one spare too many, and a full disk has no room for a new one.
+            // Recycle only once the next segment has been prepared. Preparing takes a spare file,
+            // which frees a place for a recycled one. In the other order, a file might be deleted
+            // as one spare too many, and a full disk may have no room to replace it. The exception
+            // is a wanted segment for which there is no spare: recycling provides one.
             let is_next_made =
                 requests.ready.is_some() || (requests.wanted.is_some() && !has_spare);
             if is_next_made && let Some(segment) = requests.released.pop_front() {
                 drop(requests);
+                // Another reference means that a reader is still using the file.
                 match Arc::try_unwrap(segment) {
                     Ok(segment) => self.recycle(segment, &mut spares),
                     Err(segment) => {
@@ -246,6 +267,7 @@ impl Shared {
                 requests.wanted = None;
                 self.changed.notify_all();
                 drop(requests);
+                // Preparing may have used a spare file, so check the reserve at once.
                 next_check = Instant::now();
             } else if let Some(left) = next_check.checked_duration_since(Instant::now()) {
                 let waited = self.changed.wait_timeout(requests, left);
@@ -266,7 +288,7 @@ impl Shared {
         }
     }
 
-    /// Returns the next segment, without the thread.
+    /// Returns the next segment in a simulation, which has no background thread.
     fn prepare_now(&self, number: u64, spares: &Mutex<SpareFiles>) -> Result<Segment, Error> {
         match self.take_ready(&mut self.lock()) {
             Some(Ok(segment)) if segment.number == number => return Ok(segment),
@@ -278,7 +300,7 @@ impl Shared {
         prepared.ok_or_else(|| Error::Poisoned("the store is closing".to_owned()))
     }
 
-    /// Recycles all released segments that are not being read, without the thread.
+    /// Recycles all released segments that are not being read, in a simulation.
     fn recycle_now(&self, spares: &Mutex<SpareFiles>) {
         let mut spares = spares.lock().unwrap_or_else(PoisonError::into_inner);
         let released = std::mem::take(&mut self.lock().released);

@@ -1,23 +1,29 @@
-//! The watermark: a small file that records how far the log and the metadata are durable.
+//! The watermark: a small file that records how far the log and the metadata are durable. The
+//! metadata is the store's other small state, such as the ids of the node and its cluster.
 //!
-//! A corrupt tail of acknowledged records looks exactly like the torn tail of a write that was
-//! never synced. To distinguish them, recovery needs to know how far the log had been synced. Each
-//! record stores that for the write before its own, but only this file stores it for the last
-//! write. The file is updated after each sync and *before* the callbacks, so after a process crash
-//! it covers everything that was acknowledged.
+//! After a crash, the log may end in damaged records. If they were never synced, recovery can drop
+//! them. If they were acknowledged, the log is corrupt. The two look the same, so recovery needs to
+//! know how far the log had been synced. Each record's field `synced` proves that for the writes
+//! before it, but only this file can prove it for the last write. The writer updates the file after
+//! each sync, and *before* it acknowledges anything. So after a process crash, the watermark covers
+//! everything that was acknowledged.
 //!
 //! The file is not synced on each update, because that would double the cost of an append. So after
 //! a power cut it may be stale. It is never ahead of the log, because it only ever describes bytes
-//! that are already durable. The records' `synced` fields still prove everything except the last
-//! write. The watermark *is* synced in the two cases where a stale one is not enough: when the
-//! [metadata](crate::metadata) changes, and when a new segment starts. Without the latter, a
-//! missing last segment would look as if it had never been created.
+//! that are already durable. The watermark *is* synced in the two cases where a stale one is not
+//! enough:
+//!
+//! - When the [metadata](crate::metadata) changes. Otherwise, if the newest metadata were lost,
+//!   recovery would accept the previous version.
+//! - When the log starts a new file, or *segment*. Otherwise a missing last segment would look as
+//!   if it had never been created.
 //!
 //! The file has two checksummed slots, in different disk blocks. A power cut may leave garbage in
 //! any block that has unsynced writes. So updates stay in one slot until a sync has covered the
-//! last of them, and only then move to the other slot. One slot is therefore always intact. A slot
-//! has no version of its own. Every startup rewrites it, so it has the layout version of the data
-//! directory.
+//! last of them, and only then move to the other slot. One slot is therefore always intact.
+//!
+//! A slot has no format version. Its encoding belongs to the layout version of the data directory,
+//! and every startup rewrites it.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,8 +34,10 @@ use crate::error::Error;
 /// Name in the WAL's directory.
 pub(crate) const NAME: &str = "watermark";
 
+/// The offset of the second slot, which puts it into another disk block than the first.
 const SLOT_DISTANCE: u64 = 4096;
 const FILE_BYTES: usize = 2 * SLOT_DISTANCE as usize;
+/// A slot is four `u64` and their CRC-32: the count, and the three fields of [`Watermark`].
 const SLOT_BYTES: usize = 36;
 
 /// The durable part of the log and the metadata.
@@ -39,7 +47,7 @@ pub(crate) struct Watermark {
     pub(crate) segment: u64,
     /// Everything before this offset in that segment is durable, as are all earlier segments.
     pub(crate) offset: u64,
-    /// The durable generation of the metadata.
+    /// The generation of the newest durable metadata. Each write of the metadata has a higher one.
     pub(crate) generation: u64,
 }
 
@@ -66,6 +74,7 @@ impl WatermarkFile {
             is_synced: false,
             watermark: Watermark::default(),
         };
+        // Write one slot, so that `open` finds a valid one.
         created.update(|_| ())?;
         created.sync()?;
         Ok(created)
@@ -82,6 +91,7 @@ impl WatermarkFile {
         for offset in [0, SLOT_DISTANCE] {
             let mut slot = [0; SLOT_BYTES];
             match file.read_at(offset, &mut slot) {
+                // A slot is compared by its count first, and an invalid one is `None`, which loses.
                 Ok(()) => newest = newest.max(read_slot(&slot)),
                 // A file that is too short lacks this slot; the other one may be there.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
@@ -97,6 +107,7 @@ impl WatermarkFile {
         Ok(WatermarkFile {
             file,
             count,
+            // The slot may have come from the page cache, so do not assume that it is durable.
             is_synced: false,
             watermark,
         })
@@ -146,7 +157,8 @@ impl WatermarkFile {
         drop(before);
         file.sync()?;
         let mut after = lock();
-        // An update during the sync may not be durable.
+        // If the count has changed, the file was updated during the sync, and that update may not
+        // be durable.
         after.is_synced |= after.count == count;
         Ok(())
     }
@@ -161,6 +173,7 @@ fn read_slot(slot: &[u8; SLOT_BYTES]) -> Option<(u64, Watermark)> {
     };
     let checksum = u32::from_le_bytes(*slot[32..].first_chunk()?);
     let count = number(0)?;
+    // Every written slot has a count above 0.
     if checksum != crc32fast::hash(&slot[..32]) || count == 0 {
         return None;
     }

@@ -1,13 +1,20 @@
 //! The log's only writer. It takes a batch from the queue, makes it durable with one write and one
 //! sync, and completes its requests.
 //!
+//! The writer appends to one *segment*, a file of fixed size, and moves to the next when that is
+//! full. The first record of a segment is its *head*, which stores the state of the log at that
+//! point.
+//!
 //! Votes and entries share one queue, so neither can overtake the other. The next batch collects
 //! while a sync is in progress. A request is completed only when its bytes are durable *and* the
-//! watermark covers them.
+//! [watermark](super::watermark) covers them. The watermark is the file from which recovery learns
+//! how far the log was durable.
 //!
 //! Each write is [padded](super::padding) to a block boundary, so it never touches a block of an
-//! earlier write. If the last padding record does not fit into the block, it is *cut*, and the next
-//! write starts with the rest of it.
+//! earlier write. If the last padding record does not fit into the block, it is *cut*: only its
+//! first part is written. The writer's position, `synced`, then stays at the start of that record.
+//! The next batch encodes the whole record again, but writes only the part that lies in the new
+//! block.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,7 +23,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use support::format_version::WrittenVersion;
 use support::metrics::{Counter, DurationHistogram};
-// Virtual in the simulation, where a stall of the real machine must not count as a slow sync.
+// tokio's `Instant` is virtual in the simulation, where a stall of the real machine must not count
+// as a slow sync.
 use tokio::time::Instant;
 
 use super::blocks::BlockWriter;
@@ -44,8 +52,8 @@ pub struct LogMetrics {
     pub bytes: Counter,
 }
 
-/// The positions of the live entries, and the segments that contain them. The writer shares these
-/// with readers.
+/// The positions of the entries that are neither truncated nor purged, and the segments that
+/// contain them. The writer shares these with readers.
 #[derive(Debug)]
 pub(crate) struct LiveSegments {
     pub(crate) index: Index,
@@ -116,6 +124,7 @@ impl Writer {
         written.is_ok()
     }
 
+    /// Encodes a batch and the committed log id, if there is one, and makes them durable.
     fn write(&mut self, batch: &[WriteRequest], committed: Option<Vec<u8>>) -> Result<(), Error> {
         for op in batch.iter().flat_map(|request| &request.ops) {
             self.add(op)?;
@@ -127,12 +136,13 @@ impl Writer {
         self.flush()
     }
 
-    /// Adds an operation to the buffer. If the current segment is full or abandoned, starts the
-    /// next one first.
+    /// Adds an operation to the buffer. If the current segment is full, or was abandoned because it
+    /// is corrupt, starts the next one first.
     fn add(&mut self, op: &Op) -> Result<(), Error> {
         let live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
         let is_abandoned = self.segment.number <= live.abandoned;
         drop(live);
+        // A cut padding record must be completed first, so it needs room too.
         let cut_bytes = usize::from(self.ends_in_cut_record()) * padding::RECORD_BYTES;
         if is_abandoned
             || self.offset() + cut_bytes + op.record_bytes() > self.segment.bytes as usize
@@ -162,6 +172,7 @@ impl Writer {
                     index: *index,
                     id: id.clone(),
                     snapshot: *snapshot,
+                    // If the purge leaves no entry, only the current segment is needed.
                     oldest: oldest.unwrap_or(self.segment.number),
                 })
             }
@@ -180,6 +191,7 @@ impl Writer {
         record::write_op(&mut self.buffer, header, &op);
         self.metrics.bytes.add(op.record_bytes() as u64);
         self.sequence += 1;
+        // A purge may have made old segments unnecessary. Set them aside until it is durable.
         let oldest = live.index.state().oldest;
         let released = live.segments.extract_if(..oldest, |_, _| true);
         self.released.extend(released.map(|(_, segment)| segment));
@@ -193,6 +205,9 @@ impl Writer {
 
     /// Returns true if the next write must first complete a padding record.
     fn ends_in_cut_record(&self) -> bool {
+        // Every write ends at a block boundary. So if `synced` is inside a block, the rest of that
+        // block is the first part of a cut record. `add` completes it before anything else, so this
+        // can be true only while the buffer is empty.
         self.buffer.is_empty() && self.next_block() > self.synced as usize
     }
 
@@ -228,8 +243,8 @@ impl Writer {
             return Ok(());
         }
         let (start, end) = (self.next_block(), self.pad());
-        // If the buffer starts with a cut padding record, the previous write already had its first
-        // part.
+        // The buffer starts at `synced`, but the write starts at the next block boundary. The bytes
+        // in between are the first part of a cut padding record, which is already on disk.
         let blocks = &self.buffer[start - self.synced as usize..];
         // A direct write also waits for the disk, so time it as part of the sync.
         let begun = Instant::now();
@@ -249,13 +264,18 @@ impl Writer {
         Ok(())
     }
 
-    /// Moves to a new segment after recovery has found a log that ends without padding.
+    /// Moves to a new segment after recovery has found a log that ends without padding. Appending
+    /// to such a log would rewrite its last block, and a power cut could then destroy the records
+    /// in it.
     ///
     /// If the disk is full and the reserve is used up, there is no file for a new segment. Only a
     /// purge could free one, and a purge has to write a record too. So in that case the last block
-    /// is padded in place. After a torn write that is safe, because no caller has seen the block's
-    /// records yet, and the watermark does not cover them. For a log from an earlier release, it is
-    /// no riskier than every write that the release made.
+    /// is padded in place. The risk depends on why the padding is missing:
+    ///
+    /// - The last write was torn. Then the records in that block were never acknowledged, and the
+    ///   watermark does not cover them, so losing them is harmless.
+    /// - An earlier release wrote the log, and did not pad. Then a power cut now can destroy
+    ///   acknowledged records. But that release took the same risk with every write.
     pub(crate) fn leave_unpadded_block(&mut self) -> Result<(), Error> {
         let error = match self.pool.take(self.segment.number + 1) {
             Ok(segment) => return self.begin(segment),
@@ -263,8 +283,9 @@ impl Writer {
         };
         tracing::warn!(%error, "no file for a new log segment; padding the last block in place");
         let end = self.pad();
-        // Write zeros first. Otherwise torn padding could lead up to a stray record in this block,
-        // and make it look valid.
+        // Write and sync zeros first, and then the padding. The rest of this block may hold a stray
+        // record, left by the torn write. If the padding were torn too, it could end just where
+        // that record starts, and recovery would take the record for part of the log.
         for bytes in [&vec![0; self.buffer.len()], &self.buffer] {
             let file = &self.segment.file;
             let done = file

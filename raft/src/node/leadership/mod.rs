@@ -14,12 +14,12 @@
 //! | [`catch_up`] | checks that this node has applied what the cluster has committed |
 //! | [`standstill`] | finds members that are behind and make no progress |
 //! | [`failover`] | replaces the leader at once if a majority has lost it |
-//! | [`silence`], [`patience`] | detect that the leader's host has gone silent |
+//! | [`silence`], [`patience`] | detect that the leader's host has gone silent; decide how long to wait for it |
 //! | [`first_election`] | elects a leader early after all nodes have restarted |
-//! | [`lost_quorum`] | controls what a leader sends while it has no quorum |
+//! | [`lost_quorum`] | pauses the heartbeats of a leader without a quorum, so that its followers can elect another |
 //! | [`leaderless`] | elects a leader early after an outage |
 //! | [`reach`] | detects the end of an outage |
-//! | [`tunnels`] | carries a client's request to the leader |
+//! | [`tunnels`] | opens the connections on which a follower relays HTTP requests to the leader |
 //!
 //! The [`LeadershipRecord`] tracks the epochs. Other parts of the node read it too, so it is in
 //! `shared`.
@@ -29,23 +29,27 @@
 //! - *The leader is cut off, and does not know it.* It cannot grant, because a grant needs a
 //!   commit, but it must not reply from its stale state either. So an epoch ends when no quorum has
 //!   acknowledged any message that was sent within the last election timeout.
-//! - *Leadership is lost and regained between two checks.* The term reveals this. An epoch belongs
-//!   to one term, its batches are proposed for that term, and Raft refuses them in any other.
+//! - *Leadership is lost and regained between two of the monitor's checks.* Another node may have
+//!   led meanwhile, and changed the table. The higher term reveals this. An epoch belongs to one
+//!   term, its batches are proposed for that term, and Raft refuses them in any other.
 //! - *The process was paused* (SIGSTOP, an overloaded machine). When it resumes, requests may be
 //!   handled before the monitor runs. So each of the monitor's checks is valid only until a
 //!   deadline, which the driver tests before it handles requests ([`LeadershipRecord::expire`]).
-//! - *A proposal fails,* so its outcome is unknown. Ending the epoch ensures that nothing keeps
-//!   waiting for it.
-//! - *Leadership is being transferred.* The followers no longer protect the leader from elections,
-//!   and Raft refuses all further proposals. So the node gives up the term before it requests the
-//!   transfer ([`LeadershipRecord::give_up`]), and starts no other epoch in it. A proposal that
-//!   Raft refuses because of a transfer has the same effect, whichever node requested the transfer.
+//! - *A proposal fails,* so its outcome is unknown. The coordinator would wait for that outcome
+//!   forever. Ending the epoch makes it give up the requests in flight.
+//! - *Leadership is being transferred.* Normally a follower refuses to vote while it hears from its
+//!   leader. During a transfer it votes at once, so another node may lead at any moment, and Raft
+//!   refuses all further proposals. So before the node requests a transfer, it *gives up* the term
+//!   ([`LeadershipRecord::give_up`]): it ends its epoch, and starts no other in that term. It does
+//!   the same if Raft refuses a proposal because of a transfer, whichever node requested that.
 //!
 //! # Why batches of different epochs cannot be confused
 //!
-//! Batches and [`Activate`](crate::entry::EntryContent::Activate) entries reach the log through one
-//! queue and one task. That task drops any batch whose epoch has ended, and an `Activate` is queued
-//! only after the previous epoch has ended. So in the log, every batch lies between its own
+//! An epoch starts with an [`Activate`](crate::entry::EntryContent::Activate) entry. If a batch of
+//! the previous epoch came after it in the log, the coordinator could take that batch for one of
+//! its new ones. This cannot happen, because batches and `Activate` entries reach the log through
+//! one queue and one task. That task drops any batch whose epoch has ended, and an `Activate` is
+//! queued only after the previous epoch has ended. So in the log, every batch lies between its own
 //! `Activate` and the next one.
 //!
 //! [`LeadershipRecord`]: super::shared::leadership_record::LeadershipRecord
@@ -90,20 +94,23 @@ const LOOKS_PER_HEARTBEAT: u64 = 4;
 
 /// The inputs of the leadership tasks, besides the context.
 pub(crate) struct Inputs {
-    /// The random number of this process.
+    /// The random number that identifies this process in the entries that it proposes.
     pub(crate) origin: u64,
     pub(crate) heartbeat_ms: u64,
     pub(crate) clock: Arc<dyn Clock>,
+    /// The format version that this node writes.
     pub(crate) written: WrittenVersion,
+    /// How far the state machine has applied the log.
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) metrics: Arc<ProposalMetrics>,
     pub(crate) network: PeerNetwork,
     pub(crate) server: Weak<PeerServer<StateMachine>>,
+    /// Reports when a leader's last connection to this node has closed.
     pub(crate) streams_ended: mpsc::Receiver<LeaderStreamEnded>,
 }
 
-/// Starts the leadership tasks. Returns the queue of proposals, and the part that answers peers
-/// about a lost leader.
+/// Starts the leadership tasks. Returns the queue of proposals, and the [`Failover`], which replies
+/// when a peer asks whether this node has lost the leader too.
 pub(crate) fn spawn(
     tasks: &mut Tasks,
     context: &Arc<NodeContext>,

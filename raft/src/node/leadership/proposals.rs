@@ -1,12 +1,14 @@
-//! The only path by which this process proposes batches and activations to Raft.
+//! The only path by which this process proposes entries to Raft: batches, format switches, and
+//! *activations*, which are the entries that start a leader epoch.
 //!
 //! Proposals pass through one bounded queue and one task, in order, and each is valid only in the
 //! term for which it was made. [`leadership`](super) explains why the order matters.
 //!
 //! Raft responds to each proposal when it has been applied or lost. Only the failures matter here,
-//! because outcomes reach the coordinator through the feed, in log order. A failure ends the
-//! proposal's epoch. During a leadership transfer Raft refuses all proposals, so that failure gives
-//! up the whole term.
+//! because the state machine sends the outcomes of applied batches to the coordinator itself. A
+//! failure ends the proposal's epoch, so that the coordinator stops waiting for an outcome. During
+//! a leadership transfer Raft refuses all proposals, so a new epoch would fail too. That failure
+//! therefore *gives up* the term: no further epoch starts in it.
 //!
 //! A proposal waits here while the log has no room for it ([`DiskReserve::has_room`]). To the
 //! coordinator, that looks like a slow disk.
@@ -51,6 +53,7 @@ struct Proposal {
 pub(crate) struct Proposals {
     queue: mpsc::Sender<Proposal>,
     leadership: Arc<LeadershipRecord>,
+    /// The random number that identifies this process in its activations.
     origin: u64,
     /// The format version of the entries.
     written: WrittenVersion,
@@ -73,7 +76,7 @@ pub(crate) struct ProposalMetrics {
     pub(crate) proposed: Counter,
     /// Applied.
     pub(crate) applied: Counter,
-    /// Handed to Raft and lost.
+    /// Handed to Raft, but not applied here. Another leader may still commit them.
     pub(crate) lost: Counter,
     /// Refused by Raft, or dropped because their epoch had ended.
     pub(crate) refused: Counter,
@@ -108,7 +111,8 @@ impl ProposalEnd {
     }
 }
 
-/// Makes the queue. `origin` is the random number of this process.
+/// Creates the queue, and returns both of its ends. `origin` is the random number that identifies
+/// this process, and `written` is the format version that it writes.
 pub(crate) fn proposals(
     leadership: Arc<LeadershipRecord>,
     origin: u64,
@@ -139,6 +143,8 @@ impl Proposals {
         }
         // Encode on the caller's thread, to keep that work off Raft's thread.
         let payload = EntryContent::Batch(batch).encode(self.written.get());
+        // The driver keeps batches far smaller, so this is a bug. The batch cannot be proposed, and
+        // the coordinator must not wait for it, so end the epoch.
         if payload.0.len() > BATCH_BYTES_MAX {
             tracing::error!(
                 bytes = payload.0.len(),
@@ -183,8 +189,10 @@ impl Proposals {
 impl Proposer {
     /// Hands proposals to Raft until every [`Proposals`] is gone.
     pub(crate) async fn run(mut self, raft: RaftHandle, reserve: Arc<DiskReserve>) {
+        // The results that Raft still owes, one for each entry that it has been handed.
         let mut pending = FuturesUnordered::new();
-        // The proposal that is waiting for room, and the total size of it and all pending ones.
+        // `next` is the proposal that is waiting for room in the log. `bytes` is its size plus that
+        // of all pending proposals, which Raft may not have passed to the log yet.
         let (mut next, mut bytes) = (None::<Proposal>, 0);
         loop {
             if let Some(Proposal { epoch, payload }) = next.take_if(|_| reserve.has_room(bytes)) {
@@ -235,6 +243,7 @@ impl Proposer {
         Some((term, async { ProposalEnd::of(done.await) }))
     }
 
+    /// Counts the result of a proposal, and ends its epoch if it failed.
     fn note_end(&self, epoch: LeaderEpoch, term: u64, end: ProposalEnd) {
         match end {
             ProposalEnd::Applied => self.metrics.applied.add_one(),
@@ -244,6 +253,8 @@ impl Proposer {
             }
             ProposalEnd::LeadTransferred => {
                 self.metrics.lost.add_one();
+                // `give_up` returns a guard that would allow epochs again when it is dropped.
+                // `keep` makes the decision permanent for this term.
                 self.leadership.give_up(term).keep();
             }
         }

@@ -1,7 +1,9 @@
 //! Tracks this process's leader epochs: which one may propose, and which have ended.
 //!
-//! It does no I/O. The monitor updates it, and any task that finds a reason to end an epoch can do
-//! so.
+//! It does no I/O. The *monitor*, a task that checks Raft's state several times per heartbeat,
+//! passes each result to [`LeadershipRecord::observe`]. Only that call starts an epoch. Any task
+//! that finds a reason to end an epoch can do so at once. Epochs are numbered from 1, and one that
+//! has ended is called *revoked*.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,8 +15,8 @@ use tokio::sync::{Notify, watch};
 use super::leader_history::{LeaderChange, LeaderHistory};
 use crate::status::{Leader, Status};
 
-/// The log target that earlier releases used. `RUST_LOG=raft::node::leadership` must keep selecting
-/// it.
+/// The target of this module's log line. It is not the module's path, because operators select the
+/// line with `RUST_LOG=raft::node::leadership`.
 const LOG_TARGET: &str = "raft::node::leadership::record";
 
 /// The cluster at one moment, as this node sees it.
@@ -63,23 +65,27 @@ struct Inner {
     current: Option<TermEpoch>,
     /// The time at which the current epoch expires, unless a newer view extends it.
     leads_until: u64,
-    /// No epoch begins in this term or an earlier one.
+    /// The newest term that was given up for a leadership transfer. No epoch begins in this term or
+    /// an earlier one.
     given_up: u64,
+    /// True once the node is stopping. No epoch begins after that.
     stopping: bool,
-    /// No epoch begins while this is true.
+    /// No epoch begins while this is true; see [`LeadershipRecord::hold`].
     is_held: bool,
     /// The term in which this node leads, and when it learned that.
     led: Option<(u64, TokioInstant)>,
-    /// From the newest view.
+    /// The value of [`ClusterView::caught_up`] in the newest view.
     caught_up: bool,
-    /// The id of the newest leader, and how many times it differed from the one before.
+    /// The id of the latest leader that this node has known.
     known_leader: Option<u64>,
+    /// How many times `known_leader` has changed.
     leader_changes: u64,
+    /// The latest of those changes, for operators.
     history: LeaderHistory,
 }
 
 impl LeadershipRecord {
-    /// The published status.
+    /// Returns a receiver for the status, which is updated at every change.
     pub(crate) fn status(&self) -> watch::Receiver<Status> {
         self.status.subscribe()
     }
@@ -109,6 +115,7 @@ impl LeadershipRecord {
             && view.term > inner.given_up
             && !inner.stopping
             && !inner.is_held;
+        // The current epoch continues only if this node may still serve, in the same term.
         inner.current = inner
             .current
             .filter(|current| may_serve && current.term == view.term);
@@ -141,7 +148,7 @@ impl LeadershipRecord {
         self.lock().leader_changes
     }
 
-    /// Returns the latest of these changes, newest first.
+    /// Returns the latest changes of leader, newest first.
     pub(crate) fn history(&self) -> Vec<LeaderChange> {
         self.lock().history.changes()
     }
@@ -152,7 +159,8 @@ impl LeadershipRecord {
         led.map_or(Duration::ZERO, |(_, since)| since.elapsed())
     }
 
-    /// Ends `epoch`, and with it every one before it.
+    /// Ends `epoch`, and with it every one before it. A newer epoch is unaffected, so a late report
+    /// of an old failure does no harm.
     pub(crate) fn revoke(&self, epoch: LeaderEpoch) {
         let mut inner = self.lock();
         if inner.current.is_some_and(|current| current.epoch <= epoch) {
@@ -161,8 +169,11 @@ impl LeadershipRecord {
         }
     }
 
-    /// Ends the epoch of `term`, and prevents new ones in that term. Dropping the returned guard
-    /// allows them again, unless it was [kept](GivenUpTerm::keep).
+    /// Ends the epoch of `term`, and prevents new ones in that term. Call this before a leadership
+    /// transfer.
+    ///
+    /// The transfer may fail to start, and the node should then serve again. So dropping the
+    /// returned guard allows new epochs, unless the guard was [kept](GivenUpTerm::keep).
     pub(crate) fn give_up(&self, term: u64) -> GivenUpTerm<'_> {
         let mut inner = self.lock();
         let before = inner.given_up;
@@ -176,7 +187,9 @@ impl LeadershipRecord {
         }
     }
 
-    /// Ends the current epoch unless a quorum was heard from within an election timeout of `now`.
+    /// Ends the current epoch if `now` has reached its deadline, which the monitor extends while a
+    /// quorum responds. The driver calls this each time it wakes, because after a pause of the
+    /// process it may run before the monitor does.
     pub(crate) fn expire(&self, now: u64) {
         let mut inner = self.lock();
         if inner.current.is_some() && now >= inner.leads_until {
@@ -192,7 +205,8 @@ impl LeadershipRecord {
         self.end_current(&mut inner);
     }
 
-    /// While `is_held` is true, ends the current epoch and prevents new ones.
+    /// While `is_held` is true, ends the current epoch and prevents new ones. A restored or
+    /// recovered cluster uses this to serve nothing until it has checked that it has no rival.
     pub(crate) fn hold(&self, is_held: bool) {
         let mut inner = self.lock();
         inner.is_held = is_held;
@@ -201,12 +215,13 @@ impl LeadershipRecord {
         }
     }
 
-    /// Returns true while no epoch may begin.
+    /// Returns true while [`hold`](Self::hold) prevents new epochs.
     pub(crate) fn is_held(&self) -> bool {
         self.lock().is_held
     }
 
-    /// Waits until a task other than the monitor has ended an epoch.
+    /// Waits until the monitor should check whether a new epoch can begin: another task has revoked
+    /// an epoch or found it expired, or a term is no longer given up.
     pub(crate) async fn ended(&self) {
         self.ended.notified().await;
     }
@@ -217,6 +232,7 @@ impl LeadershipRecord {
         self.publish(|status| status.revoked = revoked);
     }
 
+    /// Changes the status, and wakes its receivers only if it is different afterwards.
     fn publish(&self, change: impl FnOnce(&mut Status)) {
         self.status.send_if_modified(|status| {
             let before = status.clone();
@@ -233,6 +249,7 @@ impl LeadershipRecord {
 }
 
 impl Inner {
+    /// Records since when this node has led, and counts and logs a change of leader.
     fn observe_leader(&mut self, view: &ClusterView) {
         if !view.leading {
             self.led = None;
@@ -266,11 +283,11 @@ impl Inner {
     }
 }
 
-/// A term that is given up, see [`LeadershipRecord::give_up`].
+/// A guard that prevents new epochs in a term; see [`LeadershipRecord::give_up`].
 #[must_use = "dropped, it lets an epoch begin again"]
 pub(crate) struct GivenUpTerm<'a> {
     record: &'a LeadershipRecord,
-    /// The term that was given up before; `None` once this one is given up for good.
+    /// The value of `given_up` to restore when the guard is dropped. `None` after `keep`.
     before: Option<u64>,
 }
 

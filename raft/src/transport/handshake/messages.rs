@@ -1,4 +1,8 @@
 //! The messages of the handshake, as plain data.
+//!
+//! The *dialer*, which opened the connection, sends a [`Hello`]. The *acceptor* replies with a
+//! [`Challenge`]. Each then sends a proof that it knows the cluster's secret; see
+//! [`handshake`](super).
 
 use serde::{Deserialize, Serialize};
 use support::codec;
@@ -46,11 +50,13 @@ impl Nonce {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Hello {
     pub(super) magic: [u8; 8],
+    /// The format version that the dialer writes, and the highest that it reads.
     pub(super) versions: Versions,
     pub(super) kind: ConnectionKind,
     pub(super) node_id: u64,
     /// The node that the dialer expects, or `None` if it accepts any.
     pub(super) expected_node_id: Option<u64>,
+    /// `None` while the dialer belongs to no cluster.
     pub(super) cluster_id: Option<u128>,
     pub(super) nonce: Nonce,
 }
@@ -85,6 +91,7 @@ impl Hello {
 /// The acceptor's first message. Its encoding is the same in all versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Challenge {
+    /// The format version that the acceptor writes, and the highest that it reads.
     pub(super) versions: Versions,
     /// The format version of all messages that follow.
     pub(super) version: u8,
@@ -113,7 +120,8 @@ impl Challenge {
     }
 }
 
-/// The acceptor's answer to `Hello`, and to the dialer's proof. The encoding of `Refused` is the
+/// The acceptor's reply to each of the dialer's two messages. `T` is the [`Challenge`] after the
+/// `Hello`, and the acceptor's own proof after the dialer's proof. The encoding of `Refused` is the
 /// same in all versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum AcceptorAnswer<T> {

@@ -1,4 +1,5 @@
-//! The handshake of two peers: each proves to the other that it knows the cluster's secret.
+//! The handshake of two peers: each proves to the other that it knows the cluster's secret. The
+//! *dialer* is the node that opened the connection, and the *acceptor* is the other.
 //!
 //! ```text
 //! dialer                                        acceptor
@@ -20,13 +21,16 @@
 //!   other handshake.
 //! - *Reflection.* The role is part of the proof, so a proof that is sent back to its author is not
 //!   valid.
-//! - *Another node at an old address.* A dialer that expects a particular node names its id, and
-//!   any other node refuses. A node that lost its disk has a new id, so openraft never mistakes it
-//!   for the one that acknowledged entries.
-//! - *An old copy of a node's data.* A node that knows a newer incarnation of the other one refuses
-//!   it; see [`incarnation`](crate::incarnation).
-//! - *Another cluster.* Cluster ids are compared in every handshake. A node without one may only
-//!   send and answer control requests, through which it learns one.
+//! - *Another node at an old address.* Suppose that a follower loses its disk, and restarts empty.
+//!   If the leader took it for the same node, it would count entries that no longer exist there.
+//!   But the node has a new id. A dialer that expects a particular node names its id, and any other
+//!   node refuses.
+//! - *An old copy of a node's data,* which has forgotten votes and entries. A node refuses a peer
+//!   whose incarnation is older than one that it has already seen from that peer; see
+//!   [`incarnation`](crate::incarnation).
+//! - *Another cluster.* Cluster ids are compared in every handshake. A node that has no cluster id
+//!   yet may only send and answer control requests, which are the requests outside of Raft. It
+//!   learns its cluster id through them.
 //!
 //! # Versions
 //!
@@ -50,11 +54,13 @@
 //!
 //! # Rotating the secret
 //!
-//! The secret is changed on one node after another, while the cluster runs. During the rotation a
-//! node knows both secrets. One that has not reached this step yet, or has already finished it,
-//! knows only the old or the new one. An acceptor accepts a proof under any secret that it knows,
-//! and continues with that one. A dialer tries the oldest first, because all nodes know that one
-//! until the first node drops it. If it is refused, it tries the next.
+//! The secret is changed while the cluster runs. First each node in turn gets the new secret in
+//! addition to the old one. Then each node in turn drops the old one. So any two nodes always have
+//! a secret in common.
+//!
+//! An acceptor accepts a proof under any secret that it knows, and continues with that one. A
+//! dialer tries the old secret first, because all nodes know that one until the first node drops
+//! it. If it is refused, the dialer connects again and tries the new one.
 //!
 //! # What this does not protect
 //!
@@ -99,6 +105,8 @@ pub(crate) async fn dial(
     kind: ConnectionKind,
     expected_node_id: Option<u64>,
 ) -> Result<(), Error> {
+    // With TLS, mix in a value that is unique to this TLS session, its *exporter*. A man in the
+    // middle has two different sessions, and so cannot pass a proof from one to the other.
     let secret = &proof::bind(secret, connection.stream().exporter());
     let hello = Hello::new(own, kind, expected_node_id, Nonce::random()?);
     send(connection, &hello).await?;
@@ -117,9 +125,11 @@ pub(crate) async fn dial(
     Ok(())
 }
 
-/// Runs the acceptor's side. `is_raft_ready` and `admit` are called once the dialer has proved the
-/// secret; `admit` gets its id and may still refuse it. A refusal is sent to the dialer and
-/// returned as an error.
+/// Runs the acceptor's side. A refusal is sent to the dialer and returned as an error.
+///
+/// The two callbacks run only once the dialer has proved that it knows the secret. If
+/// `is_raft_ready` returns false, only a control connection is accepted. `admit` gets the dialer's
+/// node id, and may still refuse it.
 pub(crate) async fn accept(
     connection: &mut Connection,
     own: &Identity,
@@ -136,6 +146,7 @@ pub(crate) async fn accept(
     let frame = connection.expect_frame().await?;
     let proof: Vec<u8> = codec::decode(&frame, HANDSHAKE_FRAME_BYTES_MAX)?;
     let proof = Proof::decode(&proof)?;
+    // Find the secret that the dialer used. As in `dial`, each is first tied to the TLS session.
     let secrets = own.credentials().secrets.get();
     let exporter = connection.stream().exporter();
     let mut secrets = secrets.iter().map(|one| proof::bind(&one.0, exporter));
@@ -199,11 +210,13 @@ fn check_ids(hello: &Hello, challenge: &Challenge) -> Result<(), Refusal> {
     match (hello.cluster_id, challenge.cluster_id) {
         (Some(dialer), Some(acceptor)) if dialer != acceptor => Err(Refusal::OtherCluster),
         (Some(_), Some(_)) => Ok(()),
+        // At least one of the two belongs to no cluster yet.
         _ if hello.kind == ConnectionKind::Control => Ok(()),
         _ => Err(Refusal::NoCluster),
     }
 }
 
+/// Sends `refusal` to the dialer, and returns it as an error.
 async fn refuse(
     connection: &mut Connection,
     refusal: Refusal,

@@ -1,5 +1,10 @@
 //! The two uses of the cluster's secret: the proofs of a handshake, and the keys for the frames
 //! that follow it.
+//!
+//! Both are HMACs under the secret, over the handshake's `Hello` and `Challenge`. Those messages
+//! contain a random nonce from each side, so the results are different for every connection. Each
+//! use starts with its own fixed *label*, so that a value made for one use is not valid for
+//! another.
 
 use hmac::{Hmac, Mac};
 use serde::{Deserialize, Serialize};
@@ -29,6 +34,7 @@ pub(super) enum Role {
 /// Shows that its sender knows the secret. It is valid for one handshake and one role.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Proof {
+    /// The incarnation of the sender's data directory. The MAC covers it.
     pub(super) incarnation: Incarnation,
     pub(super) mac: [u8; PROOF_BYTES],
 }
@@ -78,7 +84,8 @@ impl Proof {
     }
 
     /// Refuses node `node_id`, which made this proof, if this node knows a newer incarnation of it.
-    /// Control requests are allowed: the old copy learns through them that it is one.
+    /// That node is then running on an old copy of its data. Control connections are still allowed,
+    /// because the node needs them to find that out.
     pub(super) fn check_incarnation(
         &self,
         own: &Identity,
@@ -93,8 +100,11 @@ impl Proof {
     }
 }
 
-/// Returns the secret for the proofs and keys of one connection. With TLS it depends on the
-/// session's `exporter`, so that a proof is valid in no other session.
+/// Returns the secret to use for the proofs and keys of one connection.
+///
+/// With TLS, the secret is mixed with the `exporter`, a value that only the two ends of this TLS
+/// session know. A man in the middle has a separate session with each node, so a proof from one is
+/// not valid in the other.
 pub(super) fn bind(secret: &[u8], exporter: Option<[u8; 32]>) -> Vec<u8> {
     let Some(exporter) = exporter else {
         return secret.to_vec();
@@ -103,12 +113,13 @@ pub(super) fn bind(secret: &[u8], exporter: Option<[u8; 32]>) -> Vec<u8> {
     mac.finalize().into_bytes().to_vec()
 }
 
-/// Creates the seal for the frames that `role` sends and receives after this handshake. Both nonces
-/// are part of the keys, so no two connections have the same.
+/// Creates the [`Seal`], which encrypts and authenticates the frames that `role` sends and receives
+/// after this handshake. Each direction has its own key. Both nonces go into the keys, so no two
+/// connections have the same keys.
 pub(super) fn seal(secret: &[u8], role: Role, hello: &Hello, challenge: &Challenge) -> Seal {
     let key = |sender: Role| -> [u8; KEY_BYTES] {
-        // These labels have the same length as those of the proofs but differ from them, so a proof
-        // never equals a key.
+        // Proofs may be sent in the clear, so a key must never equal one. These labels differ from
+        // those in `mac`, and all have the same length, so the HMAC's inputs always differ.
         let label: &[u8; 24] = match sender {
             Role::Dialer => b"ticketing frames: dialer",
             Role::Acceptor => b"ticketing frames: accept",
@@ -123,6 +134,7 @@ pub(super) fn seal(secret: &[u8], role: Role, hello: &Hello, challenge: &Challen
     }
 }
 
+/// Computes the HMAC of a proof. The caller either finalises it or verifies it.
 fn mac(
     secret: &[u8],
     role: Role,
@@ -141,6 +153,7 @@ fn mac(
     mac
 }
 
+/// Starts an HMAC under `secret`, with `label` as its first input.
 fn keyed(secret: &[u8], label: &[u8; 24]) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes any key length");
     mac.update(label);

@@ -1,10 +1,15 @@
-//! How long an append stream waits for the next answer.
+//! How long a leader waits for a follower's next reply to its append requests.
 //!
-//! After a timeout everything is sent again, so a follower with a slow disk must get enough time.
-//! But a connection that has been through a partition must be replaced quickly, because TCP may
-//! take many seconds to retransmit on it. Heartbeats distinguish the two cases: they have their own
-//! connection, and do not wait for the disk. So the timeout is extended while the follower replies
-//! to heartbeats.
+//! After a timeout, the leader replaces the connection and resends all unanswered entries. A late
+//! reply can have two causes, which need different timeouts:
+//!
+//! - The follower's disk is slow. Resending would only add to its load, so the timeout should be
+//!   long.
+//! - The network was partitioned. TCP may take many seconds to retransmit on the old connection,
+//!   even after the partition has healed, so the timeout should be short.
+//!
+//! Heartbeats distinguish the two cases: they have their own connection, and do not wait for the
+//! disk. So the timeout is short, but is extended while the follower replies to heartbeats.
 
 use std::time::Duration;
 
@@ -21,9 +26,9 @@ const APPEND_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The time limits for one answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AnswerTimeout {
-    /// The timeout while the follower replies on no other connection either.
+    /// The short timeout: how long the follower may send no reply on any connection.
     silent: Duration,
-    /// The timeout even if the follower replies on other connections.
+    /// The long timeout, which applies even if the follower replies on other connections.
     max: Duration,
 }
 
@@ -38,6 +43,8 @@ impl AnswerTimeout {
 
     /// Returns the limits for requests with entries.
     pub(super) fn of_entries(heartbeat_interval: Duration) -> Self {
+        // Allow two heartbeat intervals, so that a healthy follower's next heartbeat reply comes in
+        // time to extend the timeout.
         let silent = APPEND_TIMEOUT_MIN.max(heartbeat_interval * 2);
         let max = silent.max(SLOW_ANSWER_MAX);
         Self { silent, max }

@@ -1,21 +1,23 @@
-//! The leader's side of an append stream, which has many requests in flight and gets their replies
-//! in order.
+//! The leader's side of an *append stream*: a series of append requests to one follower, on one
+//! connection. Many requests can be in flight, and their replies come in order. Each follower has
+//! one stream for entries, and heartbeats use separate streams.
 //!
 //! The stream has no task of its own, and is polled by openraft's replication task. Each poll
 //! encodes all available requests, writes them together, and returns the next reply if one has
 //! arrived. Handles:
 //!
 //! - *A peer that stops replying.* Each reply must arrive within a timeout after the previous one,
-//!   or after its request. Otherwise the stream ends with an error. A heartbeat connection is
-//!   closed after a few such timeouts in a row (see [`PooledConnection`]). A connection for entries
-//!   is closed at once, because TCP may not retransmit on it until long after a partition has
-//!   healed.
+//!   or after its request. Otherwise the stream ends with an error. A connection for entries is
+//!   then closed, because TCP may not retransmit on it until long after a partition has healed. A
+//!   connection for heartbeats is closed only after a few timeouts in a row (see
+//!   [`PooledConnection`]).
 //! - *A connection that closes*, inside a frame or between two. That is always an error, so that
 //!   openraft does not assume that unanswered requests were delivered.
 //! - *A follower that has lost entries that it acknowledged.* That is an error too; see
 //!   [`ReplicationProgress`].
-//! - *A follower that needs entries that are about to be purged.* The stream ends with an error
-//!   instead of sending them.
+//! - *A follower that needs entries that are about to be purged.* Sending them would delay the
+//!   purge, and let the log grow. So the stream ends with an error, and the follower gets a
+//!   snapshot.
 //! - *A stream that lingers.* The stream ends as soon as its input has ended and its last reply has
 //!   been returned, so it delays neither heartbeats nor a change of leader.
 
@@ -48,7 +50,7 @@ const QUEUED_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// One append stream. Implements [`Stream`] over the follower's answers.
 pub(super) struct AppendStream<'c, S> {
     follower: u64,
-    /// Gets the connection back when the stream ends.
+    /// The place where the stream leaves its connection when it ends, for the next stream to use.
     returned: &'c mut Option<PooledConnection>,
     /// `None` once the stream has ended.
     connection: Option<PooledConnection>,
@@ -59,7 +61,7 @@ pub(super) struct AppendStream<'c, S> {
     /// When the wait for the next reply started.
     waiting_since: Instant,
     timer: LazyTimer,
-    /// True for replication, false for heartbeats.
+    /// True if the stream replicates entries, and false if it sends heartbeats.
     reads_log: bool,
     progress: &'c ReplicationProgress,
     metrics: &'c PeerMetrics,
@@ -70,9 +72,11 @@ pub(super) struct AppendStream<'c, S> {
 struct InFlightAppend {
     sent: Instant,
     term: u64,
+    /// The entry just before those in the request. The follower must already have it.
     prev: Option<LogId>,
     /// True if the follower had acknowledged `prev` before the request was sent.
     is_prev_acknowledged: bool,
+    /// The entry up to which the follower's log matches the leader's if the request succeeds.
     last: Option<LogId>,
 }
 
@@ -105,8 +109,11 @@ where
         }
     }
 
-    /// Marks the stream as one for replication. Such a stream delays a purge even if its requests
-    /// have no entries, which happens while the next entry is corrupt.
+    /// Sets whether the stream replicates entries. Only such a stream can delay a purge, so only it
+    /// is ended when the follower lags too far.
+    ///
+    /// The requests themselves do not show this. While the next entry is corrupt, a replicating
+    /// stream sends requests without entries, which look like heartbeats.
     pub(super) fn reading_log(mut self, reads_log: bool) -> Self {
         self.reads_log = reads_log;
         self
@@ -126,13 +133,16 @@ where
                 Poll::Pending => return Ok(()),
                 Poll::Ready(None) => self.requests = None,
                 Poll::Ready(Some(request)) => {
-                    // A leader without a quorum must not keep its followers from voting.
+                    // A follower refuses to vote for a while after each request from its leader. So
+                    // a leader that has lost its quorum pauses its requests, to let the others
+                    // elect a new one.
                     if self.progress.is_quiet(request.vote.leader_id.term) {
                         return Err(Error::Quiet);
                     }
                     let first = request.prev_log_id.next_index();
-                    // openraft cannot purge entries that a stream is sending. Ending the stream
-                    // lets it purge them, and send a snapshot instead.
+                    // `is_sent` is false if the entry `first` is due to be purged. openraft cannot
+                    // purge entries that a stream is sending. Ending the stream lets it purge them,
+                    // and send a snapshot instead.
                     if self.reads_log && !self.progress.is_sent(first) {
                         return Err(Error::LagsBehindLog);
                     }
@@ -152,6 +162,7 @@ where
         Ok(())
     }
 
+    /// Returns what must be remembered about `part` in order to interpret its reply.
     fn in_flight_append(&self, part: &AppendPart<'_>) -> InFlightAppend {
         let term = part.vote.leader_id.term;
         let progress = self.progress;
@@ -194,6 +205,8 @@ where
             return Poll::Ready(Ok(Some(self.result(answer, &request)?)));
         }
         if !self.in_flight.is_empty() {
+            // Recent replies to heartbeats show that the follower is alive, and extend the
+            // deadline.
             let heard = self.progress.last_heard(self.follower);
             let deadline = self.answer_timeout.deadline(self.waiting_since, heard);
             if self.timer.poll(deadline, cx).is_ready() {
@@ -227,7 +240,9 @@ where
                 let prev = request
                     .prev
                     .ok_or(Error::Malformed("a conflict before the first entry"))?;
-                // The reply has no field for openraft's hint, so the leader bisects the log.
+                // The follower lacks `prev`. openraft accepts a hint about where the two logs
+                // agree, but our reply has no field for one. So openraft finds that point by
+                // bisection.
                 Err(AppendError::Conflict {
                     log_id: prev,
                     hint: None,
@@ -248,6 +263,8 @@ where
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
+        // Take the connection out of `self`. Unless a branch below puts it back or returns it, it
+        // is closed, and the stream has ended.
         let Some(mut connection) = this.connection.take() else {
             return Poll::Ready(None);
         };
@@ -256,16 +273,19 @@ where
                 this.connection = Some(connection);
                 Poll::Pending
             }
+            // The follower accepted a request, so the stream continues.
             Poll::Ready(Ok(Some(Ok(matching)))) => {
                 this.connection = Some(connection);
                 Poll::Ready(Some(Ok(Ok(matching))))
             }
-            // The stream has ended, or openraft will drop it after this reply.
+            // Either all replies have been returned, or this one is a conflict or a higher vote,
+            // after which openraft drops the stream. The connection itself still works.
             Poll::Ready(Ok(last)) => {
                 this.return_connection(connection);
                 Poll::Ready(last.map(Ok))
             }
             Poll::Ready(Err(error)) => {
+                // A pause that this leader chose is not a failed call.
                 if !matches!(error, Error::Quiet) {
                     this.metrics.calls_failed.add_one();
                 }
@@ -273,6 +293,7 @@ where
                     // Keep a heartbeat connection. It is closed once too many heartbeats in a row
                     // are late.
                     Error::Timeout(_) => !this.reads_log,
+                    // This node ended the stream itself, and nothing is wrong with the connection.
                     Error::LagsBehindLog | Error::Quiet => true,
                     _ => false,
                 };
@@ -286,7 +307,8 @@ where
 }
 
 impl<S> AppendStream<'_, S> {
-    /// Returns the connection for reuse, and abandons the requests in flight.
+    /// Hands the connection back for reuse. The requests in flight are *abandoned*: their replies
+    /// will still arrive, and the connection's next user skips that many.
     fn return_connection(&mut self, mut connection: PooledConnection) {
         connection.abandoned += self.in_flight.len();
         self.in_flight.clear();

@@ -6,11 +6,12 @@
 //!
 //! # Why it is safe
 //!
-//! To Raft, a dropped request is just a lost message. Every request carries the latest commit
-//! index, and the dropped one had no entries, so the next request continues where the last one
-//! ended. No reply has to be faked, because openraft matches replies by log id, not by counting
-//! them. A follower may apply an entry later by up to the delay, which lengthens a lease by that
-//! much after a failover.
+//! To Raft, a dropped request is just a lost message. The dropped request had no entries, and the
+//! next one carries the latest commit index too, so the follower misses nothing. No reply has to be
+//! faked, because openraft matches replies by log id, not by counting them.
+//!
+//! A follower may apply an entry up to 2 ms later than it otherwise would. If it then becomes the
+//! leader, its cluster time is behind by that much, which only lengthens leases.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -29,7 +30,8 @@ const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// The requests of one append stream; see the [module](self).
+/// Wraps the stream of requests for one follower, and holds back those without entries; see the
+/// [module](self).
 pub(super) struct CommitDelay<S> {
     requests: Fuse<S>,
     /// The request that is held back, and when it is sent.
@@ -60,8 +62,10 @@ impl<S: Stream<Item = Request> + Unpin> Stream for CommitDelay<S> {
                     let due = due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY);
                     self.held = Some((request, due));
                 }
+                // A request with entries goes out at once, and the held one is dropped.
                 Some(request) => return Poll::Ready(Some(request)),
-                // A heartbeat is a stream of one request, so it never waits.
+                // The input has ended, so send the held request now. A heartbeat is a stream of one
+                // request, so it is never delayed.
                 None => return Poll::Ready(held),
             }
         }

@@ -16,17 +16,17 @@ const IDLE_PER_PEER_MAX: usize = 3;
 /// The maximum number of peers with idle connections. A cluster has only a handful.
 const PEERS_MAX: usize = 64;
 
-/// A connection counts as dead once this many requests on it have been abandoned, for example after
-/// this many heartbeat timeouts in a row. A slow peer can miss a few, and redialling each time
-/// would only add to its load.
+/// A connection counts as dead once it has this many [abandoned](PooledConnection::abandoned)
+/// requests, for example after this many heartbeat timeouts in a row. A slow peer can miss a few,
+/// and redialling each time would only add to its load.
 const ABANDONED_MAX: usize = 3;
 
 /// An authenticated connection that may be used again, on which requests are answered in order.
 #[derive(Debug)]
 pub(crate) struct PooledConnection {
     pub(crate) connection: Connection,
-    /// The number of abandoned requests whose replies are still to come. Those replies arrive
-    /// first, and are skipped.
+    /// The number of *abandoned* requests: their sender stopped waiting, but their replies are
+    /// still to come. Those replies arrive first, so the next user of the connection skips them.
     pub(crate) abandoned: usize,
 }
 
@@ -45,6 +45,8 @@ impl PooledConnection {
             // broken.
             self.connection.is_idle()
         } else {
+            // Late replies may be waiting to be read, so the check for an idle connection does not
+            // apply.
             self.abandoned < ABANDONED_MAX
         }
     }
@@ -75,7 +77,8 @@ impl ConnectionPool {
         None
     }
 
-    /// Keeps a connection for the next user, or closes it.
+    /// Keeps a connection for the next user. Closes it instead if it is unusable, if the pool is
+    /// closed, or if the peer already has enough idle connections.
     pub(crate) fn put(&self, node_id: u64, address: &str, connection: PooledConnection) {
         if !connection.is_usable() {
             return;
@@ -84,7 +87,8 @@ impl ConnectionPool {
         if state.is_closed {
             return;
         }
-        // Replaced nodes leave their entries behind. Starting over costs only new dials.
+        // A replaced node has a new id, and the entry for its old id is never removed. So empty the
+        // map when it is full. That costs only a few new dials.
         if state.idle.len() >= PEERS_MAX {
             state.idle.clear();
         }

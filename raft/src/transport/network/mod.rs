@@ -1,20 +1,23 @@
 //! The outgoing connections of openraft.
 //!
-//! openraft asks [`PeerNetwork`] for a [`PeerClient`] for each of its tasks; a client sends append
-//! requests as an [`AppendStream`](append_stream::AppendStream). Handles:
+//! openraft asks [`PeerNetwork`] for a [`PeerClient`] for each of its tasks, such as the
+//! replication to one follower. A client sends append requests as an
+//! [`AppendStream`](append_stream::AppendStream), which has many of them in flight. Handles:
 //!
 //! - *A peer that is down, or a different node at its address.* A failed dial is reported as
 //!   `Unreachable`, so openraft backs off. It waits 20 to 100 ms, far less than its default of up
 //!   to a second.
 //! - *A large transfer that would delay a heartbeat.* Heartbeats, replication and snapshots each
 //!   have their own connection.
-//! - *A slow disk that looks like a dead peer.* A heartbeat times out after openraft's `soft_ttl`.
-//!   An append gets more time while heartbeats show that the peer is alive ([`answer_timeout`]). A
-//!   vote gets [`SLOW_ANSWER_MAX`], because openraft can use it for as long as the election lasts.
+//! - *A slow disk that looks like a dead peer.* A heartbeat does not wait for the disk, and times
+//!   out after the limit that openraft passes (`soft_ttl`). An append gets more time while
+//!   heartbeats show that the peer is alive ([`answer_timeout`]). A vote request gets
+//!   [`SLOW_ANSWER_MAX`], because a late vote still counts for as long as the election lasts.
 //! - *A lagging follower that keeps the log from being purged,* because openraft is still sending
 //!   it those entries. [`PeerNetwork::stop_sending_up_to`] ends such streams.
-//! - *A leader without a quorum whose heartbeats keep its followers from voting.* See
-//!   [`PeerNetwork::keep_quiet`].
+//! - *A leader that has lost its quorum, but still reaches some followers.* Each heartbeat renews a
+//!   follower's *lease* on its leader, during which it refuses to vote. So this leader could keep
+//!   the others from electing one that can serve. [`PeerNetwork::keep_quiet`] pauses its requests.
 
 mod answer_timeout;
 mod append_stream;
@@ -80,17 +83,21 @@ impl PeerNetwork {
         self.0.progress.stop_sending_up_to(index);
     }
 
-    /// Fails all heartbeats, appends and new snapshots of `term` before they are sent. Their
-    /// connections are still opened, so they are ready when the guard is dropped.
+    /// Until the returned guard is dropped, fails all heartbeats, appends and new snapshots of
+    /// `term` before they are sent. Connections for heartbeats and appends are still opened, so
+    /// they are ready when the guard is dropped.
     pub(crate) fn keep_quiet(&self, term: u64) -> Quiet<'_> {
         self.0.progress.set_quiet(Some(term));
         Quiet(&self.0.progress)
     }
 
-    /// Tells a follower to drop its lease on `vote`, with which this node has led. If that fails,
-    /// the lease expires by itself.
+    /// Tells the follower `id` that this node no longer leads under `vote`, so that it may vote for
+    /// another node at once. Errors are ignored, because the follower's lease soon expires by
+    /// itself.
     pub(crate) async fn end_lease(&self, id: u64, peer: &Peer, vote: Vote, limit: Duration) {
-        // A transfer to the old leader itself makes no follower campaign.
+        // openraft has no message for this, but a leadership transfer also ends the lease. Name
+        // this node as its own successor, so that no follower starts a campaign because of the
+        // message.
         let request = TransferLeaderRequest::new(vote, vote.leader_id().voted_for, None);
         let mut client = self.client(id, peer, ConnectionKind::Raft);
         let _ = client.transfer_leader(request, RPCOption::new(limit)).await;

@@ -1,17 +1,21 @@
 //! The client through which one of openraft's tasks calls one peer.
 //!
-//! Each client belongs to one task: the replication to a peer, the heartbeats to it, or the vote
-//! request of one election. It dials when it first needs a connection, and then keeps it. Handles:
+//! Each client belongs to one task: the replication to a peer, the heartbeats to it, a snapshot for
+//! it, or the vote request of one election. The client dials when it first needs a connection, and
+//! then keeps it. Handles:
 //!
 //! - *A dial that takes longer than a heartbeat.* A call waits for the dial only until its own
 //!   timeout. The dial continues, and the next call uses its connection. Otherwise no connection
 //!   would ever be made where a name lookup takes longer than a heartbeat.
 //! - *A dial that takes longer than an election*, or leaves too little time for the reply. Each
-//!   election has new clients, so a late connection goes into the [`ConnectionPool`], where the
-//!   next election finds it. Otherwise no leader could be elected on busy or distant machines. An
-//!   older connection that times out is closed instead, because one from before a partition would
-//!   only waste more time.
-//! - *A pre-vote without a reply* is an error, and never counts as granted.
+//!   election has new clients. If each had to dial again, no leader could be elected on busy or
+//!   distant machines. So a new connection that comes too late goes into the [`ConnectionPool`],
+//!   where the next election finds it.
+//! - *A connection from before a partition,* on which TCP may not retransmit for a long time. If a
+//!   vote or a transfer times out on a connection that was not newly dialled, that connection is
+//!   closed.
+//! - *A pre-vote without a reply.* It is reported as an error, and never counts as granted.
+//!   Otherwise a node that is cut off could start elections.
 
 use std::iter;
 use std::sync::Arc;
@@ -71,7 +75,9 @@ pub struct PeerClient {
     kind: ConnectionKind,
     /// True if its append requests carry entries, so that their answers wait for a disk.
     is_for_entries: bool,
+    /// The client's connection, while no call is using it.
     connection: Option<PooledConnection>,
+    /// A dial that an earlier call started, and did not wait for to the end.
     dial: Option<RunningDial>,
 }
 
@@ -96,7 +102,8 @@ impl PeerClient {
         }
     }
 
-    /// Gives answers to append requests the time that a disk needs.
+    /// Marks the client as one that replicates entries. A follower syncs those before it replies,
+    /// so the replies get a longer timeout.
     pub(super) fn for_entries(mut self) -> Self {
         self.is_for_entries = true;
         self
@@ -117,6 +124,7 @@ impl PeerClient {
     fn idle_connection(&mut self) -> Option<PooledConnection> {
         let own = self.connection.take().filter(PooledConnection::is_usable);
         own.or_else(|| {
+            // The pool holds only connections of the kind `Raft`, and none for snapshots.
             let is_pooled = self.kind == ConnectionKind::Raft;
             is_pooled.then(|| self.shared.pool.take(self.node_id, &self.address))?
         })
@@ -151,7 +159,8 @@ impl PeerClient {
         let (result, dial) = oneshot::channel();
         tokio::spawn(boxed(async move {
             let dialled = shared.dialer.dial(&address, kind, Some(node_id)).await;
-            // If the client has been dropped meanwhile, leave the connection for the next one.
+            // `send` fails and returns its value if the client has been dropped meanwhile. If the
+            // dial succeeded, leave the connection in the pool for the next client.
             if let Err(Ok(connection)) = result.send(dialled)
                 && kind == ConnectionKind::Raft
             {
@@ -183,7 +192,8 @@ impl PeerClient {
                 .connection
                 .send(|out| messages::encode(kind, request, out))
                 .await?;
-            // Replies come in order, so first skip those to abandoned requests.
+            // Replies come in order, so first skip those to *abandoned* requests: earlier ones on
+            // this connection, whose senders stopped waiting.
             while taken.abandoned > 0 {
                 taken.connection.expect_frame().await?;
                 taken.abandoned -= 1;
@@ -191,8 +201,11 @@ impl PeerClient {
             let answer = taken.connection.expect_frame().await?;
             Ok(messages::decode_answer(kind, &answer))
         };
+        // The outer result is the timeout, the next is the connection's I/O, and the innermost is
+        // the peer's reply. `taken` is closed unless a branch stores it in `self`.
         let answer = match timeout_at(deadline, asked).await {
             Ok(Ok(answer)) => {
+                // A denial is a valid reply, so the connection still works.
                 if matches!(answer, Ok(_) | Err(Error::Denied(_))) {
                     self.connection = taken;
                 }
@@ -249,7 +262,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
             let connection = self.connect(time_limit).await;
             let connection = connection.map_err(|error| error.to_rpc_error())?;
             let timeout = match self.is_for_entries {
-                // openraft's hard limit is the heartbeat interval.
+                // openraft sets `hard_ttl` to the heartbeat interval, which `of_entries` needs.
                 true => AnswerTimeout::of_entries(option.hard_ttl()),
                 false => AnswerTimeout::fixed(time_limit),
             };
@@ -274,6 +287,7 @@ impl NetVote<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        // In a simulation, check that this node's own vote is durable before it asks for others.
         promises::vote(&rpc.vote);
         let request = Candidacy::from(rpc);
         // The voter syncs before it answers.
@@ -316,6 +330,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let shared = Arc::clone(&self.shared);
+        // A leader that has lost its quorum pauses its requests, so that its followers can vote.
         if shared.progress.is_quiet(vote.leader_id.term) {
             return Err(Error::Quiet.to_rpc_error().into());
         }

@@ -1,12 +1,19 @@
 //! The progress of replication: which entries each follower has acknowledged to this leader, and
 //! which ones the leader still sends.
 //!
-//! Handles: *a follower whose log has gone back.* openraft assumes that this never happens. It
-//! searches for the last common entry only above the acknowledged one, fails to find it, and
-//! retries thousands of times a second. So a conflict at an acknowledged entry is never passed to
-//! openraft. The request fails instead, which makes openraft back off, and the node excludes that
-//! follower ([`incarnation`](crate::incarnation), 6). Any other conflict halves the range that
-//! openraft searches, so those cannot repeat forever.
+//! Handles: *a follower that has lost entries,* for example because its disk was reset to an older
+//! state. openraft assumes that this never happens:
+//!
+//! 1. The follower has acknowledged entry 100, but its log now ends at 90.
+//! 2. The leader sends entry 101. The follower replies with a *conflict*, because it lacks entry
+//!    100.
+//! 3. openraft searches for the last entry that both have, but only from 100 on. It finds none, and
+//!    retries thousands of times a second.
+//!
+//! So a conflict at an acknowledged entry is never passed to openraft. The request fails instead,
+//! which makes openraft back off, and the node bars that follower from the cluster (rule 6 in
+//! [`incarnation`](crate::incarnation)). Any other conflict halves the range that openraft
+//! searches, so those cannot repeat forever.
 //!
 //! A conflict counts as lost entries only if the entry was acknowledged in the same term, and
 //! *before* the request was sent. A healthy follower never reports such a conflict. Within a term
@@ -28,10 +35,15 @@ const FOLLOWERS_MAX: usize = 128;
 #[derive(Debug)]
 pub(crate) struct ReplicationProgress {
     followers: Mutex<BTreeMap<u64, Follower>>,
+    /// The ids of the followers that have lost entries.
     with_lost_entries: watch::Sender<BTreeSet<u64>>,
-    /// The first log entry that is still sent.
+    /// The index of the first entry that may still be sent. Earlier ones are due to be purged, and
+    /// a follower that needs them gets a snapshot.
     first_sent: AtomicU64,
     /// The term whose requests are suppressed, or 0 for none. No leader has term 0.
+    ///
+    /// A leader that has lost its quorum sets this. Followers do not vote while they hear from a
+    /// leader, so its requests could keep them from electing a new one.
     quiet_term: AtomicU64,
 }
 
@@ -66,6 +78,8 @@ impl ReplicationProgress {
         let (match_index, heard) = (MatchIndex { term, index }, Instant::now());
         let mut followers = self.followers();
         if let Some(known) = followers.get_mut(&follower) {
+            // A heartbeat's reply may name an older entry than replication has reached, so keep the
+            // maximum.
             known.match_index = match_index.max(known.match_index);
             known.heard = heard;
             return;
@@ -109,7 +123,7 @@ impl ReplicationProgress {
         self.first_sent.fetch_max(first_sent, Ordering::Relaxed);
     }
 
-    /// Returns true if the entry at `index` is still sent.
+    /// Returns true if the entry at `index` may still be sent, because it is not due to be purged.
     pub(crate) fn is_sent(&self, index: u64) -> bool {
         index >= self.first_sent.load(Ordering::Relaxed)
     }

@@ -1,8 +1,12 @@
-//! Tracks the append streams that leaders currently have open to this node.
+//! Tracks the append streams that leaders currently have open to this node. An *append stream* is a
+//! connection on which a leader sends entries or heartbeats. A leader is identified by its
+//! *committed vote*, which is its term and its node id.
 //!
-//! The node uses this to notice that it has lost its leader, and to tell a peer whether it has lost
-//! the leader too. A leader has several connections to a node, for replication and for heartbeats.
-//! Only the end of the last one is reported, so replacing a single connection raises no alarm.
+//! When a leader's process dies, its operating system closes these connections at once. So this
+//! node can suspect the failure long before its election timer expires. It can also tell a peer
+//! that asks whether it has lost the leader too. A leader has several connections to a node, for
+//! replication and for heartbeats. Only the end of the last one is reported, so replacing a single
+//! connection raises no alarm.
 //!
 //! Both uses are only hints, and safety does not depend on them. A leader behind a cut cable keeps
 //! its streams until the kernel closes them, and a closed stream does not prove that the leader is
@@ -28,7 +32,8 @@ pub struct LeaderStreamEnded {
 /// Counts the open append streams of each leader.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderStreams {
-    /// By term and leader. At most one key for each connection.
+    /// The number of open streams, by term and leader's id. An entry is removed with its last
+    /// stream, so the map is never larger than the number of connections.
     open: Arc<Mutex<BTreeMap<(u64, u64), usize>>>,
     ended: mpsc::Sender<LeaderStreamEnded>,
 }
@@ -64,7 +69,7 @@ fn key(vote: &Vote) -> (u64, u64) {
     (vote.leader_id.term, vote.leader_id.voted_for)
 }
 
-/// An open append stream of a leader.
+/// A guard that counts one open append stream. Dropping a leader's last guard sends the report.
 #[derive(Debug)]
 pub(crate) struct LeaderStream {
     streams: LeaderStreams,
@@ -88,6 +93,8 @@ impl Drop for LeaderStream {
         if *count == 0 {
             open.remove(&key(&self.vote));
             let report = LeaderStreamEnded { vote: self.vote };
+            // If the queue is full, drop the report. The election timer still notices a dead
+            // leader.
             let _ = self.streams.ended.try_send(report);
         }
     }

@@ -2,11 +2,12 @@
 //!
 //! Handles:
 //!
-//! - *Floods of connections.* An unauthenticated connection lasts at most [`HANDSHAKE_TIMEOUT`].
-//!   Such connections have their own limit, so a flood never closes a peer's authenticated
-//!   connection. Nor can it keep out a peer's new connection, which an election needs: silent
-//!   connections are evicted, and members' addresses have priority
-//!   ([`admission`](support::admission)). A dialer that gets no slot receives a refusal.
+//! - *Floods of connections.* Each connection occupies one of a limited number of *slots*, and must
+//!   authenticate within [`HANDSHAKE_TIMEOUT`]. A flood never closes a peer's authenticated
+//!   connection. Nor can it keep out a peer's new connection, which an election needs. When the
+//!   slots are full, a silent connection is *evicted*, which means closed to make room, and
+//!   members' addresses have priority ([`admission`](support::admission)). A dialer that gets no
+//!   slot receives a refusal.
 //! - *Running out of file descriptors.* See [`accept`](support::accept).
 //! - *Garbage.* The connection is closed, and at most one line per second is logged.
 //! - *Shutdown.* The listener and all sockets are closed immediately, so that peers notice without
@@ -49,7 +50,8 @@ pub use leader_streams::LeaderStreamEnded;
 /// Time limit from the accept to the end of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Slots for connections in their handshake that authenticated ones can't take.
+/// The number of slots that always remain for handshakes, however many connections have
+/// authenticated.
 const HANDSHAKES_MIN: usize = 128;
 
 /// How long a connection in its handshake is safe from eviction by a newcomer of equal priority. A
@@ -97,7 +99,7 @@ where
     shared: Arc<Shared<SM>>,
     stop: watch::Sender<bool>,
     accepting: Mutex<Option<JoinHandle<()>>>,
-    /// Closed when no connection is accepted any more.
+    /// Nothing is sent on this channel. It closes when the task that accepts connections ends.
     open: watch::Receiver<()>,
 }
 
@@ -107,9 +109,11 @@ where
 {
     own: Arc<Identity>,
     handler: Arc<dyn PeerHandler>,
+    /// Unset until the node has started Raft.
     raft: OnceLock<Raft<TypeConfig, SM>>,
     leader_streams: LeaderStreams,
     slots: ConnectionSlots,
+    /// One permit for each connection that is being sent a `Busy` refusal.
     turned_away: Arc<Semaphore>,
     snapshots: snapshot::Reception,
     log: LogLimiter,
@@ -119,9 +123,12 @@ impl<SM> PeerServer<SM>
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = Bytes>,
 {
-    /// Starts to serve `listener` on the current tokio runtime. Only control requests are answered
-    /// until [`serve_raft`](Self::serve_raft). The receiver gets the end of each leader's last
-    /// append stream.
+    /// Starts to serve `listener` on the current tokio runtime. Until
+    /// [`serve_raft`](Self::serve_raft) is called, it answers only control requests, which are
+    /// those outside of Raft.
+    ///
+    /// The returned receiver reports when the last connection on which a leader sent entries or
+    /// heartbeats has closed. That is an early sign that the leader has died.
     pub fn start(
         listener: impl Into<BoundPort>,
         limits: PeerPortLimits,
@@ -148,6 +155,8 @@ where
         let (opened, open) = watch::channel(());
         let accepting = shared.clone().accept(listener, stopped);
         let accepting = tokio::spawn(boxed(async move {
+            // The task owns this sender, so that `ended` returns when the task ends, even by a
+            // panic.
             let _opened = opened;
             accepting.await;
         }));
@@ -172,7 +181,8 @@ where
         self.shared.leader_streams.has_open(vote)
     }
 
-    /// Returns a number that grows while a snapshot arrives, or `None` while one is installed.
+    /// Returns a number that grows while a snapshot arrives, so that a caller can tell that the
+    /// transfer is progressing. Returns `None` while a received snapshot is being installed.
     pub(crate) fn snapshot_progress(&self) -> Option<u64> {
         self.shared.snapshots.progress()
     }
@@ -184,7 +194,7 @@ where
         async move { while open.changed().await.is_ok() {} }
     }
 
-    /// Returns the connection slots, in which members' addresses should be preferred.
+    /// Returns the connection slots, so that the node can give its members' addresses priority.
     pub fn slots(&self) -> &ConnectionSlots {
         &self.shared.slots
     }
@@ -192,6 +202,7 @@ where
     /// Stops accepting and closes every connection; returns when all sockets are closed. Dropping
     /// the server does the same, without waiting.
     pub async fn shutdown(&self) {
+        // An error means that the task has already ended.
         let _ = self.stop.send(true);
         let accepting = self
             .accepting
@@ -231,6 +242,7 @@ where
                     self.clone().begin(stream, address, &mut connections);
                     self.slots.close_evicted().await;
                 }
+                // Remove finished tasks from the set.
                 Some(_) = connections.join_next() => {}
             }
         }
@@ -238,7 +250,8 @@ where
         connections.shutdown().await;
     }
 
-    /// Starts the task of a new connection, or turns the connection away.
+    /// Starts the task of a new connection if it gets a slot. Otherwise sends it a `Busy` refusal,
+    /// or just closes it if too many refusals are in progress.
     fn begin(self: Arc<Self>, stream: TcpStream, address: SocketAddr, tasks: &mut JoinSet<()>) {
         if let Some((slot, eviction)) = self.slots.admit(address.ip()) {
             tasks.spawn(boxed(async move {
@@ -254,6 +267,8 @@ where
         }
     }
 
+    /// Authenticates a connection, and serves it until it ends. `eviction` interrupts the handshake
+    /// if a newer connection takes the slot.
     async fn serve(
         &self,
         stream: TcpStream,
@@ -265,6 +280,7 @@ where
         let accepted = eviction
             .run_until_evicted(timeout(HANDSHAKE_TIMEOUT, accepted))
             .await;
+        // The three ways to fail are an eviction, the timeout, and an error in the handshake.
         let (connection, dialer) = accepted
             .ok_or(Error::Refused(Refusal::Busy))?
             .unwrap_or(Err(Error::Timeout(HANDSHAKE_TIMEOUT)))?;
@@ -286,6 +302,7 @@ where
             return Err(Refusal::TlsRequired.into());
         }
         let is_raft_ready = || self.raft.get().is_some() && self.own.takes_part();
+        // The handshake calls this once the dialer has proved that it knows the secret.
         let admit = |node_id| {
             // With TLS, the certificate must match the host of the node that the dialer claims to
             // be.
@@ -299,6 +316,8 @@ where
                     return Err(Refusal::CertificateName);
                 }
             }
+            // Protect the slot from eviction. That fails if too many connections have
+            // authenticated.
             slot.establish().then_some(()).ok_or(Refusal::Busy)
         };
         let accepted = handshake::accept(&mut connection, &self.own, is_raft_ready, admit);
@@ -343,7 +362,8 @@ where
                 let (open, closed) = oneshot::channel();
                 self.handler
                     .accept_tunnel(Tunnel::new(connection, Some(open)));
-                // Keep the connection's slot until the tunnel is dropped.
+                // The handler now owns the connection, but this task still holds its slot. So wait
+                // until the tunnel is dropped, which drops `open`.
                 let _ = closed.await;
                 Ok(())
             }
@@ -373,6 +393,8 @@ where
     }
 }
 
+/// Sends a `Busy` refusal. No TLS is offered, so a dialer that starts with TLS is just
+/// disconnected.
 async fn turn_away(stream: TcpStream) -> Result<(), Error> {
     handshake::turn_away(
         &mut Connection::accepted(stream, None).await?,

@@ -1,4 +1,5 @@
-//! The receiving side of a Raft connection: append streams, votes, transfers of leadership.
+//! The receiving side of a Raft connection, which carries append requests, votes and transfers of
+//! leadership.
 //!
 //! One task serves each connection, with no other task between the socket and Raft. It reads the
 //! requests that have arrived, and passes them to Raft in order. It writes the replies in the same
@@ -8,12 +9,13 @@
 //!   Raft.
 //! - *A peer that sends without reading.* The requests in progress and the unwritten replies are
 //!   both limited, and reading stops at either limit.
-//! - *Entries that arrive faster than a full disk is purged.* They are denied, and the leader
-//!   resends them after a pause. Heartbeats have no entries, so they are still answered.
+//! - *Entries for which the log has no room,* because the disk is full and the next purge has not
+//!   freed any yet. They are denied, and the leader resends them after a pause. Heartbeats have no
+//!   entries, so they are still answered.
 //! - *A disk that hangs.* openraft replies to heartbeats without waiting for the disk, so that a
-//!   slow disk does not cost the leader its quorum. But a hung disk must not look healthy, so in
-//!   that case the replies are held back. Raft still receives the heartbeats, and so does not
-//!   campaign.
+//!   slow disk does not cost the leader its quorum. But with a hung disk, the leader would keep
+//!   counting on a follower that can store nothing. So in that case the replies are held back. Raft
+//!   still receives the heartbeats, so this node does not start an election.
 //! - *A peer that disappears without closing the connection.* The connection has an idle timeout.
 
 use std::collections::VecDeque;
@@ -50,13 +52,15 @@ pub(super) struct RaftConnection<SM>
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = Bytes>,
 {
-    /// The append stream of the leader that uses this connection.
+    /// Counts this connection as one of a leader's, from its first append request on. When a
+    /// leader's last connection closes, the node suspects that the leader has died.
     leader_stream: Option<LeaderStream>,
     /// Requests that are not answered yet, in the order of their arrival, each with its length.
     requests: VecDeque<(Request, usize)>,
     /// The sum of their lengths in bytes.
     request_bytes: usize,
     connection: Connection,
+    /// The peer's node id, as the handshake proved it.
     from: u64,
     raft: Raft<TypeConfig, SM>,
     handler: Arc<dyn PeerHandler>,
@@ -147,6 +151,7 @@ where
             }
             self.poll_requests(cx);
             let has_answers = self.queue_answers()?;
+            // Do not wait if the socket is full. The task is woken when it can write the rest.
             let _ = self.connection.poll_flush(cx)?;
             // Replies free up room for more requests, so read again if there were any.
             if !has_answers {
@@ -167,8 +172,8 @@ where
             MessageKind::Append => {
                 let request = decode_append(self.from, &content)?;
                 self.count_leader_stream(request.vote);
-                // Count this connection's earlier requests too, because their entries may not have
-                // reached the log yet.
+                // Ask for room for all of this connection's unanswered requests, not just this one.
+                // The entries of the earlier ones may not have reached the log yet.
                 if !request.entries.is_empty() && !self.handler.admits_entries(self.request_bytes) {
                     return Ok(Request::Answered(RaftAnswer::Append(Err(Denial::NoRoom))));
                 }
@@ -178,6 +183,8 @@ where
                 }))
             }
             MessageKind::Vote | MessageKind::PreVote if !self.handler.admits_vote() => {
+                // Decode the request although it is denied, so that a malformed one is still an
+                // error.
                 messages::decode_vote(self.from, &content)?;
                 Ok(Request::Answered(match kind {
                     MessageKind::Vote => RaftAnswer::Vote(Err(Denial::NotAdmitted)),
@@ -191,6 +198,7 @@ where
                 }))
             }
             MessageKind::PreVote => {
+                // Only a real vote needs this node's own vote; see the function `vote`.
                 let request = messages::decode_vote(self.from, &content)?.into_request(None);
                 Ok(Request::in_progress(async move {
                     let answer = raft.pre_vote(request).await;
@@ -210,7 +218,8 @@ where
         }
     }
 
-    /// Counts this connection as an append stream of the leader with this vote.
+    /// Counts this connection as one on which the leader with this vote is sending. If the peer has
+    /// been elected again in a later term, this replaces the count for its earlier one.
     fn count_leader_stream(&mut self, vote: Vote) {
         let current = self.leader_stream.as_ref();
         if current.is_none_or(|stream| *stream.vote() != vote) {
@@ -262,6 +271,7 @@ where
             // A node whose disk hangs must not look healthy to its leader.
             handler.until_disk_works().await;
         }
+        // In a simulation, check that the acknowledged entries are really durable.
         promises::entries(&vote, last);
     }
     Ok(result.into())
@@ -275,12 +285,16 @@ async fn vote<SM>(
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = Bytes>,
 {
+    // If the election is a leadership transfer, `into_request` needs this node's vote to work out
+    // which leader asked for it.
     let own_vote = raft.with_raft_state(|state| *state.vote_ref()).await;
-    // If this node's vote changes before Raft gets the request, Raft notices the mismatch.
+    // This node's vote may change before Raft gets the request. That is harmless, because Raft
+    // compares the vote in the request with its current one.
     let request = candidacy.into_request(Some(own_vote.map_err(|_| Denial::Stopped)?));
     let vote = request.vote;
     let response = raft.vote(request).await.map_err(|_| Denial::Stopped)?;
     if response.vote_granted {
+        // In a simulation, check that the vote is really durable.
         promises::vote(&vote);
     }
     Ok(response)

@@ -1,5 +1,12 @@
-//! The follower's end of the relay: one link to the current leader, which is opened when a request
-//! needs it.
+//! The follower's end of the relay, which forwards HTTP requests to the leader.
+//!
+//! All requests share one *tunnel*, a connection to the leader's peer port. It is opened when a
+//! request first needs it. A [`Link`] wraps the tunnel, and matches replies to requests by id. A
+//! [`Call`] is one request on a link.
+//!
+//! A caller may disconnect while its grant is on the way from the leader. No client would use that
+//! grant, so the follower *gives it back*: it returns the reply to the leader, which releases the
+//! key.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -18,8 +25,9 @@ use wire::{Envelope, Reply, Request, Watch};
 use super::messages::{self, Answer, Caller, ToLeader};
 use super::polls::SharedPolls;
 
-/// The capacity of the queue for the tunnel: two messages for each possible connection and
-/// background withdrawal.
+/// The capacity of the queue of messages for the tunnel. Each request takes two places, one for
+/// itself and one to cancel it. There is room for a request from every possible HTTP connection,
+/// and for every withdrawal that the gateway may send in the background.
 const QUEUE_MAX: usize = 32_768;
 
 /// The timeout for opening a tunnel, and the pause after a failure before any request dials again.
@@ -40,6 +48,7 @@ pub(in crate::http) struct Follower {
 
 /// The result of the last dial.
 struct Dialled {
+    /// The id of the node that was dialled.
     leader: u64,
     at: Instant,
     link: Result<Arc<Link>, TunnelError>,
@@ -69,6 +78,7 @@ impl Follower {
     pub(in crate::http) async fn status_changed(&self) {
         let mut status = self.status.clone();
         status.mark_unchanged();
+        // The node has stopped, so the status will never change again.
         if status.changed().await.is_err() {
             std::future::pending().await
         }
@@ -79,6 +89,8 @@ impl Follower {
         let mut dialled = self.dialled.lock().await;
         let leader = self.status.borrow().leader.as_ref().map(|leader| leader.id);
         let leader = leader.ok_or(TunnelError::Unreachable)?;
+        // Reuse the last dial's result if it was for this leader: a link while it is open, and an
+        // error for `REDIAL_PAUSE`, so that a crowd of requests does not dial a dead node in turn.
         let is_current = |last: &&Dialled| {
             let is_fresh = match &last.link {
                 Ok(link) => !link.queue.is_closed(),
@@ -115,15 +127,18 @@ async fn replaced(mut status: watch::Receiver<Status>, leader: u64) {
 
 /// The requests on one tunnel.
 pub(in crate::http) struct Link {
+    /// The id of the node at the other end.
     leader: u64,
     queue: mpsc::Sender<ToLeader>,
     next_id: AtomicU64,
+    /// The watches in flight, so that identical ones can share a request.
     polls: SharedPolls,
-    /// `None` once the tunnel has ended.
+    /// The channel for each unanswered request's reply, by id. `None` once the tunnel has ended.
     pending: Mutex<Option<BTreeMap<u64, oneshot::Sender<Envelope<Reply>>>>>,
 }
 
 impl Link {
+    /// Creates a link, and spawns the task that moves its messages through `tunnel`.
     fn start(tunnel: Tunnel, leader: u64, status: watch::Receiver<Status>) -> Arc<Self> {
         let (queue, mut queued) = mpsc::channel(QUEUE_MAX);
         let link = Arc::new(Self {
@@ -146,7 +161,8 @@ impl Link {
         link
     }
 
-    /// Moves messages until the tunnel fails or `replaced` resolves.
+    /// Moves messages until the tunnel fails or `replaced` resolves. The result is always `None`,
+    /// and exists only so that the body can use `?`.
     async fn carry(
         &self,
         mut tunnel: Tunnel,
@@ -174,8 +190,11 @@ impl Link {
     /// message that releases it.
     fn deliver(&self, answer: Answer) -> Option<ToLeader> {
         let call = self.pending().as_mut()?.remove(&answer.id);
+        // If the answer has no reply, returning here drops `call`, which its caller sees as an
+        // unknown outcome.
         let reply = messages::decode_reply(&answer.reply?)?;
         match call {
+            // `send` returns the reply as an error if the call was dropped a moment ago.
             Some(call) => give_back(&call.send(reply).err()?),
             None => give_back(&reply),
         }
@@ -196,8 +215,8 @@ impl Link {
         caller: &Caller,
         request: &Envelope<Request>,
     ) -> Option<Call<'_>> {
-        // Reserve a second place in the queue, because `Drop` cannot wait for one to cancel the
-        // call.
+        // Reserve two places in the queue: `first` for the request, and `last` in case the call is
+        // dropped. `Drop` must then send a cancellation, and it cannot wait for room.
         let (first, last) = (
             self.queue.try_reserve().ok()?,
             self.queue.try_reserve().ok()?,
@@ -228,6 +247,8 @@ pub(in crate::http) struct Call<'a> {
     link: &'a Link,
     id: u64,
     reply: oneshot::Receiver<Envelope<Reply>>,
+    /// The reserved place for the message that `Drop` sends. `None` once the call has ended
+    /// normally.
     last: Option<mpsc::Permit<'a, ToLeader>>,
 }
 
@@ -261,6 +282,8 @@ impl Drop for Call<'_> {
     }
 }
 
+/// Returns the message that has the leader release the grant in `reply`, or `None` if the reply is
+/// no grant.
 fn give_back(reply: &Envelope<Reply>) -> Option<ToLeader> {
     let reply = reply
         .message

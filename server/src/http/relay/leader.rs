@@ -1,4 +1,9 @@
-//! The leader's end of the relay, which gives each relayed request its own session.
+//! The leader's end of the relay, which serves the HTTP requests that followers forward.
+//!
+//! Each follower sends its requests through one *tunnel*, a connection on the peer port. The leader
+//! runs each request in a task with its own local session, so it is treated like any other
+//! client's. If a request is granted after its caller has gone, the leader releases that grant,
+//! because no client would use it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,8 +21,8 @@ use super::messages::{self, Answer, ToLeader};
 use crate::driver::LocalSessions;
 use crate::identities::Identities;
 
-/// The maximum number of unanswered requests in one tunnel. A follower has fewer connections and
-/// withdrawals than this.
+/// The maximum number of unanswered requests in one tunnel. A correct follower never reaches it,
+/// because its own limits on connections and on background requests are lower.
 const CALLS_MAX: usize = 16_384;
 
 /// The time to write the last answers when the server stops.
@@ -38,11 +43,13 @@ type Ended = (u64, Option<Envelope<Reply>>);
 /// The unanswered requests of one tunnel.
 #[derive(Default)]
 struct Calls {
+    /// The tasks of all requests except watches.
     tasks: JoinSet<Ended>,
     /// Watches are kept separately, so that a renewal's reply does not queue behind long lists of
     /// holders.
     watches: JoinSet<Ended>,
-    /// Removing an entry cancels its request.
+    /// One entry for each request whose caller is still waiting, by id. Nothing is ever sent on
+    /// these channels. Removing an entry drops its sender, which cancels the request's task.
     wanted: BTreeMap<u64, oneshot::Sender<Infallible>>,
 }
 
@@ -95,6 +102,7 @@ impl Leader {
     }
 
     /// Moves messages until the tunnel fails, or the server stops and all requests are answered.
+    /// The result is unused, and exists only so that the body can use `?`.
     async fn carry(&self, mut tunnel: Tunnel, calls: &mut Calls) -> Option<()> {
         let (mut stop, mut is_stopping) = (self.stop.clone(), false);
         while !(is_stopping && calls.len() == 0) {
@@ -106,6 +114,7 @@ impl Leader {
                         let reply = reply.as_ref().map(messages::encode_reply);
                         tunnel.queue(&messages::encode(&Answer { id, reply })).ok()?;
                     } else if let Some(reply) = reply {
+                        // The follower cancelled the request just as it succeeded.
                         self.local.give_back(&reply.message);
                     }
                 }
@@ -131,8 +140,9 @@ impl Leader {
                 request,
             } => {
                 let (request, client) = (messages::decode_request(&request)?, caller.proven());
-                // The follower has already accepted this token, so the comparison need not take
-                // constant time.
+                // This node's identities may differ from the follower's, so check the auth token
+                // again. The comparison need not take constant time: the follower forwards only
+                // tokens that it has accepted, so a caller cannot use this check to guess one.
                 let is_known = self.identities.get().tokens().contains(&client.token);
                 let (wanted, cancelled) = oneshot::channel();
                 calls.wanted.insert(id, wanted);
@@ -146,6 +156,7 @@ impl Leader {
                         return (id, Some(Reply::Error(Reason::AuthFailed).into()));
                     }
                     tokio::select! {
+                        // Prefer a reply that is ready to a cancellation.
                         biased;
                         reply = local.call(client, request) => (id, reply),
                         _ = cancelled => (id, None),

@@ -1,9 +1,11 @@
-//! The messages in a tunnel, which exist from format version 2 on. The requests and replies inside
-//! them are frames of the client protocol.
+//! The messages in a *tunnel*, the connection on which a follower relays HTTP requests to the
+//! leader. Tunnels exist from format version 2 on. The requests and replies inside the messages are
+//! frames of the client protocol.
 //!
-//! From version 4 on, they may have attributes, and a list of holders is followed by the holders'
-//! slots. Neither is sent before the switch to that version, so an earlier release receives only
-//! bytes that it knows.
+//! Format version 4 adds two things. Requests and replies may have attributes. And a list of
+//! holders is followed by each holder's slot, as a 16-bit number. Neither is sent before the
+//! cluster has switched to that version, so a node of an earlier release receives only bytes that
+//! it knows.
 
 use std::net::SocketAddr;
 
@@ -16,10 +18,12 @@ use wire::{
 
 use crate::driver::ProvenClient;
 
-/// Room for the longest reply, and for the longest token that fits into the head of a request.
+/// The maximum size of a message. It has room for the longest reply with a slot for each holder. A
+/// request is smaller, even with the longest auth token that fits into an HTTP header.
 const MESSAGE_BYTES_MAX: usize = REPLY_BYTES_MAX + HOLDERS_MAX as usize * size_of::<u16>() + 1024;
 
-/// The caller of a request. The node that received the request has accepted this token.
+/// The HTTP client that sent a request, and its auth token. The node that received the request has
+/// already accepted that token.
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::http) struct Caller {
     pub(in crate::http) address: SocketAddr,
@@ -27,6 +31,7 @@ pub(in crate::http) struct Caller {
 }
 
 impl Caller {
+    /// Converts the caller to the form in which the driver expects an authenticated client.
     pub(in crate::http) fn proven(&self) -> ProvenClient {
         ProvenClient {
             address: self.address,
@@ -44,13 +49,13 @@ pub(super) enum ToLeader {
         caller: Caller,
         request: Vec<u8>,
     },
-    /// The caller of this request is gone.
+    /// The caller of this request has disconnected, so the leader should drop it.
     Cancel { id: u64 },
-    /// The grant in this reply came too late for its caller.
+    /// The grant in this reply arrived after its caller had gone, so the leader should release it.
     GiveBack { reply: Vec<u8> },
 }
 
-/// The leader's message.
+/// The leader's response to the [`ToLeader::Call`] with the same id.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Answer {
     pub(super) id: u64,
@@ -73,6 +78,7 @@ pub(super) fn encode_request(request: &Envelope<Request>) -> Vec<u8> {
 }
 
 pub(super) fn decode_request(frame: &[u8]) -> Option<Envelope<Request>> {
+    // Decode the frames of all levels. The coordinator checks which ones the cluster offers.
     match wire::envelope::decode_request(frame, Level::Four) {
         Decode::Complete(request, _) => Some(request),
         _ => None,
@@ -92,6 +98,7 @@ pub(super) fn decode_reply(frame: &[u8]) -> Option<Envelope<Reply>> {
     let Decode::Complete(mut reply, used) = wire::envelope::decode_reply(frame) else {
         return None;
     };
+    // Any bytes after the frame are the holders' slots. There are none before format version 4.
     let (slots, _) = frame[used..].as_chunks();
     if let Reply::Holders { holders, .. } = &mut reply.message
         && slots.len() == holders.len()
