@@ -9,7 +9,14 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from harness import BINARY, ROOT, Cluster, FolderTest, await_that, run, said
-from payment_replicas import PYTHON_ENVIRONMENT, SOURCES, Replica, create_database, go_service, python_service
+from payment_replicas import (
+    PYTHON_ENVIRONMENT,
+    SOURCES,
+    Replica,
+    create_database,
+    go_service,
+    python_service,
+)
 
 PAGE = (ROOT / "docs/guide/SERVICES.md").read_text()
 SENT = "SELECT id FROM payments WHERE receipt_sent"
