@@ -257,6 +257,17 @@ async fn only_a_release_by_name_is_advised_to_repeat_it() {
 
     let (_server, client, mut peer) = connected4().await;
     let (released, ()) = tokio::join!(client.release_sticky("log-by-name", "me", None), async {
+        let Request::Stick(look_up) = peer.any_request().await else {
+            panic!("expected a look-up");
+        };
+        let found = Reply::Sticky {
+            owner: look_up.owner,
+            token: Token::new(7),
+            left_ms: 1000,
+            durable: true,
+            key: look_up.key,
+        };
+        peer.say(found).await;
         peer.any_request().await;
         drop(peer);
     });
