@@ -1,6 +1,10 @@
 //! Applies the log to one process's lock table, and decides which outcomes that process's
 //! coordinator receives. The crate `raft` passes in the entries in log order.
 //!
+//! A new leader begins by proposing an `Activate` entry, which starts its leader epoch. The applier
+//! also remembers when this process applied the last stamp, so that the process can continue
+//! cluster time if it becomes the leader.
+//!
 //! # Why no lease ends early
 //!
 //! Let real(S) be the real time at which a leader read its clock to make the stamp S. The claim is
@@ -28,9 +32,10 @@
 //!   it, and its lease would end early by the difference. (As a second defence, the table's clock
 //!   never goes back.)
 //!
-//! It would be wrong to continue from the most advanced clock that this process has ever had. A
-//! deposed leader's time may have run on alone while its successor's lagged, and would then end the
-//! successor's leases early.
+//! A new leader must not continue from the highest cluster time that its process has ever computed.
+//! Suppose that node A is cut off while it leads, and its own count reaches 200 s. Its successor B
+//! restarts, and grants a lease of 30 s at stamp 150 s. If A then led again and continued from
+//! 200 s, that lease would expire at once.
 //!
 //! The argument assumes that the clocks of different hosts run at the same rate; see
 //! [`clock`](support::clock).
@@ -83,7 +88,9 @@ impl Applier {
         &self.table
     }
 
-    /// See [`LockTable::keep_endings`]. Call it again after [`install`](Self::install).
+    /// Makes the table collect the grants that each batch ends, for the history; see
+    /// [`LockTable::keep_endings`]. Call it again after [`install`](Self::install), which replaces
+    /// the table.
     pub fn keep_endings(&mut self) {
         self.table.keep_endings();
     }
@@ -125,7 +132,9 @@ impl Applier {
     /// Applies a token floor that has arrived by `now`; see [`LockTable::raise`].
     pub fn raise(&mut self, now: u64, floor: TokenFloor) {
         if self.table.raise(floor) {
-            // The time since the last stamp would otherwise count as quarantine.
+            // The quarantine counts from the table's last stamp, which may be old. Restart the
+            // count, or the time that has already passed since that stamp would shorten the
+            // quarantine.
             self.stand_still_until(now);
         }
     }
@@ -144,6 +153,9 @@ impl Applier {
 
     /// Applies the `Activate` entry with which the process `origin` begins to lead in `term`. If
     /// that is this process, returns the state from which its coordinator starts.
+    ///
+    /// `active_keys_max` is the entry's cap on grants. It takes effect only if no earlier entry has
+    /// set a cap.
     pub fn activate(
         &mut self,
         term: u64,

@@ -2,6 +2,9 @@
 //! cluster, or a [single node](crate::single).
 //!
 //! The code above this interface does not know which of the two it uses.
+//!
+//! Results come back on two channels. The *feed* delivers the outcomes of batches in log order. The
+//! *status* reports who leads, and which leader epochs are *revoked*, that is, have ended.
 
 use crate::feed::{Feed, LeaderEpoch, Status};
 use crate::lock_table::{Batch, Census, JobListing, Listing, Summary};
@@ -29,8 +32,9 @@ pub trait Consensus: Send + 'static {
     /// cancel safe: dropping the future loses nothing.
     fn news(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// Lists the first `count_max` held locks whose keys begin with `prefix`, in order of key.
-    /// `None` when consensus has stopped.
+    /// Lists the first `count_max` held locks whose keys begin with `prefix`, in order of key. The
+    /// records of runs are included only if `with_records` is true. Returns `None` when consensus
+    /// has stopped.
     fn list(
         &self,
         now: u64,

@@ -1,9 +1,11 @@
 //! The two channels from consensus to the coordinator: the feed and the status.
 //!
-//! The *feed* follows the log: it delivers an activation and the outcomes after it in the order in
-//! which they were applied. The *status* is only the latest state of leadership, and may skip
-//! intermediate values. The end of an epoch is reported in the status, because a leader that is cut
-//! off gets no log entry that would announce it.
+//! The *feed* is a stream that follows the log. It delivers an *activation*, which begins a leader
+//! epoch, and then the outcomes of that epoch's batches, in the order in which they were applied.
+//!
+//! The *status* is only the latest state of leadership, and may skip intermediate values. The end
+//! of an epoch is reported in the status, because a leader that is cut off gets no log entry that
+//! would announce it.
 
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +45,7 @@ pub enum Feed {
 
 /// Returns the highest protocol level whose requests a log of this format version can store.
 pub fn level_of(format_version: u8) -> Level {
+    // These constants are the format versions 2, 3 and 4. Later versions add no protocol level.
     match format_version {
         ..CLAIMS => Level::One,
         CLAIMS => Level::Two,
@@ -61,12 +64,13 @@ pub struct Activation {
     /// Cluster time of the table.
     pub now: Stamp,
     /// This process's monotonic clock, in nanoseconds, when it applied the last entry with the
-    /// stamp `now`. The new leader's stamps are at most `now` plus the time since then, so they
-    /// never run ahead of real time, and no lease ends early.
+    /// stamp `now`. The new leader's stamps are at most `now` plus the time since this moment. The
+    /// entry was stamped before it was applied, so those stamps never run ahead of real time, and
+    /// no lease ends early.
     pub moved_at: u64,
     /// The stamp before which nothing is granted.
     pub quarantine_end: Stamp,
-    /// The replicated cap on active keys.
+    /// The maximum number of grants. It is replicated, so every leader enforces the same number.
     pub active_keys_max: u32,
     /// Every lock that is held, in order of token.
     pub held: Vec<Lock>,
@@ -80,8 +84,8 @@ pub struct Status {
     /// Every epoch up to and including this one has ended. The number never decreases, so a reader
     /// that misses an update still learns of every end.
     pub revoked: LeaderEpoch,
-    /// True if the disk is full and most of the log's reserve is used up. New acquires are then
-    /// refused, which leaves the rest for releases and renewals.
+    /// True if the disk is full, and most of the space that the log keeps in reserve is used up.
+    /// New acquires are then refused, which leaves the rest for releases and renewals.
     pub disk_low: bool,
 }
 

@@ -43,6 +43,7 @@ impl<T> Few<T> {
         if all.len() < all.capacity() / 4 {
             all.shrink_to_fit();
         }
+        // If exactly one element is left, store it inline again.
         *self = match <[T; 1]>::try_from(all) {
             Ok([only]) => Self::One(only),
             Err(all) => Self::Other(all),

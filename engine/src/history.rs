@@ -1,4 +1,5 @@
-//! The facts that a node's history receives from its lock table.
+//! The facts that a node's *history* receives. The history is the log of past grants and runs that
+//! operators can read. It is kept outside this crate, by an implementation of [`Recorder`].
 //!
 //! Information flows one way. A [`Recorder`] gets shared references after a batch was applied, and
 //! returns nothing, so it cannot change a snapshot, a fingerprint or an outcome.
@@ -19,16 +20,20 @@ pub struct Waited {
     pub key: Key,
     /// The time from its arrival to its reply, in nanoseconds.
     pub nanos: u64,
-    /// The same, including the earlier attempts of its call, whose waits were already reported.
+    /// As `nanos`, but from the arrival of the call's first queued attempt. Each earlier attempt
+    /// has already been reported with a `Waited` of its own.
     pub call_nanos: u64,
-    /// Its grant; `None` if it timed out, or was withdrawn or repeated.
+    /// The token of its grant. `None` if it got none, because it timed out, was withdrawn or
+    /// refused, or was superseded by a retry.
     pub token: Option<Token>,
 }
 
-/// When a node applies a batch, relative to its commit.
+/// How soon after its commit a node applies a batch. This tells the history whether the present
+/// time is a good estimate of when the batch happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timing {
-    /// It was in the log when the process started, so an earlier process may have applied it.
+    /// The batch was in the log when the process started, so an earlier process may have applied
+    /// and recorded it.
     Replayed,
     /// The node is catching up, so the commit may be long ago.
     Late,
@@ -43,8 +48,9 @@ pub enum Timing {
 pub struct AppliedBatch<'a> {
     /// When this node applied it.
     pub timing: Timing,
-    /// True if a run was in progress before this batch. The leader may then have left time out of
-    /// the stamp.
+    /// True if a run was in progress before this batch. During a run, the leader stops cluster time
+    /// in an outage. So more real time may have passed since the previous batch than the stamps
+    /// show.
     pub had_runner: bool,
     /// The batch.
     pub batch: &'a Batch,
@@ -64,12 +70,16 @@ impl AppliedBatch<'_> {
         })
     }
 
-    /// Returns the grants whose deadline this batch set to the end of their maximum hold, with that
-    /// deadline. The table does not store the maximum, so an expiry alone does not show it.
+    /// Returns the token and deadline of each grant that this batch has extended to the end of its
+    /// *maximum hold*, the longest time for which its identity may keep a key.
+    ///
+    /// When such a grant expires, the history should give the maximum hold as the cause. The table
+    /// does not store the maximum, so the expiry alone does not show it.
     pub fn capped(&self) -> impl Iterator<Item = (Token, Stamp)> {
         let results = self.batch.commands.iter().zip(&self.applied.outcomes);
         results.filter_map(|result| match result {
             (Command::Renew { token, lease, .. }, Outcome::Renewed(Some(deadline))) => {
+                // Only the maximum hold makes a renewal end sooner than the client asked for.
                 let wanted = self.applied.now.0.saturating_add(lease.nanos());
                 (deadline.0 < wanted).then_some((*token, *deadline))
             }

@@ -2,6 +2,9 @@
 //!
 //! Rights apply to key prefixes, not to individual grants. So a check needs only the request and
 //! the identity, and a new leader reaches the same result without any replicated state.
+//!
+//! An identity may also have a *maximum hold*: the longest time for which it may keep one lock,
+//! renewals included.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,7 +32,8 @@ pub enum Right {
     ForceRelease,
     /// To change the membership and to transfer leadership.
     Members,
-    /// To hold sticky locks, and to keep the records of runs, for more than 250 s.
+    /// To hold sticky locks, and to keep the records of runs, for more than 250 s, which is the
+    /// longest ordinary lease.
     Sticky,
     /// To queue ahead of ordinary waiters, which can starve them.
     Urgent,
@@ -38,14 +42,15 @@ pub enum Right {
 /// The limits of one identity, over all its sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quota {
-    /// The maximum number of keys that it holds or waits for. Each shared grant counts as one.
+    /// The maximum number of keys that it holds or waits for. Each grant of a shared key counts as
+    /// one key.
     pub keys_max: usize,
     /// The maximum number of its acquires that are queued as waiters.
     pub waiters_max: usize,
 }
 
 impl Quota {
-    /// Returns true if at least one of its limits is set.
+    /// Returns true if at least one of its limits is set. A limit that is not set is `usize::MAX`.
     pub(crate) fn is_limited(self) -> bool {
         self.keys_max.min(self.waiters_max) < usize::MAX
     }
@@ -62,7 +67,7 @@ pub struct Identity {
     pub rights: Vec<Right>,
     /// Its limits. Without a quota, its keys and waiters are not counted at all.
     pub quota: Option<Quota>,
-    /// The longest time for which it may keep a lock by renewing it.
+    /// Its maximum hold, in seconds. `None` if it may renew a lock for ever.
     pub hold_seconds_max: Option<u32>,
 }
 
@@ -120,6 +125,7 @@ impl Identity {
         if lease.is_long() {
             self.check_right(Right::Sticky)?;
         }
+        // A lease that never ends has no `seconds`, and exceeds every maximum hold.
         let is_within = |max| lease.seconds().is_some_and(|seconds| seconds <= max);
         let is_allowed = self.hold_seconds_max.is_none_or(is_within);
         is_allowed.then_some(()).ok_or(Denial::Hold)

@@ -2,8 +2,11 @@
 //! about thirty times, so hashing is a large part of its cost.
 //!
 //! Clients choose the keys, and must not be able to make them collide. So this uses SipHash-1-3
-//! with a random secret, as the standard library does, but in one pass, which takes fewer
-//! instructions for a short key. No map is iterated, so the secret affects no outcome.
+//! with a random secret, as the standard library does. The library's hasher is built to take its
+//! input in pieces. This one hashes a key in a single call, which takes fewer instructions for a
+//! short key.
+//!
+//! The secret differs between nodes. That affects no outcome, because no map is iterated.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -19,6 +22,7 @@ pub(crate) struct Secret([u64; 2]);
 
 impl Default for Secret {
     fn default() -> Self {
+        // Derive the two halves from the standard library's random seed, by hashing 0 and 1.
         let random = RandomState::new();
         Self([0, 1].map(|half: u8| random.hash_one(half)))
     }
@@ -33,7 +37,8 @@ impl BuildHasher for Secret {
     }
 }
 
-/// Starts with the two halves of the secret. Each write replaces the first with the hash so far.
+/// Hashes one key. The two words begin as the halves of the secret. `write` stores the hash in the
+/// first word, and `finish` returns it from there.
 pub(crate) struct KeyHasher([u64; 2]);
 
 impl Hasher for KeyHasher {

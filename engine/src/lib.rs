@@ -31,6 +31,11 @@
 //! The lock table takes *commands*, and returns an *outcome* for each. Commands are proposed in
 //! *batches*. A batch is one log entry, and carries a *stamp*, which is the cluster's time.
 //!
+//! Two features build on plain locks, and have [a section below](#sticky-grants-and-runs). A
+//! *sticky* grant belongs to a *holder name* that the client chooses, such as `deploy-freeze`, and
+//! can outlive the process that took it. A *job* is work that must be done only once, such as each
+//! night's backup. The client that is doing the work is its *runner*.
+//!
 //! # The path of an acquire
 //!
 //! ```text
@@ -85,7 +90,8 @@
 //!
 //! A stamp is a count of nanoseconds, unrelated to any wall clock. A new leader first applies all
 //! earlier entries. It then continues from the last stamp in the log, and adds the time that has
-//! passed on its *own* monotonic clock since it *applied* that stamp.
+//! passed on its *own* monotonic clock since it *applied* that stamp. If several entries carry that
+//! stamp, it counts from the last of them.
 //!
 //! Suppose that a lease of 30 s is granted at stamp 100 s, and the leader dies. A follower has
 //! applied that entry 2 s after it was stamped, and becomes the leader 5 s later. Its stamps begin
@@ -96,19 +102,24 @@
 //! failover, a restart or a snapshot can therefore make a lease longer, but never shorter.
 //! [`applier`] has the full argument.
 //!
-//! The client, for its part, starts counting before the stamp is read: from when it sent the
-//! request, plus the time in the queue that the reply reports, if it reports one. So its count ends
-//! before the table's. All this assumes that the hosts' clocks run at nearly the same *rate*, as
-//! every lease does ([Gray and Cheriton][leases]). They need not show the same time.
+//! The client must stop relying on its lock before the table expires it. So the client counts its
+//! lease from a moment that is no later than the stamp: the moment at which it sent the request. If
+//! the reply reports a time in the queue, the client moves that starting point forward by that
+//! time. For example, it sends an acquire at 0 s, and the reply reports a wait of 20 s. It then
+//! counts a lease of 30 s as ending at 50 s.
+//!
+//! All this assumes that the hosts' clocks run at nearly the same *rate*, as every lease does
+//! ([Gray and Cheriton][leases]). They need not show the same time.
 //!
 //! Two more rules keep leases from getting much too long, or ending at a bad moment:
 //!
-//! - While a grant can expire, the leader stamps a batch at least once a second, even an empty one,
-//!   or once a minute if all grants are sticky. A restarted node counts from its replay of the last
-//!   stamp, so it loses little more than its downtime.
-//! - While a job is running, the leader lets the last 10 s of the runner's lease pass only as long
-//!   as batches commit, so that the runner can still report its result after an outage. That only
-//!   holds cluster time back, which is always safe.
+//! - A restarted node continues from the last stamp, so the time between that stamp and the restart
+//!   is never counted, and leases get longer by that much. To keep that gap close to the downtime
+//!   itself, the leader stamps a batch at least once a second while a grant can expire, even an
+//!   empty batch. Once a minute is enough if all grants are sticky, since those last for days.
+//! - A runner that finishes its work during an outage must still be able to report the result
+//!   afterwards, or the job would run again. So the last 10 s of a runner's lease pass only while
+//!   batches commit. That only holds cluster time back, which is always safe.
 //!
 //! # Why a deposed leader grants nothing
 //!
@@ -120,7 +131,8 @@
 //! later leader, so they all know its grants.
 //!
 //! Even a timeout needs a commit, since a deposed leader may believe that a key is held when its
-//! successor has freed it. This is what each kind of reply rests on:
+//! successor has freed it. The table shows what each kind of reply rests on. The letters are the
+//! names of the replies in the protocol.
 //!
 //! | reply | why it is true, even if there is a new leader by now |
 //! |---|---|
@@ -132,7 +144,8 @@
 //!
 //! Some replies need no commit, and may be out of date, but none of them promises a lock. A *watch*
 //! reports the holders of a key, and is only advisory. An acquire may also be refused at once, for
-//! example because its own holder name seems to have the key.
+//! example because it asks for a sticky grant under a holder name that seems to have the key
+//! already.
 //!
 //! A coordinator serves for one [`LeaderEpoch`]: one process leading in one term. The epoch begins
 //! when the process applies an entry that it proposed itself ([`Activation`]), because by then it
@@ -148,8 +161,10 @@
 //! # Claims, renewal and shared locks
 //!
 //! From protocol level 2, an acquire has a *claim*: a secret id of the call, which is stored in the
-//! grant. With its claim a caller can retry the acquire after a failover, withdraw it, or *renew*
-//! the lease, whichever node leads by then.
+//! grant. With its claim a caller can retry the acquire after a failover, *withdraw* it, or *renew*
+//! the lease, whichever node leads by then. A withdrawal ends whichever grant was made under the
+//! claim. An identity may have a *maximum hold*, the longest time for which renewals let it keep a
+//! key.
 //!
 //! An acquire also has a *limit*, the number of holders that it accepts. A limit of 1 is an
 //! exclusive lock, and a higher one makes a semaphore or a read lock. A key has room for a waiter
@@ -159,14 +174,19 @@
 //! # Sticky grants and runs
 //!
 //! A *sticky* grant belongs to a holder name instead of a claim, and may last for days or never
-//! expire. The queue never hands one out, since the waiter may have died. The caller gets an
-//! ordinary, *short* grant and converts it.
+//! expire. The queue never hands one out, because the waiter may have died, and the key would then
+//! be blocked for days. The caller gets an ordinary, *short* grant, and *converts* it with a second
+//! request.
 //!
 //! A *job* is a key under which work is done once for each *run*, such as tonight's backup. The
 //! caller acquires the job's key and sends two *steps*, a begin and a finish. They leave a *record*
 //! of the run, so that other callers skip it. A record is a sticky grant on a key of its own, which
-//! only a holder of the job's key can write. Records expire, so the table also keeps an entry for
-//! each job, with its latest run, its last success and its due time.
+//! only a holder of the job's key can write. Between the two steps, a *reservation* on the job's
+//! grant keeps room for the record.
+//!
+//! Records expire, so the table also keeps an entry for each job. It has the latest run, the last
+//! success, and the *due time* by which the next run should begin. A scheduled run has a *tick*,
+//! the wall time for which it was scheduled.
 //!
 //! # Limits
 //!
@@ -174,9 +194,10 @@
 //! busy. An acquire is counted from its arrival until its reply, so later acquires cannot take the
 //! room that it was admitted to.
 //!
-//! The limits on acquires in flight, on waiters and on active keys have hysteresis: refusals begin
-//! at 90 % and continue until use is below 75 %. Steady refusals are easier to handle than a
-//! service that flaps. The limit on one key's queue is exact.
+//! There are limits on acquires in flight, on waiters and on *active keys*, which are the keys that
+//! are held or waited for. These three have hysteresis: refusals begin at 90 % and continue until
+//! use is below 75 %. Steady refusals are easier to handle than a service that flaps. The limit on
+//! one key's queue is exact.
 //!
 //! Releases are what makes room, and a refused renewal would cost a holder its lock. So both use
 //! the *lane*, a separate bounded queue, to which none of these limits applies.

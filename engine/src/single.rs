@@ -20,17 +20,19 @@ use crate::lock_table::{
 /// The only epoch.
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
-/// There is no other process to tell apart, so the origin need not be random.
+/// The *origin* tells a process's own batches from those of others, and is random in a cluster.
+/// Here there is no other process, so any number will do.
 const ORIGIN: u64 = 0;
 
 /// A [`Consensus`] that applies each batch at once, to a table in memory.
 #[derive(Debug)]
 pub struct SingleNode {
     table: LockTable,
-    /// The monotonic time, in nanoseconds, that corresponds to cluster time 0.
+    /// The monotonic time, in nanoseconds, that corresponds to cluster time 0. It moves forward
+    /// when the coordinator leaves time out; see `propose`.
     began_at: u64,
-    /// The monotonic time of the last [`Consensus::expire`]. The driver calls that before it stamps
-    /// a batch.
+    /// The monotonic time of the last call of [`Consensus::expire`]. The server makes that call
+    /// before it stamps a batch, so `propose`, which is given no time, uses this as the present.
     round_at: u64,
     feed: VecDeque<Feed>,
     status: Option<Status>,
@@ -72,6 +74,7 @@ impl SingleNode {
     pub fn start_tokens_above(&mut self, token: u64) {
         self.table.raise(TokenFloor {
             token,
+            // Only the token counter is to be raised, so there is no quarantine.
             quarantine_seconds: 0,
         });
     }
@@ -89,8 +92,11 @@ impl SingleNode {
 
 impl Consensus for SingleNode {
     fn propose(&mut self, epoch: LeaderEpoch, batch: Batch) {
-        // The coordinator leaves time out of its stamps if this process was paused during a run.
-        // Follow it, so that listings and the history use the same time as the table.
+        // If this process is paused during a run, the coordinator leaves the pause out of its
+        // stamps, so that the run keeps its lease. Cluster time then falls behind the monotonic
+        // clock. Move `began_at` forward by the same amount, so that listings and the history use
+        // the same time as the table. It never moves back: `round_at` was read a little before the
+        // stamp, so the value computed here is normally a little too early.
         let began_at = self.round_at.saturating_sub(batch.stamp.0);
         self.began_at = self.began_at.max(began_at);
         let had_runner = self.table.has_runner();
@@ -103,11 +109,13 @@ impl Consensus for SingleNode {
                 applied: &applied,
                 endings: self.table.endings(),
             };
+            // The history expects monotonic time, so convert the table's time back.
             history.applied(self.began_at.saturating_add(applied.now.0), recorded);
         }
         self.feed.push_back(Feed::Applied { epoch, applied });
     }
 
+    /// A single node has no quorum to lose, so its epoch never expires. This only notes the time.
     fn expire(&mut self, now: u64) {
         self.round_at = now;
     }
@@ -120,7 +128,8 @@ impl Consensus for SingleNode {
         self.status.take()
     }
 
-    /// Only the caller's own proposals add to the feed, so an empty feed is awaited for ever.
+    /// Returns at once if there is news, and otherwise never. Only the caller's own proposals add
+    /// to the feed, and it cannot propose while it waits here. So no wake-up is needed.
     async fn news(&mut self) {
         if self.feed.is_empty() && self.status.is_none() {
             pending().await
@@ -199,7 +208,8 @@ mod tests {
         assert_eq!(node.summary(150).now, Stamp(50));
         assert_eq!((node.feed().is_none(), node.status()), (true, None));
 
-        // A stamp of 8 at 1,000 has left time out.
+        // At the monotonic time 1,000, cluster time would be 900. A stamp of only 8 shows that the
+        // coordinator has left time out, so 50 ns later cluster time must be 58.
         node.expire(1_000);
         let batch = Batch {
             origin: ORIGIN,

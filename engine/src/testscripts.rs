@@ -1,4 +1,6 @@
-//! Helpers for the golden scripts: runs a folder of them, and parses and formats their values.
+//! Helpers for the *golden scripts* in the folder `testscripts`. Each script lists commands and the
+//! output that they must produce. These helpers run a folder of scripts, and parse and format the
+//! values in them.
 
 use std::error::Error;
 use std::path::Path;
@@ -39,8 +41,9 @@ pub(crate) fn claim_number(claim: Claim) -> u64 {
     u64::from_le_bytes(*claim.to_bytes().first_chunk().expect("it is longer"))
 }
 
-/// Returns an applicant of the identity `all`.
+/// Returns an applicant of the identity `all`, with the [`claim`] that has this `number`.
 pub(crate) fn applicant(number: u64, attempt: u32, limit: u16, label: &str) -> Arc<Applicant> {
+    // An applicant takes only the limit, claim, attempt and label. The rest are placeholders.
     let acquire = ClaimedAcquire {
         wait: Wait(0),
         lease: Lease::from_seconds(1).expect("a lease"),

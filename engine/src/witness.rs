@@ -6,8 +6,11 @@
 //! - A release takes effect once, and a renewal revives nothing.
 //! - Only a higher attempt replaces a grant.
 //!
-//! The witness takes the batches in log order, each with the real time at which its stamp was read.
-//! It counts leases in *real* time, so it also catches a stamp that runs ahead.
+//! The *witness* keeps its own model of who holds what. It takes the batches in log order, checks
+//! each outcome against the model, and then updates the model. It panics if a promise is broken.
+//!
+//! Each batch comes with the *real* time at which its stamp was read, which only a test can know.
+//! The witness counts leases in real time, so it also catches a stamp that runs ahead.
 
 mod slots;
 mod sticky;
@@ -20,10 +23,11 @@ use crate::lock_table::{
     Applicant, Applied, Attempt, Batch, Change, Command, Outcome, RunDetails, STAMP_MAX, Slot,
 };
 
-/// A key that a client believes to hold.
+/// A grant in the witness's model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct HeldKey {
     token: Token,
+    /// The number of holders that it accepts.
     limit: usize,
     slot: Option<Slot>,
     /// The claim, and the attempt under it.
@@ -40,19 +44,22 @@ struct HeldKey {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Witness {
     active_keys_max: usize,
+    /// The highest token that has been granted.
     newest: Token,
     held: BTreeMap<Key, Vec<HeldKey>>,
     /// The number of batches so far, which serves as a position in the log.
     batches: u64,
-    /// For each key, the last batch that ended one of its grants.
+    /// For each key, the number of the last batch that ended one of its grants.
     freed: BTreeMap<Key, u64>,
     /// The `end_min` of each grant that has ended.
     ended: BTreeMap<Token, u128>,
     /// The claim and the step that last wrote each record.
     writers: BTreeMap<Token, (Claim, RunStep)>,
-    /// The attempts that have begun under each record, and the number that it allows.
+    /// For each record, by its token: the number of attempts that have begun, and the number that
+    /// it allows.
     attempts: BTreeMap<Token, (u16, u16)>,
-    /// True once an outcome has had a slot.
+    /// True once an outcome has had a slot. That shows that the table has switched to format
+    /// version 4, so every later grant must have one too.
     has_switched: bool,
 }
 
@@ -65,12 +72,17 @@ impl Witness {
         }
     }
 
-    /// Returns the position in the log after the latest batch.
+    /// Returns the present position in the log: the number of batches so far. Pass it to
+    /// [`was_held_since`](Self::was_held_since) later.
     pub(crate) fn place(&self) -> u64 {
         self.batches
     }
 
-    /// Returns true if `key` was held at any moment from `place` on.
+    /// Returns true if `key` was held at any moment since [`place`](Self::place) returned this
+    /// value. Either the key is held now, or one of its grants has ended in a later batch.
+    ///
+    /// A test uses this to check that an acquire without a wait never times out on a key that was
+    /// free all the time.
     pub(crate) fn was_held_since(&self, place: u64, key: &Key) -> bool {
         self.held.contains_key(key) || self.freed.get(key).is_some_and(|freed| *freed > place)
     }
@@ -79,6 +91,8 @@ impl Witness {
     /// nanoseconds.
     pub(crate) fn observe(&mut self, taken_at: u64, batch: &Batch, applied: &Applied) {
         self.batches += 1;
+        // First the leases that the batch has expired. Despite its name, `has_slot` is an
+        // assertion: it checks the reported slot against the model.
         for lock in &applied.ended {
             self.has_slot(&lock.key, lock.grant.token, lock.slot);
             let held = self.free(&lock.key, |held| held.token == lock.grant.token);
@@ -114,6 +128,7 @@ impl Witness {
                     },
                     Outcome::Released { next } | Outcome::NotCurrent { next },
                 ) => {
+                    // The table must report a release exactly if the model has the grant.
                     let believed = self.free(key, |held| held.token == *token);
                     assert_eq!(outcome.is_released(), believed.is_some(), "{command:?}");
                     assert_eq!(next.is_some(), lease.is_some());
@@ -130,11 +145,15 @@ impl Witness {
                     let mut grants = self.held.get_mut(key).into_iter().flatten();
                     let held = grants.find(|held| held.token == *token && held.is_of(*claim));
                     let Some(deadline) = deadline else {
+                        // A renewal may be refused only if the grant is gone, or if the batch's
+                        // stamp is beyond the maximum, so that no lease can be counted from it.
                         let is_right = held.is_none() || batch.stamp > STAMP_MAX;
                         assert!(is_right, "{command:?} is refused");
                         continue;
                     };
                     let held = held.unwrap_or_else(|| panic!("{command:?} revives a grant"));
+                    // The renewal promises the time that is left until its deadline. Count that
+                    // from the real time of the stamp.
                     let promised = u128::from(taken_at) + u128::from(deadline.0 - applied.now.0);
                     held.end_min = held.end_min.max(promised);
                 }
@@ -157,6 +176,8 @@ impl Witness {
                     let believed = self.free(key, is_named).map(|held| held.token);
                     assert_eq!(*ended, believed, "{command:?}");
                 }
+                // A batch whose stamp is beyond the maximum refuses all of these, whatever the
+                // model holds. So there is nothing to check.
                 (
                     Command::Stick(_)
                     | Command::Run(_)
@@ -170,6 +191,8 @@ impl Witness {
                 (Command::Run(run), Outcome::Changed(outcome)) => {
                     self.ran((taken_at, applied.now), run, RunDetails::LEVEL_3, outcome)
                 }
+                // A peek only asks whether a run has a record. It must neither begin the run nor
+                // release the job's key. A refusal changes nothing, so it passes.
                 (Command::RunWithExtras(_, _, extras), Outcome::Changed(outcome))
                     if extras.is_peek =>
                 {
@@ -181,6 +204,7 @@ impl Witness {
                     Command::RunWith(run, details) | Command::RunWithExtras(run, details, _),
                     Outcome::Changed(outcome),
                 ) => self.ran((taken_at, applied.now), run, **details, outcome),
+                // The witness does not model the entries of jobs.
                 (Command::Retire { .. }, Outcome::Retired(_)) => {}
                 (command, outcome) => panic!("{outcome:?} is no answer to {command:?}"),
             }
@@ -197,7 +221,9 @@ impl Witness {
         held.map_or_else(|| self.ended[&token], |held| held.end_min)
     }
 
-    /// Notes a promise that the log does not show: the grant `token` will not expire before `end`.
+    /// Notes that a client was told that the grant `token` will not expire before the real time
+    /// `end`. This is for replies that the coordinator builds itself, such as that to a look-up of
+    /// a name's token. The log does not show those, so the test reports them here.
     pub(crate) fn promised(&mut self, token: Token, end: u128) {
         let mut grants = self.held.values_mut().flatten();
         if let Some(held) = grants.find(|held| held.token == token) {
@@ -205,6 +231,7 @@ impl Witness {
         }
     }
 
+    /// Removes the grant of `key` that matches `is_named` from the model, and notes that it ended.
     fn free(&mut self, key: &Key, is_named: impl Fn(&HeldKey) -> bool) -> Option<HeldKey> {
         let grants = self.held.get_mut(key)?;
         let held = grants.remove(grants.iter().position(is_named)?);
@@ -216,6 +243,8 @@ impl Witness {
         Some(held)
     }
 
+    /// Checks the outcome of an acquire, and adds its grant to the model. `applicant` is `None` for
+    /// the command of format version 1, which is exclusive and has no claim.
     fn attempted(
         &mut self,
         taken_at: u64,
@@ -229,6 +258,8 @@ impl Witness {
         let is_own = |held: &HeldKey| claim.is_some_and(|(claim, _)| held.is_of(claim));
         let grants = self.held.get(key).cloned().unwrap_or_default();
         let (own, others): (Vec<HeldKey>, Vec<HeldKey>) = grants.into_iter().partition(is_own);
+        // The acquire is stale if its claim already holds the key under the same or a higher
+        // attempt. The pairs have the same claim, so this compares their attempt numbers.
         let is_stale = own.iter().any(|held| held.claim >= claim);
         let has_room = others
             .iter()
@@ -245,6 +276,8 @@ impl Witness {
                 self.newest = grant.token;
                 assert!(has_room, "{key} is held twice: {others:?}");
                 assert!(!is_stale, "a stale attempt replaced {own:?}");
+                // A retry replaces its claim's grant. It must keep that grant's slot, unless the
+                // slot is not below the new limit.
                 let kept = self.free(key, is_own).and_then(|held| held.slot);
                 let held = HeldKey {
                     token: grant.token,
@@ -258,8 +291,10 @@ impl Witness {
                 self.held.entry(key.clone()).or_default().push(held);
             }
             Attempt::Repeated => assert!(is_stale),
+            // Only a retry can exceed the maximum hold, so its claim must have a grant.
             Attempt::HeldTooLong => assert!(!own.is_empty()),
             Attempt::Held(_) => assert!(!has_room),
+            // The table checks these causes only after it has found room on the key.
             Attempt::KeysFull | Attempt::Quarantined | Attempt::TokensExhausted => {
                 assert!(has_room)
             }
@@ -290,8 +325,13 @@ mod tests {
         Grant { token, deadline }
     }
 
-    /// Shows a witness a history of one key, with leases of one second. Each entry has its time,
-    /// the token that expired before its command, if any, the command, and the outcome.
+    /// Passes a history of one key to a new witness. Every lease is one second. Each entry is one
+    /// batch, with four fields:
+    ///
+    /// 1. the real time, which is also the stamp;
+    /// 2. the token of a grant that expires in this batch, if any;
+    /// 3. the batch's only command;
+    /// 4. the outcome that the table supposedly gave.
     fn play(history: &[(u64, Option<u64>, Command, Outcome)]) {
         let mut witness = Witness::new(2);
         for (taken_at, ended, command, outcome) in history {
@@ -358,7 +398,7 @@ mod tests {
         ]);
     }
 
-    /// Plays grants of two permits with these slots.
+    /// Plays two grants of one key, each with a limit of 2, that get these slots.
     fn play_slots(slots: [Slot; 2]) {
         let permit = |(token, slot)| {
             let applicant = crate::testscripts::applicant(token, 1, 2, "");

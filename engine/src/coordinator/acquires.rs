@@ -5,13 +5,19 @@
 //! proposed. The next one follows by the same rule. So a later acquire cannot reach the log first,
 //! and none is proposed only to find the key held.
 //!
-//! An acquire without a wait (a *try*) is treated as a waiter whose wait has already expired. It
-//! times out once a commit [confirms](super::waiters) that it is blocked, unless it was proposed
-//! before.
+//! A *try* is an acquire that is not willing to wait. It is treated as a waiter whose wait has
+//! already expired. If the key has room, the try is proposed like any acquire. Otherwise it times
+//! out, once a later commit [confirms](super::waiters) that this node still leads.
+//!
+//! The word "limit" has two senses here. An acquire's own limit is the number of holders that it
+//! accepts. The server's limits bound the acquires in flight, the waiters and the active keys. Each
+//! of those three is a *gate*: a counter that refuses new acquires while it is nearly full (see
+//! [`admission`](super::admission)).
 //!
 //! # Retries under one claim
 //!
-//! A higher attempt takes over the place of the attempt before it:
+//! A client that has missed a reply sends its acquire again, with the same claim and a higher
+//! attempt number. The new attempt takes over from the earlier one:
 //!
 //! | the earlier attempt | the new attempt |
 //! |---|---|
@@ -19,16 +25,18 @@
 //! | is proposed | goes to the front, and waits for that outcome |
 //! | holds the key | goes to the front, and is not blocked by the grant that it will replace |
 //!
-//! This only decides the order. The table decides whether a grant is replaced, by the attempt
-//! number stored in the grant. The place at the front lasts only as long as that grant: see
-//! [`replacements`](super::replacements).
+//! These rules only decide the order of the queue. The table decides whether a grant is replaced,
+//! by the attempt number stored in the grant. A retry at the front is called a *replacement*. It
+//! stays there only while there is something to replace: see [`replacements`](super::replacements).
 //!
 //! # Urgent acquires
 //!
-//! An urgent acquire only gets a better place in the queue. It ends no grant, and is subject to
-//! every limit. It stays behind proposed acquires and replacements, and also behind an acquire that
-//! could be proposed as soon as it arrived. That one is not counted as a waiter, so if it were
-//! overtaken it would wait unlisted and outside the limits on waiters.
+//! An urgent acquire only gets a better position in the queue. It ends no grant, and is subject to
+//! every limit. It stays behind proposed acquires and replacements.
+//!
+//! It also stays behind an acquire that found the key free. Such an acquire was admitted as "in
+//! flight", because the next batches will answer it. If an urgent acquire took the key first, the
+//! other would have to wait without being listed or counted as a waiter.
 
 use std::sync::Arc;
 
@@ -63,14 +71,18 @@ pub(super) struct Arrival {
     pub(super) key: Key,
     /// For level 1, this is an exclusive applicant without a claim.
     pub(super) applicant: Arc<Applicant>,
+    /// The holder name, if the client intends to convert the grant to a sticky one.
     pub(super) holder: Option<HolderName>,
     pub(super) flags: Flags,
 }
 
 /// The reason why an acquire is not queued.
 enum Refusal {
+    /// The client's identity lacks this right, or has exceeded a limit of its own.
     Denied(Right, Denial),
+    /// One of the server's limits is reached.
     Limit,
+    /// Any other cause, which goes into the reply as it is.
     Other(Cause),
 }
 
@@ -90,6 +102,7 @@ impl Serving {
             holder: arrival.holder,
             flags: arrival.flags,
             deadline: arrival.arrived.saturating_add(wait),
+            // These two values are provisional. `let_in` sets the final ones.
             counted_as: CountedAs::InFlight,
             place: self.waiters.last_place().ranked(arrival.flags.is_urgent),
             proposed: false,
@@ -135,6 +148,8 @@ impl Serving {
         if !is_claimed {
             return Reply::Busy { owner, key };
         }
+        // The metric is meant to show a lack of capacity. These four causes come from the client's
+        // own behaviour, so they do not count.
         let is_busy = !matches!(
             cause,
             Cause::Repeated | Cause::Superseded | Cause::Silent | Cause::HeldByName
@@ -143,7 +158,8 @@ impl Serving {
         Reply::Refused { owner, cause, key }
     }
 
-    /// Checks rights, limits and quota, and sets the acquire's `place` and `counted_as`.
+    /// Checks rights, limits and quota. Decides the acquire's position in the queue (`place`), and
+    /// the limit that it counts against (`counted_as`). The caller inserts it into the queue.
     fn place(
         &mut self,
         waiter: &mut Waiter,
@@ -157,12 +173,14 @@ impl Serving {
         if waiter.flags.is_urgent {
             let allowed = identity.check_right(Right::Urgent);
             allowed.map_err(denied(Right::Urgent))?;
-            // This acquire may overtake and block a try that is still queued. Tries time out only
-            // when a batch is applied, so make sure that there is one.
+            // A try may still be queued behind acquires that do not block it. If this urgent
+            // acquire overtakes the try and takes the key, the try must time out. That is checked
+            // only when a batch is applied, so make sure that there is another batch.
             self.stamp_due |= self.waiters.any_expired();
         }
         self.check_name(waiter, step.now).map_err(Refusal::Other)?;
-        // Only acquires are refused, which leaves the log's reserve to releases and renewals.
+        // The log has a little disk space in reserve. Refusing acquires leaves that space to
+        // releases and renewals.
         if disk_low {
             return Err(Refusal::Other(Cause::DiskFull));
         }
@@ -171,8 +189,8 @@ impl Serving {
         // An acquire that can be proposed at once must not be overtaken by an urgent one.
         waiter.place = waiter.place.ranked(is_due || waiter.flags.is_urgent);
         waiter.counted_as = match inherited {
-            // A retry keeps the room of the attempt that it replaces, even if the gate has closed
-            // since.
+            // The earlier attempt was admitted as a waiter, and the retry takes over its room. So
+            // the retry is not refused, even if the limit on waiters was reached meanwhile.
             Some(CountedAs::Waiter) => CountedAs::Waiter,
             _ => self.admit(waiter, is_due, step.now).ok_or(Refusal::Limit)?,
         };
@@ -180,8 +198,9 @@ impl Serving {
             .map_err(denied(Right::Acquire))
     }
 
-    /// Gives `waiter` the place of an earlier attempt under its claim, if there is one. If that
-    /// attempt was still queued, refuses it and returns the limit that it counted against.
+    /// Makes `waiter` the successor of an earlier attempt under its claim, if there is one, by the
+    /// table at the top of this file. If the earlier attempt was still queued, refuses that attempt
+    /// and returns the limit that it counted against. Otherwise returns `None`.
     fn succeed(
         &mut self,
         waiter: &mut Waiter,
@@ -196,14 +215,16 @@ impl Serving {
         let granted = held.map(|held| held.applicant.attempt);
         let asked = queued.map(|(_, earlier)| earlier.applicant.attempt);
         // A delayed or duplicated request must not displace the attempt that the client is using.
+        // So the attempt number must exceed both the grant's and the queued acquire's. (`None` is
+        // less than any `Some`, so a first attempt passes.)
         if Some(waiter.applicant.attempt) <= granted.max(asked) {
             return Err(Refusal::Other(Cause::Repeated));
         }
         if held.is_some() || queued.is_some_and(|(_, earlier)| earlier.proposed) {
             waiter.place = Place::Holder;
         } else if let Some((_, earlier)) = queued {
-            // Take the better of the two places. A call that only now becomes urgent thus stays
-            // behind the other urgent ones.
+            // Keep the earlier attempt's position, unless the new one's is better. If only the
+            // retry is urgent, it therefore joins the urgent acquires at their end.
             waiter.place = waiter.place.min(earlier.place);
         }
         // A proposed attempt cannot be refused any more. Its outcome will answer it.
@@ -230,11 +251,14 @@ impl Serving {
     /// Returns the limit that a new acquire counts against, or `None` if a limit refuses it.
     fn admit(&self, waiter: &Waiter, is_due: bool, now: u64) -> Option<CountedAs> {
         let state = self.keys.get(&waiter.key);
+        // The limit on active keys applies only if this acquire adds one: its key is new, or it is
+        // a further shared acquire. A retry that replaces a shared grant or attempt adds none.
         let needs_place = state.is_none_or(|state| state.needs_place(waiter.limit()));
         if needs_place && !self.keys.are_admitted() && !self.replaces_permit(waiter) {
             return None;
         }
-        // One of the next batches will grant it or time it out, so it does not count as a waiter.
+        // The acquire need not wait, or its wait has expired. One of the next batches will grant it
+        // or time it out, so it does not count as a waiter.
         if is_due || waiter.deadline <= now {
             self.admission
                 .acquires
@@ -253,15 +277,17 @@ impl Serving {
         let (charge, is_counted) = (Charge::of(waiter), self.replaces_permit(waiter));
         self.quotas
             .check(identity, &waiter.key, charge, is_counted)?;
-        // A try on a busy key is no waiter, and need not add a key, so the check above does not
-        // bound tries. They have a limit of their own.
+        // A try on a busy key does not count as a waiter, and adds no key to the quota if its
+        // identity already uses that key. So the check above would admit any number of tries, and
+        // they need a limit of their own.
         if waiter.counted_as == CountedAs::InFlight && !is_due {
             self.quotas.check_try(identity)?;
         }
         Ok(())
     }
 
-    /// Times out the waiters whose wait has expired, and that a commit has already confirmed.
+    /// Times out the waiters whose wait has expired, if a batch that was proposed after their
+    /// arrival has committed. The others must wait for such a batch.
     pub(super) fn end_waits(&mut self, step: &mut Step) {
         while let Some(id) = self.waiters.due(step.now) {
             self.conclude(id, Answer::TimedOut, step);
@@ -276,6 +302,8 @@ impl Serving {
             return;
         };
         for waiter in self.unproposed(session) {
+            // An acquire that counts as in flight is left alone: one of the next batches answers
+            // it.
             if self.waiters.get(waiter).counted_as == CountedAs::Waiter {
                 self.metrics.silent += 1;
                 self.conclude(waiter, Answer::Refused(Cause::Silent), step);
@@ -292,8 +320,8 @@ impl Serving {
         self.watches.drop_all(std::mem::take(&mut session.watches));
         let malformed = matches!(session.input, Input::Malformed(_));
         for waiter in self.unproposed(session) {
-            // After malformed input the client can still read, so it gets the replies that need no
-            // waiting.
+            // After malformed input the client can still read. So keep the acquires that the next
+            // batches will answer, and drop only those that would have to wait.
             if !(malformed && self.waiters.get(waiter).counted_as == CountedAs::InFlight) {
                 self.remove_waiter(waiter, step.sessions);
             }

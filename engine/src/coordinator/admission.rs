@@ -1,16 +1,22 @@
-//! The limits on acquires and on keys.
+//! The server's limits on acquires and on active keys. A key is *active* while it has a grant or an
+//! unanswered acquire.
 //!
 //! Every unanswered acquire counts against exactly one of two limits ([`CountedAs`]), so together
 //! they bound the memory that a flood can take. Each overall limit is a [`Gate`], which closes at
 //! 90 % and opens again only below 75 %. A full coordinator thus refuses steadily instead of
 //! flapping.
 //!
-//! An acquire takes all its places when it arrives, and keeps them until it is answered. If it took
-//! them only when the lock table had answered, later requests could take them first. Then either
-//! the earlier acquire would be refused, or a burst would exceed the limit. So these limits refuse
-//! an acquire on arrival or not at all. The exception is a retry that waits to replace a grant or
-//! an earlier attempt. If there turns out to be nothing to replace, the retry must be admitted
-//! again.
+//! An acquire is counted against every limit that applies when it arrives, and stays counted until
+//! it is answered. We say that it takes a *place* in each.
+//!
+//! Suppose instead that a key were counted only once it is granted, and that there is room for one
+//! more. Ten acquires of new keys arrive together, and all pass the check. Then either nine are
+//! refused after they were admitted, or the limit is exceeded. Counting on arrival means that these
+//! limits refuse an acquire at once or not at all.
+//!
+//! There is one exception. A retry may be admitted to the front of a queue, to replace its claim's
+//! grant or earlier attempt. If that grant or attempt disappears, the retry becomes an ordinary
+//! acquire, and must pass the limits again.
 //!
 //! | limit | counts | until |
 //! |---|---|---|
@@ -18,12 +24,12 @@
 //! | waiters, per key and in total | any other acquire | it is answered |
 //! | active keys | a key, from its first acquire | it has neither grants nor acquires |
 //!
-//! Releases use the lane instead, in which a session takes a place before it passes a release to
-//! the coordinator. The coordinator's own releases need no limit: there is at most one for each
-//! grant.
+//! Releases are not subject to these limits. They use the lane, which has a bound of its own. The
+//! coordinator also releases grants that it cannot deliver. Those releases need no limit, because
+//! there is at most one for each grant.
 
-/// The coordinator's limits. The cap on active keys is not among them: it is replicated, and comes
-/// with the activation.
+/// The coordinator's limits. The cap on active keys is not among them: it is part of the replicated
+/// state, and the coordinator receives it at the start of each leader epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The maximum number of waiters in one key's queue. It has no hysteresis.
@@ -77,6 +83,7 @@ impl Gate {
         self.update();
     }
 
+    /// Closes the gate at 90 % or more, and opens it below 75 %. In between, it stays as it is.
     fn update(&mut self) {
         if self.used * 10 >= self.limit * 9 {
             self.closed = true;

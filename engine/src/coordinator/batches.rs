@@ -1,8 +1,9 @@
-//! Builds the next batch from the pending requests.
+//! Builds the next batch from the *pending* requests, which are those that wait for a batch.
 //!
-//! The waiter for a key is chosen here, at the last moment, because the head of the queue may have
-//! changed since the key got its turn. From then on the waiter counts as *proposed*, and only its
-//! outcome can answer it.
+//! An acquire does not become pending itself. Its key gets a *turn*: a pending request that means
+//! "propose the head of this key's queue". The waiter is chosen here, at the last moment, because
+//! the head may have timed out or disconnected since the key got its turn. From then on the waiter
+//! counts as *proposed*, and only its outcome can answer it.
 //!
 //! The waiters that a release makes room for follow it directly in the batch. So a handover takes
 //! one commit, and so does admitting a whole group of readers.
@@ -19,8 +20,9 @@ use crate::feed::LeaderEpoch;
 use crate::lock_table::{Batch, Command};
 
 impl Serving {
-    /// Builds and stamps the next batch. Returns `None` if there is no command to propose, no
-    /// timeout to confirm, and no stamp due.
+    /// Builds and stamps the next batch. Returns `None` if no batch is needed: there is no command
+    /// to propose, no timed-out waiter needs a commit before its reply, and cluster time need not
+    /// move yet.
     pub(super) fn take_batch(
         &mut self,
         now: u64,
@@ -79,13 +81,18 @@ impl Serving {
         sessions: &mut Sessions,
     ) -> Option<Command> {
         let key = request.key.clone();
+        // If the request releases a grant, note in the mirror that the release is now in a batch.
+        // `is_marked` is false if the mirror has no such grant, or if the request is no release.
         let is_marked = self.mark_release(request, ReleaseProgress::Proposed);
         match &mut request.kind {
+            // The key's turn. It yields no command if the head of the queue cannot be proposed now.
             RequestKind::Acquire(chosen) => {
                 self.keys.get_mut(&key)?.acquire_pending = false;
                 let id = self.next_waiter(&key)?;
-                // The waiter is a retry that must not replace its claim's grant. Release the grant
-                // instead. The retry is queued again when the grant has ended.
+                // The waiter is a retry whose claim holds the key, but that grant is ending or too
+                // close to its maximum hold to be replaced (see `replacements`). Turn this request
+                // into a release of the grant. Once the grant has ended, the retry queues like a
+                // new acquire.
                 if let Some(token) = self.irreplaceable(self.waiters.get(id), self.clock.at(now)) {
                     request.kind = RequestKind::own_release(token, self.waiters.get(id).claim());
                     return self.command(request, ahead, now, sessions);
@@ -94,7 +101,8 @@ impl Serving {
                 let level = self.level;
                 Some(acquire_command(self.propose(id, sessions), level))
             }
-            // No client waits for this release, and its grant has already ended.
+            // The coordinator or an operator wanted this release, but the grant has already ended.
+            // No session waits for a reply, so no command is needed.
             RequestKind::Release { session: None, .. } | RequestKind::GiveBack { .. }
                 if !is_marked =>
             {
@@ -109,8 +117,9 @@ impl Serving {
             RequestKind::Sticky(sticky) => {
                 Some(self.sticky_command(sticky, ahead, self.clock.at(now)))
             }
-            // `Force` exists from format version 3. Before that, a plain release has the same
-            // effect.
+            // An operator's release. The command `Force` exists from format version 3, which
+            // protocol level 3 implies. Before that, the next arm sends a plain release, which has
+            // the same effect.
             RequestKind::Release {
                 token,
                 is_forced: true,
@@ -140,7 +149,8 @@ impl Serving {
         }
     }
 
-    /// Marks a waiter as proposed, and returns it.
+    /// Marks a waiter as proposed, moves it to the proposed acquires at the front of its queue, and
+    /// returns it.
     fn propose(&mut self, id: WaiterId, sessions: &mut Sessions) -> &Waiter {
         let waiter = self.waiters.propose(id);
         let queue = &mut self.keys.get_mut(&waiter.key).expect("it is queued").queue;
@@ -153,8 +163,11 @@ impl Serving {
     }
 }
 
-/// Returns the acquire command for `waiter`. Format version 1 has only `Acquire`, which names no
-/// client. That loses no claim, because only acquires of level 1 are accepted until the switch.
+/// Returns the acquire command for `waiter`. `level` is the highest protocol level that the log can
+/// store.
+///
+/// At level 1 the log has only `Acquire`, which stores no claim. Nothing is lost by that: the
+/// coordinator accepts no acquire with a claim until the log has switched to a later format.
 fn acquire_command(waiter: &Waiter, level: Level) -> Command {
     let (key, lease) = (waiter.key.clone(), waiter.lease);
     match level {

@@ -4,25 +4,37 @@
 //! that stamp. An entry is applied after it was stamped, so cluster time never runs ahead of real
 //! time, and no lease ends early after a failover. Stamps never go back.
 //!
-//! Only a stamp can expire a lease. So while any grant can expire, a batch is stamped at the next
-//! deadline, and at least once a second. The latter limits the time that a restarted node loses by
-//! counting from its replay. Deadlines that are close together share a stamp, so that a thousand
-//! leases that expire at once don't cause a thousand batches.
+//! Only a stamp can expire a lease. So while any grant can expire, the leader stamps a batch at the
+//! next deadline. Deadlines that are close together share a stamp, so that a thousand leases that
+//! expire at once don't cause a thousand batches.
 //!
-//! Sticky grants last for days, so one stamp a minute is enough while there are no others. Without
-//! it, each restart would lose all the idle time before it.
+//! The leader also stamps a batch at least once a second. A restarted node continues from the last
+//! stamp in the log, so the time between that stamp and the restart is never counted, and every
+//! lease lasts that much longer. Frequent stamps keep that gap small.
+//!
+//! Sticky grants last for days, so one stamp a minute is enough while there are no other grants.
+//! With no stamps at all, a restart after an idle day would make each of them last a day longer.
 //!
 //! # Outages
 //!
-//! Suppose that a job finishes during an outage. If all of the outage counted, the first stamp
-//! after it would expire the runner's grant before its finish could arrive, and the job would run
-//! again. So the last [`FINISH_NANOS`] of a runner's lease pass only while batches commit. Within
-//! them, no stamp is more than [`COMMIT_STEP_NANOS`] after the start of the epoch or its latest
-//! commit. This one rule covers a lost quorum, a paused process and a stalled disk.
+//! A *runner* is a client that holds a job's key and is doing one of its runs. An outage could make
+//! the job run twice:
 //!
-//! The time beyond that limit is left out for good. Catching up later would shorten the leases that
-//! were granted meanwhile. Holding cluster time back is always safe, and only the leader's stamps
-//! change, so nodes of any release apply them alike.
+//! 1. A runner has 20 s of its lease left when the cluster loses its quorum.
+//! 2. The runner completes the work, but cannot report that.
+//! 3. The cluster recovers after 60 s. If all that time counted, the first stamp would expire the
+//!    runner's grant.
+//! 4. The runner's report is refused, so the run has no record, and another caller repeats it.
+//!
+//! So the last [`FINISH_NANOS`] (10 s) of a runner's lease pass only while batches commit. During
+//! that part of the lease, each commit lets cluster time advance by at most [`COMMIT_STEP_NANOS`]
+//! (1 s), and so does the start of an epoch. In the example, cluster time stops after 10 s of the
+//! outage, and the runner has about 10 s left afterwards. The same rule covers a paused process and
+//! a stalled disk.
+//!
+//! The time for which the clock stood still is left out for good. Catching up later would shorten
+//! the leases that were granted meanwhile. Holding cluster time back is always safe. The rule
+//! changes only the stamps that the leader makes, so nodes of any release apply them alike.
 //!
 //! The price is that a dead runner keeps its key for those last seconds, and that all other leases
 //! last longer by the time left out. When no run is in progress, there is no limit.
@@ -33,14 +45,15 @@ use crate::lock_table::Stamp;
 /// timer.
 pub(super) const STAMP_NANOS_MAX: u64 = 900_000_000;
 
-/// The same while all grants are sticky: a minute, less an allowance for a late timer and a commit.
+/// The maximum time between stamps while all grants are sticky: a minute, less an allowance for a
+/// late timer and a commit.
 pub(super) const IDLE_STAMP_NANOS_MAX: u64 = 59_000_000_000;
 
 /// The minimum time between a stamp and an empty batch that only moves time forward.
 const STAMP_NANOS_MIN: u64 = 5_000_000;
 
-/// The part of a runner's lease that an outage does not use up. A client needs up to 8 s to give up
-/// on a silent connection.
+/// The last part of a runner's lease, which an outage does not use up. It leaves the runner time to
+/// reconnect and report: a client needs up to 8 s to give up on a silent connection.
 const FINISH_NANOS: u64 = 10_000_000_000;
 
 /// How far each commit lets time advance within [`FINISH_NANOS`]. It exceeds [`STAMP_NANOS_MAX`],
@@ -73,16 +86,19 @@ impl ClusterClock {
 
     /// Starts the epoch at `now`. `runner_end` is the earliest deadline of any run in progress.
     ///
-    /// The time without a leader counts only up to the limit. The activation is itself a commit, so
-    /// time may advance one step from there.
+    /// There are two steps. The first limits how much of the time without a leader counts: it may
+    /// not reach into the last [`FINISH_NANOS`] of the runner's lease. The second treats the entry
+    /// that began the epoch as a commit, which lets time advance by another [`COMMIT_STEP_NANOS`].
     pub(super) fn activated(&mut self, now: u64, runner_end: Option<Stamp>) {
         self.limit = limit(self.base, runner_end);
         self.committed(now, self.at(now), runner_end);
     }
 
     /// Moves the limit forward, because the batch with the stamp `applied` has committed.
+    /// `runner_end` is the earliest deadline of any run in progress.
     pub(super) fn committed(&mut self, now: u64, applied: Stamp, runner_end: Option<Stamp>) {
-        // Drop the excess before raising the limit, or time would jump forward.
+        // If the clock is standing at the old limit, discard the time for which it has stood.
+        // Otherwise cluster time would jump forward as soon as the limit is raised.
         self.leave_out_excess(now);
         let step = Stamp(applied.0.saturating_add(COMMIT_STEP_NANOS));
         self.limit = limit(step, runner_end);
@@ -95,17 +111,20 @@ impl ClusterClock {
         self.last
     }
 
-    /// Returns cluster time at `now`, without recording it as a stamp.
+    /// Returns cluster time at `now`, without recording it as a stamp. The result stops at the
+    /// limit, and is never before the latest stamp.
     pub(super) fn at(&self, now: u64) -> Stamp {
         self.last.max(self.unlimited(now).min(self.limit))
     }
 
+    /// Returns what cluster time would be at `now` if there were no limit.
     fn unlimited(&self, now: u64) -> Stamp {
         let passed = now.saturating_sub(self.base_at);
         Stamp(self.base.0.saturating_add(passed))
     }
 
-    /// Moves the base if the limit has held time back, so that the excess is never made up.
+    /// If the limit is holding time back, restarts the count from the present cluster time. The
+    /// time beyond the limit is then never made up.
     fn leave_out_excess(&mut self, now: u64) {
         if self.unlimited(now) > self.at(now) {
             (self.base, self.base_at) = (self.at(now), now);
@@ -117,19 +136,22 @@ impl ClusterClock {
         self.last
     }
 
-    /// Returns the monotonic time at which the next stamp is due: at `end`, but at most `nanos_max`
-    /// after the last stamp. `end` is the first deadline after [`last`](Self::last). Earlier
-    /// deadlines already have a stamp that expires them.
+    /// Returns the monotonic time at which the next stamp is due. That is when cluster time reaches
+    /// `end`, but at most `nanos_max` and at least [`STAMP_NANOS_MIN`] after the last stamp.
+    ///
+    /// `end` is the first deadline after [`last`](Self::last). Earlier deadlines already have a
+    /// stamp that expires them.
     pub(super) fn due_at(&self, end: Option<Stamp>, nanos_max: u64) -> u64 {
         let latest = self.last.0.saturating_add(nanos_max);
         let wanted = end.map_or(latest, |end| end.0.min(latest));
         let due = wanted.max(self.last.0.saturating_add(STAMP_NANOS_MIN));
+        // Convert from cluster time to monotonic time.
         self.base_at.saturating_add(due.saturating_sub(self.base.0))
     }
 }
 
 /// Returns how far time may advance without a commit: to [`FINISH_NANOS`] before `runner_end`, but
-/// at least to `floor`.
+/// at least to `floor`. If no run is in progress, there is no limit.
 fn limit(floor: Stamp, runner_end: Option<Stamp>) -> Stamp {
     let kept = |end: Stamp| floor.max(Stamp(end.0.saturating_sub(FINISH_NANOS)));
     runner_end.map_or(Stamp(u64::MAX), kept)

@@ -1,4 +1,9 @@
 //! The coordinator's input and output.
+//!
+//! The server's *driver* runs the coordinator. It passes in events from sessions, operators and
+//! consensus, and carries out the effects. Consensus reports through its *feed*, a stream of
+//! messages in log order. Replies go into a session's *outbox*, from which the session writes them
+//! to its socket.
 
 use std::sync::Arc;
 
@@ -30,27 +35,31 @@ pub enum Event {
         /// The request.
         request: Envelope<Request>,
     },
-    /// The wall clock, in milliseconds since 1970. Send it before each step of a run, whose command
-    /// carries it into the log. It dates the run, and reveals ticks in the future and callers with
-    /// a wrong clock. It never affects a lease.
+    /// The wall clock, in milliseconds since 1970. The driver must send it before each step of a
+    /// run, because the step's command carries it into the log. It dates the run, and reveals a
+    /// caller whose clock is wrong or whose run is scheduled in the future. It never affects a
+    /// lease.
     WallClock(u64),
-    /// The reply to an [`Effect::Name`].
+    /// The driver has computed the reply that an [`Effect::Name`] asked for.
     Named(SessionId, Envelope<Reply>),
     /// No more requests will come from the session.
     ///
-    /// With `last`, the input was malformed or its auth token was withdrawn. Earlier requests that
-    /// need no waiting are still answered, and then `last` is sent. Without `last`, the client has
-    /// closed its side, and any grant that is still made for it is released.
+    /// If `last` is `Some`, the input was malformed or the session's auth token was withdrawn.
+    /// Earlier requests that need no waiting are still answered, and then the error `last` is sent.
+    ///
+    /// If `last` is `None`, the client has closed its side. The coordinator releases any grant that
+    /// is still made for it.
     InputEnded {
         /// The session.
         session: SessionId,
         /// The error to send before the session is closed.
         last: Option<Reason>,
     },
-    /// The client has promised to show that it is alive, and has failed to. Its waiters are
-    /// refused, but the session stays open and keeps its grants.
+    /// The client has promised to send signs of life while it waits, and has stopped. Its waiters
+    /// are refused, but the session stays open and keeps its grants.
     Silent(SessionId),
-    /// The session has written its [long list](super::is_long_list) of holders.
+    /// The session has written a [long list](super::is_long_list) of holders, the reply to a watch,
+    /// to its socket. It may now be sent the next one.
     ListWritten(SessionId),
     /// The session has closed, and nothing more can be delivered to it.
     Closed(SessionId),
@@ -89,8 +98,10 @@ pub enum Event {
     Tick,
 }
 
-/// Returns true if `request` needs a place in the release lane. There is no catch-all arm, so that
-/// each new kind of request forces a decision.
+/// Returns true if `request` goes through the lane. The lane has a fixed number of *places*, and
+/// the session must take one before it passes such a request to the coordinator.
+///
+/// There is no catch-all arm, so that each new kind of request forces a decision.
 pub fn uses_release_lane(request: &Request) -> bool {
     match request {
         Request::Release(_)
@@ -113,7 +124,8 @@ pub fn uses_release_lane(request: &Request) -> bool {
 pub enum Effect {
     /// Put a reply into a session's outbox.
     Reply(SessionId, Envelope<Reply>),
-    /// Name a run by its schedule, without delaying other events.
+    /// Compute the id of a run from a cron schedule and a time. That is slow, so the driver must do
+    /// it without delaying other events, and then send [`Event::Named`].
     Name(Box<Naming>),
     /// Write the session's outbox and then this last reply, if any, and close the session. The
     /// coordinator has forgotten it.
@@ -122,8 +134,8 @@ pub enum Effect {
     /// no reply can express that. The replies already in its outbox are valid, so send as many as
     /// the socket takes. The coordinator has forgotten the session.
     Close(SessionId),
-    /// A place in the release lane is free again. Exactly one for each request that
-    /// [`uses_release_lane`].
+    /// A place in the lane is free again. The coordinator emits exactly one of these for each
+    /// request for which [`uses_release_lane`] is true.
     ReleaseSettled,
     /// Count and log a request that its identity may not make. The reply is a separate effect.
     Denied {
@@ -144,16 +156,17 @@ pub enum Effect {
         token: Token,
         /// The client that got it; `None` if it was made before this epoch.
         holder: Option<Arc<Requester>>,
-        /// Its identity and label, which every leader knows.
+        /// The holder's identity and label. They are replicated, so every leader knows them.
         applicant: Arc<Applicant>,
         /// Its tenure, which has the holder name if it was sticky.
         tenure: Option<Arc<Tenure>>,
     },
-    /// Add a wait to the history. An acquire that did not queue behind others causes none.
+    /// Record in the node's history how long an acquire has waited. An acquire that did not queue
+    /// behind others causes no such effect.
     Waited(Waited),
 }
 
-/// A request to name a run. Answer it with one [`Event::Named`].
+/// A request to compute the id of a run from its schedule. Answer it with one [`Event::Named`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Naming {
     /// The requester.
@@ -162,7 +175,10 @@ pub struct Naming {
     pub identity: Arc<str>,
     /// The schedule and the time.
     pub call: ScheduledCall,
+    /// The client's id for the request, which the reply repeats.
     pub(super) owner: Owner,
+    /// The job's key.
     pub(super) key: Key,
+    /// True if this server's state survives a restart. The reply reports it.
     pub(super) durable: bool,
 }

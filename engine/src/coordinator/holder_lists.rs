@@ -1,8 +1,9 @@
 //! Builds and caches the lists of holders that answer watches.
 //!
-//! A key with many holders may also have many watches. So a long list is built and hashed once for
-//! each state of its key, and all replies share it. The cache has at most one list for each key, so
-//! the number of grants bounds it: 65,536 grants take 9 MiB.
+//! A key with many holders may also have many watches, and building the same list for each would be
+//! slow. So a *long* list, one with more than [`SHORT_LIST_MAX`] holders, is cached until the key's
+//! holders change, and all replies share it. The cache has at most one list for each key, so the
+//! number of grants bounds it: 65,536 grants take 9 MiB.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +16,10 @@ use crate::lock_table::{chain, text_hash};
 /// The maximum number of holders in a short list, which is about as large as other replies.
 const SHORT_LIST_MAX: usize = 4;
 
-/// Returns true if `holders` is shared between answers. A session gets one such list at a time, and
-/// must report [`Event::ListWritten`](super::Event::ListWritten) to get the next.
+/// Returns true if `holders` is a long list, which is cached and shared between replies.
+///
+/// A session is sent one long list at a time, so that its other replies do not queue behind many of
+/// them. It must report [`Event::ListWritten`](super::Event::ListWritten) to get the next.
 pub fn is_long_list(holders: &Holders) -> bool {
     holders.len() > SHORT_LIST_MAX
 }
@@ -35,7 +38,9 @@ impl HolderLists {
         let holders = grants
             .iter()
             .map(|held| (held.grant.token, held.applicant.label()));
-        // Hash the labels as well as the tokens, because single mode reuses tokens after a restart.
+        // The version is a hash of the holders, by which a watch detects a change. Hash the labels
+        // as well as the tokens, because single mode reuses tokens after a restart. The `max` below
+        // avoids 0, which is reserved for a client that has seen no version yet.
         let fields = holders
             .clone()
             .flat_map(|(token, label)| [token.get(), text_hash(label)]);

@@ -26,20 +26,23 @@ pub struct Inspection {
 pub struct InspectedWaiter {
     /// The client that waits.
     pub requester: Arc<Requester>,
-    /// Its label and limit.
+    /// The client's label, and the number of holders that it accepts.
     pub applicant: Arc<Applicant>,
-    /// Time since its call joined the queue, in nanoseconds.
+    /// The time since its call joined the queue, in nanoseconds. A retry continues the count of the
+    /// attempt that it replaced.
     pub waited: u64,
     /// Time until its wait expires, in nanoseconds.
     pub remaining: u64,
     /// True if it asked to go ahead of ordinary waiters.
     pub is_urgent: bool,
-    /// True if its caller has announced that it retries without a deadline.
+    /// True if the client has announced that it will retry whenever its wait expires. It then has
+    /// no real deadline, whatever `remaining` says.
     pub is_endless: bool,
 }
 
 impl Serving {
-    /// See [`Coordinator::inspect`](super::Coordinator::inspect).
+    /// Returns the client that got the grant `token` of `key`, the number of the key's waiters, and
+    /// the first `queue_max` of them. `now` is monotonic time, in nanoseconds.
     pub(super) fn inspect(
         &self,
         now: u64,
@@ -51,6 +54,8 @@ impl Serving {
             return Inspection::default();
         };
         let queue = state.queue.keys().map(|(_, id)| self.waiters.get(*id));
+        // The queue also holds acquires that one of the next batches will answer, such as one that
+        // found the key free. Those are not waiting for a holder, so leave them out.
         let queue = queue.filter(|waiter| waiter.counted_as == CountedAs::Waiter);
         let queue = queue.take(queue_max).map(|waiter| InspectedWaiter {
             requester: Arc::clone(&waiter.requester),

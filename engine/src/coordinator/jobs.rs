@@ -1,6 +1,9 @@
-//! Translates between the attributes of a run's steps and the lock table's commands and outcomes,
-//! and passes on requests to retire a job. The state of jobs is only in the table, and has no
-//! mirror.
+//! The coordinator's part in jobs. It translates the attributes of a begin or a finish into fields
+//! of the lock table's command, and the outcome into attributes of the reply. (*Attributes* are
+//! optional named values that accompany a request or a reply.) It also passes on an operator's
+//! request to *retire* a job, which removes the job's entry.
+//!
+//! The state of jobs is only in the table. The coordinator keeps no copy.
 
 use wire::{Attributes, GRACE_SECONDS_DEFAULT, Key, Level, TIME_MAX, name};
 
@@ -16,7 +19,8 @@ impl Serving {
     /// Proposes to remove a job's entry. There is no reply: the operator checks the listing, and so
     /// notices if the request was dropped here or lost in a failover.
     pub(super) fn retire(&mut self, key: Key) {
-        // The command, like the entries, exists only from format version 4.
+        // Job entries and `Retire` exist only from format version 4, which protocol level 4
+        // implies.
         if self.level >= Level::Four && self.retirements < RETIREMENTS_MAX {
             self.retirements += 1;
             let kind = RequestKind::Retire;
@@ -34,8 +38,11 @@ pub(super) fn run_details(options: &Options, unix_ms: u64) -> RunDetails {
                 at: WallTime(at),
                 grace_seconds: options.grace.unwrap_or(GRACE_SECONDS_DEFAULT),
             }),
+            // The client sends attributes, so it could have sent a due time. It has none for this
+            // run, as when the run is started by hand, so the job's due time stays.
             None if options.flags.wants_details => DueChange::Keep,
-            // A client of level 3 cannot advance the due time, so its job would stay overdue.
+            // A client that sends no attributes (protocol level 3) cannot advance the due time.
+            // Remove the due time, or the job would be reported as overdue although it runs.
             None => DueChange::Remove,
         },
         max_attempts: options.max_attempts.unwrap_or(1),
@@ -44,7 +51,9 @@ pub(super) fn run_details(options: &Options, unix_ms: u64) -> RunDetails {
     }
 }
 
-/// Returns the attributes of the reply to a step.
+/// Returns the attributes of the reply to a step. A caller that is to do the work gets its attempt
+/// number and the id of the last successful run. Any other caller gets the outcome in the run's
+/// record, if there is one. Either may also get a warning about its clock or schedule.
 pub(super) fn run_attributes(outcome: &Outcome, timing: &CallTiming) -> Attributes {
     let mut attributes = Attributes::default();
     let Outcome::Changed(Ok(change)) = outcome else {
@@ -57,15 +66,16 @@ pub(super) fn run_attributes(outcome: &Outcome, timing: &CallTiming) -> Attribut
     {
         attributes = attributes.with(name::ATTEMPT, attempt);
         if let Some(id) = last_success {
-            // The id may come from a snapshot. If it is not a valid attribute, leave it out instead
-            // of panicking.
+            // The id may come from a snapshot, so it is not certain to be a valid attribute value.
+            // `with` would panic on an invalid one. `push` returns an error, and the reply simply
+            // goes without the attribute.
             let _ = attributes.push(name::LAST_SUCCESS, id);
         }
     } else if let Some(outcome) = change.sticky.as_ref().and_then(Lock::outcome) {
         attributes = attributes.with(name::OUTCOME, outcome);
     }
     if let Some(warning) = timing.warning(change) {
-        // A warning may quote such an id, too.
+        // A warning may quote the id of a run, so it is left out in the same way if it is invalid.
         let _ = attributes.push(name::WARNING, &warning.replace(char::is_control, " "));
     }
     attributes

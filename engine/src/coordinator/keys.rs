@@ -5,9 +5,14 @@
 //! rule (deadline ≤ now), so even a missed release could not keep a grant in the mirror beyond its
 //! lease.
 //!
-//! A key has a [`KeyState`] while it has a grant or an acquire, and each state counts as one active
-//! key. So a key is counted before it is granted. On a shared key, each shared grant or acquire
-//! after the first counts as one more.
+//! A key has a [`KeyState`] while it has a grant or an unanswered acquire. Each state counts
+//! against the limit on *active keys*, so a key is counted before it is granted. We say that it
+//! takes one *place* in the [`Gate`], the counter that enforces that limit.
+//!
+//! A grant or an acquire is *shared* if it accepts more than one holder. Each shared one after a
+//! key's first takes one more place, because each may be a separate grant in the table. So a key
+//! with three readers takes three places, while a key with one writer and ten waiting writers takes
+//! one.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,14 +44,18 @@ pub(super) struct MirroredGrant {
     pub(super) granted: Option<(Arc<Requester>, u64)>,
     /// The progress of a release or withdrawal of this grant.
     pub(super) release: ReleaseProgress,
-    /// True if it was renewed in this epoch.
+    /// True if it was renewed in this epoch. Only a metric uses this.
     pub(super) renewed: bool,
     /// `None` for an ordinary grant.
     pub(super) tenure: Option<Arc<Tenure>>,
-    /// The number of unanswered conversions and steps of runs that name this grant. While there are
-    /// any, it is *unsettled*: it may lose its claim. See [`sticky`](super::sticky).
+    /// The number of unanswered requests that name this grant and may take its claim away:
+    /// conversions to a sticky grant, and steps of runs. While there are any, the grant is
+    /// *unsettled*. The coordinator then cannot predict whether a withdrawal or a retry under that
+    /// claim will still find the grant. See [`sticky`](super::sticky).
     pub(super) unsettled: u32,
-    /// True if it must not be converted to a sticky grant any more; see [`names`](super::names).
+    /// True if it must not be converted to a sticky grant any more, because a client has begun to
+    /// release the key by the holder name that it may have been acquired for. See
+    /// [`names`](super::names).
     pub(super) is_barred: bool,
 }
 
@@ -71,8 +80,9 @@ impl MirroredGrant {
         self.tenure.as_ref()?.sticky()
     }
 
-    /// Returns its deadline and token if it has begun a run that can still finish. A grant that was
-    /// restored from a backup has no claim, so its run cannot.
+    /// Returns the grant's deadline and token if its holder is a *runner*: it has begun a run, and
+    /// can still finish it. A finish needs the claim, so a grant that lost its claim in a restore
+    /// from a backup does not count.
     fn runner_end(&self) -> Option<(Stamp, Token)> {
         let is_runner = matches!(self.tenure.as_deref(), Some(Tenure::Reserving(_)));
         (is_runner && self.applicant.claim.is_some())
@@ -103,7 +113,9 @@ impl MirroredGrant {
     pub(super) fn charged_to(&self) -> Option<&str> {
         match &self.granted {
             Some((requester, _)) => requester.identity.charged_name(),
-            // The identity's quota is not known here, so count the grant for any named identity.
+            // This leader did not see the acquire, so it does not know whether the identity has a
+            // quota. Count the grant in any case, unless the log names no identity, or the default
+            // one of a server without named identities.
             None => Some(self.applicant.identity())
                 .filter(|name| self.applicant.is_recorded() && *name != DEFAULT_NAME),
         }
@@ -133,9 +145,10 @@ pub(super) struct KeyState {
     pub(super) queued: usize,
     /// The number of grants and unanswered acquires with a limit above 1.
     shared: u32,
-    /// The number of sticky grants without an end.
+    /// The number of sticky grants that never expire.
     pub(super) endless: u16,
-    /// True if the key has a turn among the pending requests.
+    /// True if the key has a *turn*: a request, waiting for the next batch, to propose the head of
+    /// this queue.
     pub(super) acquire_pending: bool,
 }
 
@@ -144,7 +157,8 @@ impl KeyState {
         self.grants.iter().find(|held| held.grant.token == token)
     }
 
-    /// Returns the grant that `waiter` would replace.
+    /// Returns the grant that `waiter` would replace. That is the grant under the same claim, which
+    /// an earlier attempt of the same call has got.
     pub(super) fn grant_of(&self, waiter: &Waiter) -> Option<&MirroredGrant> {
         self.grants
             .iter()
@@ -153,6 +167,7 @@ impl KeyState {
 
     /// Returns the acquires that have not been proposed, in the order in which they will be served.
     pub(super) fn unproposed(&self) -> impl Iterator<Item = WaiterId> {
+        // `Place::Holder` sorts directly after `Place::Proposed`, so this skips the proposed ones.
         let first = (Place::Holder, WaiterId::default());
         self.queue.range(first..).map(|((_, id), _)| *id)
     }
@@ -165,8 +180,9 @@ impl KeyState {
         first.filter(|id| self.has_room(waiters.get(*id), ReleaseProgress::Proposed))
     }
 
-    /// Returns true if `waiter` is a retry, and an unanswered request will decide whether it has a
-    /// grant to replace.
+    /// Returns true if `waiter` is a retry that cannot be proposed yet, because it is not known
+    /// whether it has a grant to replace. Either its claim's grant is being released or is
+    /// unsettled, or an earlier attempt is still in flight.
     fn awaits_outcome(&self, waiter: &Waiter, waiters: &Waiters) -> bool {
         let is_ending =
             |held: &MirroredGrant| held.release == ReleaseProgress::Proposed || held.unsettled > 0;
@@ -179,6 +195,7 @@ impl KeyState {
     /// are granted, and that every grant ends whose release has reached the stage `gone`.
     pub(super) fn has_room(&self, waiter: &Waiter, gone: ReleaseProgress) -> bool {
         let staying = self.others(waiter).filter(|held| held.release < gone);
+        // The proposed acquires are those that sort before `Place::Holder`.
         let proposed = self.queue.range(..(Place::Holder, WaiterId::default()));
         let limits = staying.map(MirroredGrant::limit);
         fits(
@@ -195,8 +212,9 @@ impl KeyState {
         )
     }
 
-    /// Returns true if another acquire with this limit counts as another active key. Only shared
-    /// ones do, since each may become a grant beside the others.
+    /// Returns true if another acquire with this limit takes a further place among the active keys.
+    /// That is so if it is shared, and the key already has a shared grant or acquire. The first one
+    /// uses the key's own place.
     pub(super) fn needs_place(&self, limit: Limit) -> bool {
         limit != Limit::EXCLUSIVE && self.shared > 0
     }
@@ -223,6 +241,8 @@ impl KeyState {
 
     /// Counts a grant or an acquire that was removed.
     fn leave(&mut self, limit: Limit, gate: &mut Gate) {
+        // Decrement first. `needs_place` then gives the answer that it would give if this one were
+        // added again, so the last shared one returns no place.
         self.shared -= u32::from(limit != Limit::EXCLUSIVE);
         if self.needs_place(limit) {
             gate.leave();
@@ -237,9 +257,10 @@ pub(super) struct Keys {
     states: KeyMap<KeyState>,
     /// All grants, by deadline.
     ends: Ends,
-    /// The deadlines of the grants that have a run in progress.
+    /// The deadlines of the grants whose holders have a run in progress. The leader's clock needs
+    /// the earliest, so that an outage does not use up that lease.
     runner_ends: BTreeSet<(Stamp, Token)>,
-    /// The gate for new keys and shared grants.
+    /// Counts the places that are taken, and enforces the limit on active keys.
     gate: Gate,
 }
 
@@ -254,7 +275,8 @@ impl Keys {
         }
     }
 
-    /// Returns true if the gate for active keys is open.
+    /// Returns true if the limit on active keys currently admits new keys and further shared
+    /// acquires.
     pub(super) fn are_admitted(&self) -> bool {
         self.gate.is_open()
     }
@@ -302,7 +324,8 @@ impl Keys {
         state
     }
 
-    /// Adds a grant, whose token must be the highest of `key`.
+    /// Adds a grant to the mirror. Its token must be the highest of `key`, because a key's grants
+    /// are kept in order of token.
     pub(super) fn hold(&mut self, key: &Key, held: MirroredGrant) {
         self.ends
             .insert(held.grant, key.clone(), held.tenure.is_some());
@@ -326,6 +349,8 @@ impl Keys {
         change: impl FnOnce(&mut MirroredGrant),
     ) {
         if let Some(held) = self.grant_mut(key, token) {
+            // `ran` and `runs` are the grant's entries in `runner_ends` before and after the
+            // change.
             let (before, ran) = (held.grant, held.runner_end());
             change(held);
             let (after, has_tenure) = (held.grant, held.tenure.is_some());
@@ -355,13 +380,17 @@ impl Keys {
         Some(held)
     }
 
-    /// Numbers the grants of each key in order of token, as the table does at its format switch.
+    /// Gives a slot to each grant that has none, when the log switches to format version 4. The
+    /// grants of a key get 0, 1, 2 and so on in order of token, exactly as in the table.
     pub(super) fn assign_slots(&mut self) {
-        // The map must not be iterated, so find the grants through their deadlines.
+        // The hash map's order is random, so it must not be iterated. Find the grants by draining a
+        // copy of the index by deadline.
         let mut ends = self.ends.clone();
         while let Some((grant, key)) = ends.first() {
             let grants = &mut self.states.get_mut(key).expect("it is held").grants;
             let index = grants.partition_point(|held| held.grant.token < grant.token);
+            // A grant that already has a slot keeps it. Otherwise its slot is its index in the
+            // list.
             grants[index].slot = grants[index].slot.or(index.try_into().ok());
             ends.remove(grant);
         }

@@ -1,16 +1,27 @@
 //! Releases, renewals and withdrawals, which reach the next batch through the *lane*. The requests
 //! of [`sticky`](super::sticky) use the lane too.
 //!
-//! No gate, quota or full disk refuses these three, because that would cost a holder its lock, or
-//! keep a key from being freed. The lane's size bounds them instead: a session takes a place before
-//! it passes one to the coordinator, and [`Effect::ReleaseSettled`] returns the place.
+//! A *release* names a grant by its token. A *withdrawal* names it by its claim. With a token as
+//! well, a withdrawal is how a client of level 2 or later releases its lock. Without a token, it
+//! cancels an acquire whose result the client does not know.
+//!
+//! No limit on acquires, no quota and no full disk refuses these three requests. A refusal would
+//! cost a holder its lock, or keep a key from being freed. The lane's size bounds them instead. It
+//! has a fixed number of *places*. A session takes a place before it passes a request to the
+//! coordinator, and [`Effect::ReleaseSettled`] returns the place.
 //!
 //! # A release without the right
 //!
-//! Such a release must *not* be answered at once. A client of level 1 counts its lease from when it
-//! sent the last release that was answered before the grant. If that reply overtook a grant in
-//! flight, the client would start counting too late, and rely on a lease that has expired. So the
-//! release goes through the log like any other, with a token that frees nothing.
+//! If an identity may not release a key, its release must still *not* be refused at once. The
+//! reason is how a client of level 1 times its lease. While it waits, it sends releases as
+//! *probes*. If a probe is answered before the grant, the client concludes that its lease began
+//! after it sent that probe. An immediate refusal would break that reasoning:
+//!
+//! 1. The client's acquire is stamped at 0 s with a lease of 10 s, but its commit is slow.
+//! 2. At 3 s the client sends a release, which is refused at once.
+//! 3. The grant arrives. The client counts its lease until 13 s, but the table ends it at 10 s.
+//!
+//! So such a release goes through the log like any other, with a token that frees nothing.
 //!
 //! No client counts a lease from a refused renewal or withdrawal, so those are refused at once.
 
@@ -25,12 +36,14 @@ use super::serving::{RequestKind, Serving, TableRequest};
 use super::step::Step;
 use crate::identity::Right;
 
-/// A token that is never issued. A waiting client releases it as a probe, which needs no right.
+/// A token that is never issued, so releasing it frees nothing. A waiting client uses it for its
+/// probes, which need no right.
 pub(super) const NO_TOKEN: Token = Token::new(0);
 
 impl Serving {
     /// Handles a release. It always goes through the log, even if the mirror has no such grant.
     pub(super) fn release(&mut self, id: SessionId, release: Release, step: &mut Step) {
+        // The reply repeats the client's token (`echo`), even if the command gets another.
         let Release { token: echo, key } = release;
         let is_allowed = echo == NO_TOKEN || is_allowed(id, Right::Release, &key, step);
         let kind = RequestKind::Release {
@@ -72,6 +85,7 @@ impl Serving {
             }
         }
         if !is_allowed(session, Right::Release, &key, step) {
+            // With a token this was a release, so count it as a release that ended nothing.
             self.metrics.claims_not_current += u64::from(withdraw.token.is_some());
             return refuse(session, withdraw.owner, Cause::Forbidden, key, step);
         }
@@ -82,7 +96,8 @@ impl Serving {
     /// Releases a grant whose reply could not be delivered.
     pub(super) fn give_back(&mut self, key: &Key, token: Token) {
         let held = self.keys.get(key).and_then(|state| state.grant(token));
-        // Only a client that knows the token can make a grant sticky, so this one is in use.
+        // If the grant has ended, there is nothing to do. If it has become sticky, the client must
+        // have learned its token after all, so the grant is in use and must stay.
         let Some(held) = held.filter(|held| held.sticky().is_none()) else {
             return;
         };
@@ -113,7 +128,8 @@ impl Serving {
         true
     }
 
-    /// Queues a session's request for the next batch.
+    /// Queues a session's request for the next batch. The counters named `releases` count every
+    /// kind of request in the lane.
     pub(super) fn enter_lane(&mut self, id: SessionId, request: TableRequest, step: &mut Step) {
         let session = step.sessions.get_mut(id).expect("the session may ask");
         session.releases += 1;
@@ -138,8 +154,9 @@ impl Serving {
         self.pending.push_back(request);
     }
 
-    /// Records `progress` on the grant that `request` releases. Returns false if it releases no
-    /// grant in the mirror.
+    /// Records `progress` on the grant that `request` releases, so that the next waiter can be
+    /// proposed right behind the release. Returns false if the request releases no grant in the
+    /// mirror.
     pub(super) fn mark_release(
         &mut self,
         request: &TableRequest,
@@ -155,9 +172,10 @@ impl Serving {
         let Some(held) = state.and_then(|state| state.grants.iter_mut().find(is_named)) else {
             return false;
         };
-        // An unsettled grant may become sticky first, and lose its claim. A withdrawal would then
-        // end nothing, so no waiter may be proposed behind it. A release by token ends the grant
-        // either way.
+        // A grant is *unsettled* while an unanswered request, such as a conversion to a sticky
+        // grant, may take its claim away. A withdrawal that follows that request would then end
+        // nothing, and a waiter proposed behind it would find the key held. So a withdrawal does
+        // not mark an unsettled grant. A release by token ends the grant either way.
         if held.unsettled == 0 || matches!(request.kind, RequestKind::Release { .. }) {
             held.release = held.release.max(progress);
         }

@@ -1,4 +1,6 @@
-//! Tells sessions the leader's address: in a notification (`L`), and in a redirect (`M`).
+//! Sends the leader's address to sessions. The protocol has two frames for that. `L` is a
+//! notification, which a session gets when it opens and whenever the address changes. `M` ("moved")
+//! refuses a request, and redirects the client to the leader.
 //!
 //! A node of a cluster always sends a session an `L` before it serves that session. Clients rely on
 //! this to tell a cluster from a single server.
@@ -9,13 +11,16 @@ use super::event::{Effect, SessionId};
 use super::sessions::Sessions;
 use crate::feed::Leadership;
 
-/// The leader's address, and the one that was last announced. In the methods, `serves` is true
-/// while this process has a leader epoch.
+/// The leader's address, and the one that was last announced.
+///
+/// In the methods, `serves` is true while this process has a leader epoch. That is stricter than
+/// leading in Raft: a leader does not serve before it has applied its first entry, or after its
+/// leadership has come into doubt.
 #[derive(Clone, Debug)]
 pub(super) struct LeaderAddress {
     /// This node's client address. `None` in single mode, which never sends `L` or `M`.
     own: Option<String>,
-    /// From the newest status.
+    /// The leader according to the latest status from consensus.
     pub(super) leadership: Leadership,
     /// The address that was last sent to all sessions. `None` while no leader is known.
     announced: Option<String>,
@@ -62,13 +67,17 @@ impl LeaderAddress {
         self.announced = known;
     }
 
-    /// Returns the reply to a request that this node does not serve.
+    /// Returns the reply to a request that this node does not serve. `stopping` is true if the
+    /// process is shutting down.
     pub(super) fn refusal(&self, serves: bool, stopping: bool) -> Reply {
         match &self.leadership {
-            // This process serves, but the session was refused earlier, and so stays refused.
+            // This process serves, so the request is from a session that was refused earlier. Such
+            // a session stays refused: it was promised that none of its unanswered acquires is
+            // granted.
             _ if serves => Reply::Error(Reason::NotActive),
             Leadership::Other(address) => Reply::Moved(address.clone()),
             Leadership::Unknown if !stopping => Reply::Error(Reason::NoLeader),
+            // This node is stopping, or it leads but has no leader epoch.
             Leadership::Unknown | Leadership::Own => Reply::Error(Reason::NotActive),
         }
     }

@@ -1,4 +1,10 @@
 //! The coordinator's metrics, as plain numbers. Nothing is counted by key.
+//!
+//! A *gate* is one of the server's three overall limits: on acquires in flight, on waiters, and on
+//! active keys. It is *closed* while it refuses acquires.
+//!
+//! A *withdrawal* ends a grant by its claim. With a token, it is an ordinary release by a client of
+//! level 2 or later. Without a token, it cancels an acquire.
 
 use support::metrics::Histogram;
 
@@ -33,7 +39,7 @@ const SPAN_NANOS: &[u64] = &[
 /// Counters and histograms, summed over all leader epochs since the process started.
 #[derive(Clone, Debug)]
 pub struct CoordinatorMetrics {
-    /// Grants whose lease expired, not counting records.
+    /// Grants whose lease expired, not counting the records of runs.
     pub expired: u64,
     /// Those expired grants that this leader had renewed: the holder died, was cut off, or had to
     /// stop.
@@ -46,18 +52,20 @@ pub struct CoordinatorMetrics {
     pub renewed: u64,
     /// Renewals of a grant that had ended, or that the identity may not make.
     pub renewals_refused: u64,
-    /// Grants that a withdrawal without a token ended.
+    /// Grants that ended because their client cancelled its acquire (a withdrawal without a token).
     pub withdrawn: u64,
-    /// Withdrawals with a token that ended their grant. They are releases.
+    /// Releases by claim or by holder name that ended a grant. A job's grant that a finish releases
+    /// counts too, and so does a short grant that is released instead of becoming sticky.
     pub claims_released: u64,
-    /// Withdrawals with a token that ended nothing.
+    /// Releases by claim or by holder name that ended nothing, or that the identity may not make.
     pub claims_not_current: u64,
-    /// Waiters that were dropped because their session was silent.
+    /// Waiters that were refused because their client had stopped sending signs of life.
     pub silent: u64,
-    /// Grants that a higher attempt of their claim replaced.
+    /// Grants that were replaced because the client retried the same acquire.
     pub replaced: u64,
-    /// Acquires with a claim that were refused, except as repeated, superseded, silent or held by
-    /// their own name.
+    /// Acquires with a claim that were refused. Refusals that the client caused itself do not
+    /// count: a duplicate or superseded attempt, a silent client, or a holder name that already has
+    /// the key.
     pub claims_busy: u64,
     /// Acquires that met a limit while a gate was closed, by gate.
     pub busy: BusyByGate,
@@ -137,7 +145,7 @@ pub struct CoordinatorGauges {
     pub releases_in_flight: usize,
     /// Grants, as of the newest applied batch.
     pub active_keys: usize,
-    /// Keys that have a grant without an end, and waiters.
+    /// Keys that have waiters while a grant that never expires holds them.
     pub endless_with_waiters: usize,
     /// Commands that wait for the next batch.
     pub pending: usize,
@@ -156,6 +164,6 @@ pub struct ClosedGates {
     pub waiters: bool,
     /// Active keys.
     pub keys: bool,
-    /// The disk of this node.
+    /// The disk of this node, which refuses acquires while it is nearly full.
     pub disk: bool,
 }

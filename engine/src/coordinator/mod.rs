@@ -1,10 +1,11 @@
 //! The coordinator: the leader's sessions, queues and unanswered requests. It takes [`Event`]s and
 //! the time, and returns [`Effect`]s. It has no sockets, clock or randomness of its own.
 //!
-//! The lock table knows who holds each key, and the coordinator knows who is asking. It keeps a
-//! *mirror* of the table's grants, which it updates from the outcomes in log order. The mirror
-//! tells it when a waiter's turn has come. Those acquires, and all releases and renewals, go to the
-//! table in batches ([`Coordinator::take_batch`]).
+//! The lock table knows who holds each key, and the coordinator knows who is asking. The
+//! coordinator keeps a *mirror* of the table's grants, which it updates from the outcomes in log
+//! order. When the mirror shows that a key has room for the head of its queue, the key gets a
+//! *turn*: the head will be proposed in one of the next batches. Those acquires, and all releases
+//! and renewals, go to the table in batches ([`Coordinator::take_batch`]).
 //!
 //! The comments name some replies by their letters in the protocol: `T` is a timeout, `B` is busy,
 //! `M` redirects to the leader, `L` announces the leader, and `E` is an error.
@@ -12,11 +13,12 @@
 //! # Why the answers are safe
 //!
 //! - **No grant, release or timeout comes from the mirror alone.** A leader may have been deposed
-//!   without knowing it. So grants, renewals and releases are answered only from an applied batch,
-//!   and a timeout only after a batch that was proposed after the acquire arrived (see `waiters`).
-//!   A deposed leader cannot commit such a batch. Watches, which are advisory, report holders
-//!   straight from the mirror. So does the refusal of an acquire whose own name holds the key,
-//!   after which the client asks the table (see `sticky`).
+//!   without knowing it. So grants, renewals and releases are answered only from an applied batch.
+//!   A timeout is sent only after the commit of a batch that was proposed after the acquire arrived
+//!   (see `waiters`). A deposed leader cannot commit such a batch. Two replies do come straight
+//!   from the mirror. One is the reply to a watch, which is advisory. The other refuses an acquire
+//!   because its holder name already has the key. The client then sends a request that the table
+//!   decides (see `sticky`).
 //! - **Busy replies and redirects are only about this process.** `B` reports one of its own limits,
 //!   such as the active keys that it has admitted. `M` and `E` promise that none of the session's
 //!   unanswered acquires was proposed here, or will be. The address in `L` and `M` is only a hint,
@@ -27,9 +29,10 @@
 //!   that is still made for it.
 //! - **No waiter overtakes another, unless it is urgent.** Only the head of a queue is proposed,
 //!   and only if it fits beside the holders and the acquires proposed before it.
-//! - **No waiter is stranded.** While a key has a queue, its head is proposed, or the key has a
-//!   pending turn, or the key is held. Whenever one of these ends, the queue is served again. A
-//!   lease expires with a stamp, and [`Coordinator::wakeup`] makes sure that there is one.
+//! - **No waiter is stranded.** While a key has a queue, one of three things is true: the head of
+//!   the queue is proposed, the key has a turn, or the key is held. Whenever one of these ends, the
+//!   coordinator checks the queue again. A lease expires only with a stamp, and
+//!   [`Coordinator::wakeup`] makes sure that there is one.
 //! - **A refusal is definitive.** When the epoch ends, a session with a proposed acquire is closed
 //!   without a reply, because that acquire may still commit. The acquires of all other sessions
 //!   were never proposed, and are dropped with the epoch, so they can be refused. A session that
@@ -37,9 +40,9 @@
 //! - **No command reaches the log before every node can read it.** The requests of a protocol level
 //!   are refused until [`Event::FormatVersion`] reports the switch to its format. Before the first
 //!   switch, acquires use the command of format version 1.
-//! - **Everything is bounded.** Acquires are bounded by their gates, releases and renewals by the
-//!   lane, the coordinator's own releases by the number of grants, watches by their limits, and
-//!   sessions by the listener. Anything that ends is removed at once, in O(log n).
+//! - **Everything is bounded.** Acquires are bounded by the limits in `admission`, releases and
+//!   renewals by the lane, the coordinator's own releases by the number of grants, watches by their
+//!   limits, and sessions by the listener. Anything that ends is removed at once, in O(log n).
 //!
 //! # The modules
 //!
@@ -65,8 +68,10 @@
 //! | `leader` | the leader's address, as sent to sessions |
 //! | `inspection`, `queue_lengths`, `metrics` | reports for operators |
 //!
-//! The outboxes, the places of the lane and the time limit for a session to finish are not here.
-//! They belong to the server's driver, which runs the coordinator.
+//! The server's *driver* runs the coordinator, and owns three things that are not here: each
+//! session's outbox of replies, the time limit for a session to finish, and the lane's capacity. A
+//! session takes one *place* in the lane for each request that uses it, and
+//! [`Effect::ReleaseSettled`] returns that place.
 
 mod acquires;
 mod admission;
@@ -134,12 +139,16 @@ pub struct Coordinator {
     leader: LeaderAddress,
     /// Every epoch up to and including this one has ended.
     revoked: LeaderEpoch,
+    /// True once the process has begun to shut down. No further epoch begins.
     stopping: bool,
+    /// True while the disk is nearly full, so that acquires are refused.
     disk_low: bool,
     /// The highest protocol level that the log's format version can store. It never falls.
     level: Level,
-    /// True after the switch to format version 5, which can store the ticks, peeks and reasons of
-    /// runs. That version has no protocol level of its own.
+    /// True after the log's switch to format version 5. That version adds three *extras* to the
+    /// steps of a run: the time for which the run was scheduled, a flag that only checks for a
+    /// record, and the reason for a failure. It has no protocol level of its own, so `level` does
+    /// not show it.
     takes_extras: bool,
     /// The newest [`Event::WallClock`].
     unix_ms: u64,
@@ -180,7 +189,8 @@ impl Coordinator {
                 sessions: &mut self.sessions,
                 effects,
             };
-            // Each tick allows another burst of replies to watches.
+            // Only so many bytes of replies to watches may be sent between two ticks. Reset the
+            // count.
             if let Event::Tick = event {
                 serving.watch_bytes = 0;
             }
@@ -228,6 +238,8 @@ impl Coordinator {
                 }
             }
             Event::ListWritten(id) => {
+                // The session has written a long reply to a watch, so its next watch may be
+                // answered.
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.writes_list = false;
                 }
@@ -272,6 +284,7 @@ impl Coordinator {
             }
             Event::Tick => {
                 if let Some(serving) = &mut self.serving {
+                    // If cluster time needs to move, let the next batch go out even if it is empty.
                     serving.stamp_due |= serving.stamp_due_at().is_some_and(|due| due <= now);
                 }
             }
@@ -304,8 +317,8 @@ impl Coordinator {
     /// every event and every batch.
     ///
     /// Once a tick has been handled, the same deadline is not returned again, so a caller that
-    /// cannot take a batch yet does not spin. Only [due watches](Self::has_due_watches) request one
-    /// tick after another.
+    /// cannot take a batch yet does not spin. The exception is while [watches wait for their
+    /// replies](Self::has_due_watches). The result is then 0, which asks for another tick at once.
     pub fn wakeup(&self) -> Option<u64> {
         let serving = self.serving.as_ref()?;
         let wakeups = [
@@ -317,8 +330,9 @@ impl Coordinator {
         wakeups.into_iter().flatten().min()
     }
 
-    /// Returns true if the next tick will answer watches. Let the sessions run before it: pausing
-    /// between bursts of answers is what keeps them from delaying renewals.
+    /// Returns true if the next tick will answer watches. The caller should let the sessions run
+    /// before that tick. Watches are answered in bursts, and the pauses between bursts let renewals
+    /// through.
     pub fn has_due_watches(&self) -> bool {
         let serving = self.serving.as_ref();
         serving.is_some_and(|serving| serving.watches.has_turns())
@@ -382,8 +396,8 @@ impl Coordinator {
         gauges
     }
 
-    /// Begins an epoch, unless it has already been revoked. The status and the feed are separate
-    /// channels, so a revocation can arrive before its activation.
+    /// Begins an epoch, unless the process is stopping or the epoch has already ended. Consensus
+    /// reports the start and the end of an epoch on separate channels, so the end can arrive first.
     fn activated(&mut self, now: u64, activation: Activation, effects: &mut Vec<Effect>) {
         let serving = self.serving.as_ref();
         let newest = serving.map_or(self.revoked, |serving| serving.epoch);
@@ -393,6 +407,7 @@ impl Coordinator {
         // The previous epoch has ended, even if the status has not reported that yet.
         self.end_epoch(effects);
         let metrics = std::mem::take(&mut self.metrics);
+        // Only a cluster has a log, so only its state survives a restart.
         let durable = self.leader.is_cluster();
         self.serving = Some(Serving::new(
             now,
@@ -415,6 +430,7 @@ impl Coordinator {
         let serving = self.serving.as_ref();
         if serving.is_some_and(|serving| serving.epoch <= self.revoked) {
             self.end_epoch(effects);
+            // Announce again: while this process still served, the call above named this node.
             self.announce(effects);
         }
     }
@@ -429,6 +445,7 @@ impl Coordinator {
             return;
         };
         let refusal = self.refusal();
+        // The closure returns false for each session that the coordinator is to forget.
         self.sessions.retain(|id, session| {
             // If an acquire was proposed, its outcome is unknown, so close the session without a
             // reply.
@@ -437,10 +454,12 @@ impl Coordinator {
                 return false;
             }
             let unanswered = session.unanswered();
+            // A session without unanswered requests gets no refusal, so a later epoch may serve it.
             session.refused |= unanswered > 0;
             session.forget_requests();
             let refusals = repeat_n(Effect::Reply(id, refusal.clone().into()), unanswered);
             effects.extend(refusals);
+            // If the session's input had already ended, these refusals were its last replies.
             let finish = session.finish(id);
             let goes_on = finish.is_none();
             effects.extend(finish);
@@ -488,6 +507,8 @@ impl Coordinator {
         let Some(session) = self.sessions.asking(id) else {
             return effects.extend(settle(&request.message));
         };
+        // A client asks for the server's protocol level with a *hello*. Until it has, it may use
+        // only level 1.
         let offered = if session.greeted {
             self.level
         } else {
@@ -534,6 +555,8 @@ impl Coordinator {
             sessions: &mut self.sessions,
             effects,
         };
+        // Single mode forgets everything in a restart, so it refuses runs and sticky locks unless
+        // the operator has allowed them.
         let options = match serving.durable || self.limits.allows_volatile_state {
             true => Ok(()),
             false => options::check_volatile(&request.message),
@@ -549,6 +572,7 @@ impl Coordinator {
         let requester = &step.sessions.get(id).expect("it may ask").requester;
         let name = &requester.identity.name;
         let mut holder = None;
+        // The three kinds of acquire continue below. Every other request returns from its arm.
         let (applicant, wait, lease, owner, key) = match request.message {
             Request::Acquire(asked) => {
                 let applicant = Applicant::exclusive(name);
@@ -566,6 +590,7 @@ impl Coordinator {
             }
             Request::Stick(stick) => return serving.stick(id, *stick, flags, step),
             Request::Unstick(unstick) => return serving.unstick(id, *unstick, step),
+            // A step that carries a schedule begins nothing. It only asks for the id of the run.
             Request::Run(run) => match options.scheduled {
                 Some(call) => return serving.name_run(id, &run, *call, step),
                 None => return serving.run(id, *run, &options, self.unix_ms, step),
@@ -591,6 +616,7 @@ impl Coordinator {
         serving.acquire(arrival, self.disk_low, step);
     }
 
+    /// Handles the end of a session's input. `last` is the error to send before closing, if any.
     fn input_ended(
         &mut self,
         now: u64,

@@ -1,23 +1,47 @@
-//! Acquires and releases by a holder name that may already hold the key.
+//! Acquires and releases of sticky locks, by a holder name that may already hold the key.
 //!
-//! The lock table simply extends whichever grant the name has. That is right for a renewal, but an
-//! acquire promises more. So the coordinator handles these cases:
+//! A sticky grant belongs to a holder name, such as `deploy`, and any process of the same identity
+//! may use that name. There are four requests:
 //!
-//! - *The acquire has a lower limit than the grant.* If it succeeded, two names that share a key
-//!   could each believe that they hold it alone.
-//! - *The maximum hold would cut the lease short.* The caller would count on the whole lease.
-//! - *The cluster is in quarantine.* The grant comes from a backup, and the lost cluster may have
-//!   given the key to someone else since.
-//! - *A release arrives late.* A client first looks up the name's token, so that its release cannot
-//!   end a later grant of that name.
-//! - *A conversion arrives late,* after its caller has given up and released by name. No process
-//!   would know of the resulting lock. So a look-up *bars* the name's short grants from becoming
-//!   sticky, and a caller that is still alive starts over. The bar is lost in a failover.
+//! - An *acquire by name* succeeds if the name already holds the key, and extends that grant.
+//! - A *conversion* is for a name that does not hold the key. The client first queues for an
+//!   ordinary, short grant, and then asks to make that grant sticky.
+//! - A *renewal* extends the name's grant as far as is allowed.
+//! - A *look-up* returns the token of the name's grant. It is the first half of a release by name.
 //!
-//! Each reply is decided after the request's command has been applied, when the mirror is exact. So
-//! a deposed leader decides nothing, and the reply takes account of any change to the grant since
-//! the request arrived. A request that must change nothing still needs a commit, and proposes a
-//! release of token 0.
+//! The *maximum hold* is the longest time for which an identity may keep a key, renewals included.
+//!
+//! # Faults that this module prevents
+//!
+//! The lock table simply extends whichever grant the name has. That is enough for a renewal. But a
+//! client that acquires relies on the limit and the lease that it asked for, and requests can
+//! arrive late. So the coordinator handles five cases:
+//!
+//! - *The acquire has a lower limit than the grant.* The names `a` and `b` share a key with
+//!   limit 2. Now `a` acquires it with limit 1. If that succeeded, `a` would believe that it holds
+//!   the key alone. So the acquire is refused with `HeldByName`.
+//! - *The maximum hold would cut the lease short.* A name has held a key for 50 of its 60 minutes,
+//!   and acquires it for 30 more. The table would give it 10, while the client counted on 30. So
+//!   the acquire is refused with `Forbidden`.
+//! - *The cluster is in quarantine.* The name's grant comes from a backup, and the lost cluster may
+//!   have given the key to another client since. So the acquire is refused with `Ended`.
+//! - *A release arrives late.* Meanwhile the name has acquired the key anew, and the release would
+//!   end that new grant. So a client first looks up the token, and releases only that token.
+//! - *A conversion arrives late.* The client has given up on it, has released by name, and has
+//!   found nothing to release. The conversion would now create a lock that no process knows of. So
+//!   a look-up *bars* the name's short grants: their conversion is refused with `Ended`, and a
+//!   client that is still alive starts over. The bar is not replicated, so it is lost in a
+//!   failover.
+//!
+//! # When the checks run
+//!
+//! An acquire or a conversion is checked twice. The first check is made when its batch is built. If
+//! the request may have to be refused, its command is replaced by one that extends nothing.
+//!
+//! The second check decides the reply. It is made after the command has been applied, when the
+//! mirror is exact. So a deposed leader decides nothing, and the reply takes account of any change
+//! to the grant since the request arrived. A request that must change nothing therefore still needs
+//! a commit, and proposes [`no_change`].
 
 use wire::{Cause, HolderName, Key, Reply};
 
@@ -40,10 +64,12 @@ impl Serving {
             .find(|held| held.belongs_to(holder, identity))
     }
 
-    /// Returns the command for `request`, in a batch with this stamp that already contains `ahead`.
+    /// Returns the command to propose for `request`. `stamp` is the cluster time of the batch, and
+    /// `ahead` holds the requests that are already in it.
     ///
-    /// An acquire that may be refused must not extend the grant or replace its label. That can only
-    /// be decided here, where the stamp and all earlier commands are known.
+    /// The table would extend the name's grant and replace its label, even for an acquire that the
+    /// coordinator then refuses. So such an acquire gets another command. That choice can only be
+    /// made here, where the stamp and all earlier commands are known.
     pub(super) fn sticky_command(
         &mut self,
         request: &StickyRequest,
@@ -56,6 +82,8 @@ impl Serving {
             (Purpose::Acquire(demand), Command::Stick(stick))
                 if self.may_be_refused(key, demand, identity, ahead, stamp) =>
             {
+                // An acquire by name has no short grant to clean up. It needs only a commit, after
+                // which the second check chooses the reply.
                 let Some((token, claim)) = stick.short else {
                     return no_change(key.clone());
                 };
@@ -68,19 +96,27 @@ impl Serving {
         request.command.clone()
     }
 
-    /// Bars every short grant that may have been acquired for `holder` from becoming sticky.
+    /// Bars every short grant that may have been acquired for `holder` from becoming sticky, so
+    /// that a late conversion cannot undo the release that follows this look-up.
     fn bar_converts(&mut self, key: &Key, holder: &HolderName, identity: &str) {
         let state = self.keys.get_mut(key);
         for held in state.into_iter().flat_map(|state| state.grants.iter_mut()) {
-            // The log does not record the name, so a grant from an earlier epoch may be for any.
+            // This leader knows the name behind each grant that it has made itself. The log does
+            // not record that name. So a grant from an earlier epoch (`granted` is `None`) may be
+            // for any name, and is barred to be safe.
             let is_for_name =
                 held.granted.is_none() || self.acquired_for.get(&held.grant.token) == Some(holder);
             held.is_barred |= is_for_name && held.applicant.identity() == identity;
         }
     }
 
-    /// Returns true if the acquire would convert a barred grant, or if its name may have a grant
-    /// that does not satisfy it by the time its command is applied.
+    /// Returns true if the acquire or conversion `demand` may have to be refused. That is so if the
+    /// key has one of these grants:
+    ///
+    /// - the name's sticky grant, which does not satisfy the demand;
+    /// - the short grant that this request would convert, which is barred;
+    /// - another short grant that does not satisfy the demand, and that an earlier request is about
+    ///   to convert for the same name.
     fn may_be_refused(
         &self,
         key: &Key,
@@ -117,8 +153,9 @@ impl Serving {
         })
     }
 
-    /// Returns the cause for refusing an acquire at cluster time `now`, if the name's grant `held`
-    /// does not satisfy it.
+    /// Checks whether the name's grant `held` satisfies the limit and the lease of an acquire, at
+    /// cluster time `now`. Returns the cause for refusing the acquire, or `None` if the grant
+    /// satisfies it.
     pub(super) fn objection(
         &self,
         held: &MirroredGrant,
@@ -127,23 +164,30 @@ impl Serving {
         now: Stamp,
     ) -> Option<Cause> {
         if now < self.quarantine_end {
-            // The client then sends a queued acquire (`n`), and already knows how to wait when that
-            // is refused for the quarantine.
+            // Reply as if the name had no grant. The client then falls back to an ordinary, queued
+            // acquire. That is refused with the cause `Quarantine`, for which the client already
+            // knows how to wait.
             return Some(Cause::Ended);
         }
-        // The grant that this call has just acquired has the right limit. Its hold began after the
-        // call did, so the maximum hold covers the lease as the caller counts it. The check below
-        // counts from now, and would refuse every lease that equals the maximum.
+        // `held` is the short grant that this same call has just acquired, so it has the right
+        // limit. It also covers the lease: the lease is at most the maximum hold, and the client
+        // began to count before the grant was made. The check below must be skipped, because it
+        // counts the lease from now. With a maximum hold of 60 s, it would refuse a lease of 60 s
+        // for a grant that is only milliseconds old.
         if demand.short == Some(held.grant.token) {
             return None;
         }
         let mut latest_end = hold_end(held.since, identity.hold_seconds_max);
-        // A lease that was granted before the maximum was lowered still counts. A record's lease
-        // does not: records are exempt from the maximum, and must not be a way to hold a lock
-        // longer.
+        // The present deadline may be later than that, if the maximum hold was lowered after the
+        // lease was granted. The grant does last until that deadline, so an acquire may rely on it.
+        // The record of a run is an exception. Records are exempt from the maximum hold, and a
+        // client must not be able to hold a lock longer by acquiring under a record's name.
         if !held.sticky().is_some_and(Sticky::is_record) {
             latest_end = latest_end.max(held.grant.deadline);
         }
+        // If the grant accepts more holders than the acquire does, the name holds the key, but not
+        // on these terms. If the requested lease would end too late, the maximum hold forbids it.
+        // (The call of `hold_end` below just adds the lease to `now`.)
         let cause = if demand.limit < held.limit() {
             Cause::HeldByName
         } else if hold_end(now, demand.lease.seconds()) > latest_end {
@@ -151,7 +195,8 @@ impl Serving {
         } else {
             return None;
         };
-        // Clients expect only `Ended` as the refusal of a conversion, and start over on it.
+        // For a conversion, report either cause as `Ended`. Clients do not expect the other two in
+        // reply to a conversion, and they start over on `Ended`.
         Some(demand.short.map_or(cause, |_| Cause::Ended))
     }
 
@@ -168,8 +213,9 @@ impl Serving {
         }
         // The client will send no release after this, so count the failed release here.
         self.metrics.claims_not_current += 1;
-        // The same name may hold the key under another identity. Reveal that only to a client that
-        // may read the key.
+        // This identity has no such grant, but another identity may hold the key under the same
+        // name. In this reply, `HeldByName` means just that, and explains why the release finds
+        // nothing. Reveal it only to a client that may read the key.
         let mut names = self.grants(key).filter_map(MirroredGrant::sticky);
         let has_namesake = names.any(|sticky| sticky.holder == *holder);
         let may_read = request.identity.check(Right::Read, key.as_str()).is_ok();
@@ -195,7 +241,8 @@ impl Serving {
     }
 }
 
-/// Returns a command that changes nothing. Its commit proves that this node still leads.
+/// Returns a command that changes nothing: a release of token 0, which is never issued. Its commit
+/// proves that this node still leads.
 pub(super) fn no_change(key: Key) -> Command {
     let (token, next) = (NO_TOKEN, None);
     Command::Release { key, token, next }

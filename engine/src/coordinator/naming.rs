@@ -1,8 +1,13 @@
-//! Requests that only ask for the name of a run, given its schedule and a time.
+//! Requests that only ask for the name of a run. The client sends a cron schedule and a time, and
+//! gets back the id of the run that the time belongs to, such as `2027-03-28T23:30Z`.
 //!
-//! Evaluating a schedule is slow and reads time zone files, so the coordinator leaves it to the
-//! server's driver. The reply depends on no lock, so it needs no commit. The request returns its
-//! place in the lane at once, so that a queue of slow schedules cannot hold up renewals.
+//! Evaluating a schedule is slow and reads time zone files. So the coordinator leaves it to the
+//! *driver*, the part of the server that runs the coordinator. It emits [`Effect::Name`], and the
+//! driver answers with an event. The reply depends on no lock, so it needs no commit.
+//!
+//! The request has the form of a run's begin, so its session has taken a place in the lane for it.
+//! The coordinator returns that place at once, so that a queue of slow schedules cannot hold up
+//! renewals.
 
 use std::sync::Arc;
 
@@ -18,6 +23,8 @@ use crate::identity::Right;
 impl Naming {
     /// Returns the reply with the run's attributes, or the refusal.
     pub fn reply(&self, answer: Result<Attributes, AttributeRefusal>) -> Envelope<Reply> {
+        // The reply has the form of a reply to a begin. No record was looked up, so `recorded` and
+        // `label` are placeholders. The answer is in the attributes.
         let named = Reply::Run {
             owner: self.owner,
             recorded: false,
@@ -55,13 +62,17 @@ impl Serving {
             key,
             durable: self.durable,
         })));
+        // Return the request's place in the lane now, not with the reply.
         step.effects.push(Effect::ReleaseSettled);
     }
 }
 
 impl Step<'_> {
-    /// Sends the reply to a [`Naming`], unless the request was refused when its epoch ended. A
-    /// refused session is never served again, so a count above 0 cannot be from a later request.
+    /// Sends the reply that the driver has computed for a [`Naming`].
+    ///
+    /// The epoch may have ended meanwhile. The request was then refused, and the session's count
+    /// `namings` was reset to 0, so this second reply is dropped. A later request cannot have
+    /// raised the count again, because a refused session is never served again.
     pub(super) fn named(&mut self, id: SessionId, reply: Envelope<Reply>) {
         if let Some(session) = self.sessions.get_mut(id).filter(|it| it.namings > 0) {
             session.namings -= 1;

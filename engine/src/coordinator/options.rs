@@ -1,7 +1,15 @@
-//! Checks the attributes of a request, and turns them into plain fields.
+//! Checks the attributes of a request, and turns them into plain fields. *Attributes* are optional
+//! named values that a client sends with a request, such as `urgent` or `due`.
 //!
-//! A client must not rely on an attribute that has no effect. So each kind of request takes the
-//! attributes that it uses, and is refused if any is left over.
+//! A client must not rely on an attribute that has no effect. So the parser for each kind of
+//! request removes the attributes that it uses from a list, and the request is refused if any is
+//! left over.
+//!
+//! Most attributes belong to the steps of a run. Step 1 is `Begin`, step 2 is `BeginAtMostOnce`,
+//! which already writes the run's record, and step 3 is `Finish`. A run's *tick* is the time for
+//! which it was scheduled. A *peek* is a begin that only asks whether the run has a record. The
+//! tick, the peek and the reason for a failure are the *extras*, which the log can store only from
+//! format version 5.
 //!
 //! The finish of a run is treated more leniently, because refusing it would make the run repeat.
 //! After a success, `reason` and `retry` are ignored. A reason is cleaned up instead of validated,
@@ -39,7 +47,9 @@ const NOT_DURABLE: &str = "a server in single mode refuses runs and sticky locks
 pub(super) struct Flags {
     /// The request had attributes, so the client can read them in the reply.
     pub(super) wants_details: bool,
+    /// The acquire asks to go ahead of ordinary waiters.
     pub(super) is_urgent: bool,
+    /// The client will retry whenever its wait expires. This is only shown to operators.
     pub(super) is_endless: bool,
 }
 
@@ -47,20 +57,27 @@ pub(super) struct Flags {
 #[derive(Debug, Default)]
 pub(super) struct Options {
     pub(super) flags: Flags,
+    /// When the job's next run should begin, in seconds since 1970.
     pub(super) due: Option<u64>,
+    /// The seconds by which that run may be late before the job is overdue.
     pub(super) grace: Option<u32>,
+    /// The number of attempts that the caller allows for this run.
     pub(super) max_attempts: Option<u16>,
+    /// For a finish: whether the run has succeeded or failed.
     pub(super) outcome: Option<RunOutcome>,
+    /// For a failed finish: true if the next caller should try the run again.
     pub(super) retry: bool,
     pub(super) extras: RunExtras,
     /// The caller's clock, in seconds since 1970. It is sent only with a tick.
     pub(super) now: Option<u64>,
     /// The seconds from the tick to the call. It is sent only with a tick.
     pub(super) late: Option<u64>,
+    /// `Some` if the request only asks which run a schedule and a time stand for.
     pub(super) scheduled: Option<Box<ScheduledCall>>,
 }
 
-/// The input for naming a run. The strings are not validated yet, and times are seconds since 1970.
+/// The input for computing the id of a run from its schedule. The strings are not validated yet,
+/// and times are seconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduledCall {
     /// The cron schedule.
@@ -69,7 +86,8 @@ pub struct ScheduledCall {
     pub tz: String,
     /// The caller's clock.
     pub now: u64,
-    /// The time for which a queued task was scheduled.
+    /// The time for which the caller's task was scheduled, if it has waited in a task queue. It
+    /// then decides the run, instead of `now`.
     pub at: Option<u64>,
 }
 
@@ -84,14 +102,16 @@ impl AttributeRefusal {
     }
 
     pub(super) fn new(cause: &str, message: &str) -> Self {
-        // Clients print the message.
+        // Clients print the message, and it may quote their own text. So remove control characters,
+        // and bound its length.
         let message = message.replace(char::is_control, " ");
         let message = &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)];
         let attributes = Attributes::default().with(CAUSE, cause);
         Self(attributes.with(MESSAGE, message))
     }
 
-    /// Refuses an attribute that its request does not use.
+    /// Refuses an attribute that its request does not use. For a known attribute, the message says
+    /// what it must be sent with.
     fn left_over(name: &str) -> Self {
         let place = match name {
             URGENT | FOREVER => "an acquire",
@@ -114,11 +134,14 @@ impl AttributeRefusal {
         Self::bad(name, format_args!("it goes only with {place}"))
     }
 
+    /// Returns the refusal as a reply. On the wire its cause is always `Forbidden`, which every
+    /// client knows. The precise cause is in the attributes.
     pub(super) fn reply(self, owner: Owner, key: &Key) -> Envelope<Reply> {
         let (cause, key) = (Cause::Forbidden, key.clone());
         Envelope::new(Reply::Refused { owner, cause, key }, self.0)
     }
 
+    /// Returns the refusal as the reply to `request`.
     pub(super) fn reply_to(mut self, request: &Envelope<Request>) -> Envelope<Reply> {
         // A client that sends no attributes may be unable to read any.
         if request.attributes.is_empty() {
@@ -172,6 +195,8 @@ impl Options {
             options.read(request)?;
         }
         if !takes_extras {
+            // A reason is dropped silently, because refusing a finish would make the run repeat.
+            // Any other extra that is left is refused.
             options.extras.reason = None;
             if options.extras != *RunExtras::NONE {
                 return Err(AttributeRefusal::new(UNKNOWN_ATTRIBUTE, NOT_SWITCHED));
@@ -182,6 +207,8 @@ impl Options {
 
     fn read(&mut self, request: &Envelope<Request>) -> Result<(), AttributeRefusal> {
         let mut unread = Unread(request.attributes.iter().collect());
+        // `details` only asks for attributes in the reply. Any other attribute implies that too, so
+        // the flag is just checked and removed from the list.
         unread.flag(DETAILS)?;
         self.flags.wants_details = true;
         match &request.message {
@@ -196,6 +223,7 @@ impl Options {
         left_over.map_or(Ok(()), |(name, _)| Err(AttributeRefusal::left_over(name)))
     }
 
+    /// Reads the attributes of a finish, of a request for a run's id, or of a real begin.
     fn read_step(&mut self, step: RunStep, unread: &mut Unread) -> Result<(), AttributeRefusal> {
         if step == RunStep::Finish {
             self.outcome = match unread.text(OUTCOME).map(RunOutcome::from_name) {
@@ -205,10 +233,11 @@ impl Options {
             };
             let reason = unread.text(REASON).and_then(clean_reason);
             match self.outcome {
+                // Remove `retry` from the list without using it, so that it causes no refusal.
                 Some(RunOutcome::Ok) => _ = unread.text(RETRY),
                 Some(_) => (self.retry, self.extras.reason) = (unread.flag(RETRY)?, reason),
-                // The outcome will be read from the label. If it is a success, the reason is
-                // unused.
+                // The client has sent no outcome, so the table will read it from the finish's
+                // label, such as `web:1 exit 3`. If that shows a success, the reason is unused.
                 None => self.extras.reason = reason,
             }
         } else if step == RunStep::Begin
@@ -236,6 +265,7 @@ impl Options {
         Ok(())
     }
 
+    /// Reads `tick`, if it was sent, and the attributes that go only with it.
     fn read_tick(&mut self, unread: &mut Unread) -> Result<(), AttributeRefusal> {
         let Some(at) = unread.number(TICK, 0..=TIME_MAX)? else {
             return Ok(());
@@ -263,7 +293,8 @@ pub fn clean_reason(text: &str) -> Option<String> {
     (!line.is_empty()).then_some(line)
 }
 
-/// The names and values that have not been taken yet.
+/// The names and values of the attributes that have not been used yet. Each method removes the
+/// attribute that it reads.
 struct Unread<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> Unread<'a> {

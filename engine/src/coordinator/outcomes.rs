@@ -4,6 +4,10 @@
 //! replies in the order in which the table decided them. Clients of level 1 rely on that. While
 //! they wait they send *probes*, releases that free nothing, and a probe that is answered before
 //! the grant proves that the lease began after the probe was sent.
+//!
+//! An *epoch* below is the current leader epoch. To *promote* a key is to check whether the head of
+//! its queue can now be proposed. The *maximum hold* is the longest time for which an identity may
+//! keep a key, renewals included.
 
 use std::sync::Arc;
 
@@ -22,9 +26,10 @@ use crate::lock_table::{Applicant, Applied, Attempt, Outcome, Slot, Stamp, Stick
 
 pub(super) const NANOS_PER_MILLISECOND: u64 = 1_000_000;
 
-/// A grant reports how long it waited, and the client moves the start of its lease by that much.
-/// The client's clock may run slower than the leader's, so the reported wait is reduced by one part
-/// in this many. That is twice the maximum rate at which NTP slews a clock.
+/// The reply with a grant reports how long the acquire waited, and the client moves the start of
+/// its lease forward by that much. If the client's clock runs slower than the leader's, it would
+/// start counting too late. So the reported wait is reduced by one part in this many, which is 0.1
+/// %. That is twice the maximum rate at which NTP slews a clock.
 const CLOCK_TOLERANCE: u64 = 1_000;
 
 /// How an acquire ends.
@@ -43,9 +48,9 @@ impl Answer {
     fn of(attempt: Attempt, taken_at: u64) -> Self {
         match attempt {
             Attempt::Granted(grant) => Self::Granted(grant.token, taken_at),
-            // The coordinator proposes an acquire only if the key will have room, but the record of
-            // a run can take a key without queueing. The wait has not expired, so report busy, not
-            // a timeout.
+            // The coordinator proposes an acquire only if the key will have room. But the record of
+            // a run is written without queueing, and may have taken the key first. The acquire's
+            // wait has not expired, so report busy, not a timeout.
             Attempt::Held(_) => Self::Refused(Cause::Limit),
             Attempt::Repeated => Self::Refused(Cause::Repeated),
             Attempt::HeldTooLong => Self::Refused(Cause::Forbidden),
@@ -59,8 +64,8 @@ impl Answer {
 impl Serving {
     /// Updates the mirror from an applied batch, and replies to the batch's requests.
     ///
-    /// Every batch of this epoch should be the oldest one in flight. Any other only moves time
-    /// forward, and answers no request.
+    /// Batches are applied in the order in which they were proposed, so `applied` should be the
+    /// oldest batch in flight. If it is not, it only moves time forward, and answers no request.
     pub(super) fn applied(&mut self, applied: Applied, step: &mut Step) {
         // The table expires leases before it runs the batch's commands, and the mirror must do the
         // same.
@@ -91,11 +96,12 @@ impl Serving {
             for (request, outcome) in batch.requests.into_iter().zip(applied.outcomes) {
                 self.decided(request, outcome, (applied.now, batch.taken_at), step);
             }
-            // Confirm timeouts after the outcomes, so that a try is judged against the holders as
-            // of this batch.
+            // Send timeouts after the outcomes are in the mirror. An acquire without a wait is then
+            // judged against the holders as of this batch.
             self.confirm(batch.next_waiter, step);
         }
-        // The commit shows that the cluster works, so a runner's lease may continue to run out.
+        // While a run is in progress, the leader's clock stops near the end of that run's lease
+        // unless batches commit (see `cluster_clock`). This commit lets it advance again.
         let runner_end = self.keys.first_runner_end();
         self.clock.committed(step.now, applied.now, runner_end);
         self.answer_watches(step);
@@ -123,9 +129,10 @@ impl Serving {
     ) {
         let (session, reply) = match (kind, outcome) {
             (RequestKind::Acquire(Some(id)), Outcome::Acquired(attempt)) => {
-                // This is the command of format version 1, whose outcome has no slot. It may still
-                // be applied after the switch that introduces slots. It is exclusive, so its slot
-                // is then 0.
+                // `Acquire` is the command of format version 1, and its outcome names no slot. But
+                // the log may have switched to format version 4 after the command was proposed, and
+                // the table has then given the grant a slot. The grant is exclusive, so that slot
+                // is 0.
                 let slot = (self.level >= Level::Four).then_some(0);
                 return self.attempted(
                     id,
@@ -203,16 +210,19 @@ impl Serving {
                 return;
             }
             (RequestKind::Sticky(mut request), outcome) => {
-                // This was only the peek that checks a slow caller. Now propose the real begin. The
-                // request keeps its place in the lane, and gets no reply yet.
+                // A begin from a caller with a slow clock is first proposed as a *peek*, which only
+                // checks whether it may repeat an old run (see `slow_clock`). If this was such a
+                // peek and it has passed, propose the real begin. The request stays in the lane,
+                // and gets no reply yet.
                 if request.passes_clock_check(&outcome) {
                     let kind = RequestKind::Sticky(request);
                     return self.pending.push_back(TableRequest { key, kind });
                 }
                 let refusal = request.slow_clock_refusal(&outcome);
                 let refusal = refusal.map(|refusal| refusal.reply(request.owner, &key));
-                // Call `sticky_decided` even if the refusal replaces its reply, because it undoes
-                // the mark and the quota charge that the request made on arrival.
+                // Call `sticky_decided` even if the refusal replaces its reply. On arrival, the
+                // request marked the job's grant as unsettled and charged a key to the quota, and
+                // that call undoes both.
                 let reply = self.sticky_decided(key, &request, outcome, stamp, step);
                 let reply = refusal.unwrap_or(reply);
                 return self.leave_lane(request.session, reply, step);
@@ -230,6 +240,7 @@ impl Serving {
     pub(super) fn hold(&mut self, key: &Key, held: MirroredGrant) {
         self.quotas
             .add(held.charged_to(), key, Charge::grant(held.limit()));
+        // `add_tenure` needs the grant after the mirror has taken it, so copy it in that case only.
         let tenured = held.tenure.is_some().then(|| held.clone());
         self.keys.hold(key, held);
         if let Some(held) = tenured {
@@ -247,7 +258,8 @@ impl Serving {
         step: &mut Step,
     ) -> Option<MirroredGrant> {
         let ended = self.free(key, |held| Some(held.grant.token) == token, step.now);
-        // A retry that stood at the front to replace this grant has lost its right to that place.
+        // A retry under this grant's claim may stand at the front of the queue, to replace the
+        // grant. There is nothing to replace now, so it must queue like any other acquire.
         self.requeue(
             key,
             ended.as_ref().and_then(|held| held.applicant.claim),
@@ -285,7 +297,8 @@ impl Serving {
         step: &mut Step,
     ) {
         // Remove the waiter before adding its grant. On a shared key, both would otherwise count as
-        // active keys for a moment, which could close the gate.
+        // active keys for a moment. That could reach the limit, which would then refuse acquires
+        // until use has fallen well below it.
         let waiter = self.unqueue(id, step.sessions);
         if let Some(session) = step.sessions.get_mut(waiter.session) {
             session.waiters_proposed -= 1;
@@ -316,8 +329,9 @@ impl Serving {
             }
             self.hold(&waiter.key, held);
         } else {
-            // A later attempt may stand at the front to replace the grant that this one did not
-            // get.
+            // This attempt got no grant. A later attempt under the same claim may stand at the
+            // front of the queue, expecting to replace that grant. It must now queue like any other
+            // acquire.
             self.requeue(&waiter.key, waiter.claim(), step);
         }
         self.promote(&waiter.key);
@@ -333,9 +347,10 @@ impl Serving {
             let first = state.unproposed().next().map(|id| self.waiters.get(id));
             let is_blocked =
                 || state.blocks(waiter) || first.is_some_and(|first| state.blocks(first));
-            // An acquire without a wait expires on arrival, but must not time out on a key that is
-            // free. So it stays unless the holders block it, or block the head of the queue. The
-            // acquires ahead of it may yet leave, and then it is proposed.
+            // A *try* is an acquire without a wait. It has expired on arrival, but must not time
+            // out on a key that is free. So it times out only if the holders leave no room for it,
+            // or for the head of the queue, which it cannot overtake. Otherwise it stays queued.
+            // The acquires ahead of it may yet leave, and then it is proposed.
             if !waiter.is_try() || is_blocked() {
                 self.conclude(id, Answer::TimedOut, step);
             }
@@ -404,9 +419,11 @@ impl Serving {
         reply.into()
     }
 
-    /// Refuses a session once tokens are exhausted, and with it all its acquires that are not
-    /// proposed. The refusal must be definitive, and is: the table grants no later acquire either.
-    /// The proposed ones are refused when their outcomes arrive.
+    /// Refuses a session because the table has run out of tokens, and answers all its acquires that
+    /// are not proposed. The proposed ones are refused when their outcomes arrive.
+    ///
+    /// Such a refusal promises that none of the session's unanswered acquires is granted. That
+    /// holds even for the proposed ones, because the table can grant nothing any more.
     fn refuse(&mut self, id: SessionId, step: &mut Step) {
         let Some(session) = step.sessions.get_mut(id) else {
             return;
@@ -426,8 +443,10 @@ fn grant_reply(waiter: Waiter, token: Token, taken_at: u64) -> Reply {
     if !is_claimed {
         return Reply::Granted { token, owner, key };
     }
-    // The client starts its lease this long after it sent the request, so the wait must not be
-    // overstated. Count only until the stamp, not until now, and from this attempt's arrival.
+    // The client counts its lease from the time at which it sent this attempt, plus the wait
+    // reported here. If the wait were overstated, the client would count on its lock after the
+    // lease has expired. So measure only until the batch was stamped, not until now. And measure
+    // from the arrival of this attempt, not of an earlier one.
     let waited = taken_at.saturating_sub(waiter.arrived);
     Reply::Claimed {
         token,

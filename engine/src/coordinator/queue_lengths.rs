@@ -10,7 +10,7 @@ use wire::Key;
 pub(super) struct QueueLengths(BTreeSet<(Reverse<usize>, Key)>);
 
 impl QueueLengths {
-    /// The number of waiters of `key` has changed.
+    /// Records that the number of waiters of `key` has changed from `from` to `to`.
     pub(super) fn change(&mut self, key: &Key, from: usize, to: usize) {
         let mut entry = (Reverse(from), key.clone());
         self.0.remove(&entry);

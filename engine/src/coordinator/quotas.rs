@@ -1,18 +1,23 @@
 //! Counts the keys and waiters of each identity that has a [quota](crate::identity::Quota), so that
 //! one client cannot take all the keys or all the room in the queues.
 //!
-//! As in [`admission`](super::admission), an acquire is counted when it arrives. A key counts from
-//! the identity's first acquire of it until the identity has neither a grant nor an acquire for it.
-//! So the quota cannot be exceeded by a burst, or by waiters that are granted later.
+//! Each grant and each unanswered acquire is one *charge* against its identity. A key counts
+//! against the quota while the identity has at least one charge for it. An acquire is charged when
+//! it arrives, not when it is granted. So the quota cannot be exceeded by a burst, or by waiters
+//! that are granted later.
 //!
-//! A *try*, an acquire without a wait, is no waiter, and adds no key if its identity already holds
-//! or awaits that key. Yet it is an acquire in flight until its timeout is confirmed, and a flood
-//! of tries would close that gate for all identities. So they have a limit too:
-//! [`Quotas::check_try`].
+//! A *try* is an acquire without a wait. The two counts do not bound tries: a try is no waiter, and
+//! it adds no key if its identity already holds or awaits that key. Yet each try counts against the
+//! server's limit on acquires in flight, until a commit lets it time out. One client could reach
+//! that limit with a flood of tries, and the server would then refuse all identities. So tries have
+//! a limit of their own: [`Quotas::check_try`].
 //!
-//! The counts are kept by the identity's name, so they survive a change of its quota. A grant from
-//! an earlier epoch counts for the identity that the log names, since it may be renewed for ever.
-//! Each shared grant counts as one key, as it does among the active keys.
+//! The counts are kept by the identity's name, so they survive a change of its quota. A grant that
+//! an earlier leader made also counts, for the identity that the log names. Otherwise a client
+//! could renew it for ever outside its quota.
+//!
+//! A grant or an acquire is *shared* if it accepts more than one holder. Each shared one counts as
+//! a key of its own, so three read locks on one key count as three keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +49,7 @@ pub struct QuotaUsage {
 /// A grant or an acquire, as a quota counts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Charge {
-    /// `None` for a grant.
+    /// For an acquire, whether it is a waiter or in flight. `None` for a grant.
     counted_as: Option<CountedAs>,
     is_shared: bool,
 }
@@ -76,22 +81,27 @@ impl Charge {
 /// The charges of one identity for one key.
 #[derive(Clone, Copy, Debug, Default)]
 struct KeyCharges {
+    /// The number of its grants and unanswered acquires of the key.
     all: u32,
+    /// How many of those are shared.
     shared: u32,
 }
 
 impl KeyCharges {
-    /// Returns true if one more charge counts as one more key.
+    /// Returns true if adding `charge` raises the identity's count of keys. That is so for the
+    /// key's first charge, and for each shared charge after the first shared one.
     fn grows_with(self, charge: Charge) -> bool {
         self.all == 0 || charge.is_shared && self.shared > 0
     }
 }
 
+/// The charges of one identity.
 #[derive(Clone, Debug, Default)]
 struct Charges {
     /// Only keys that have a charge.
     keys: BTreeMap<Key, KeyCharges>,
     usage: QuotaUsage,
+    /// The number of its acquires that count as in flight, not as waiters.
     in_flight: usize,
 }
 
@@ -100,8 +110,9 @@ struct Charges {
 pub(super) struct Quotas(BTreeMap<Arc<str>, Charges>);
 
 impl Quotas {
-    /// Checks that the quota of `identity` has room for one more charge. With `is_counted`, the
-    /// charge replaces an existing one, and so does not count as another key.
+    /// Checks that the quota of `identity` has room for one more charge. `is_counted` is true if
+    /// the charge only replaces one that is already counted, as a retry does. It then needs no room
+    /// for another key.
     pub(super) fn check(
         &self,
         identity: &Identity,
@@ -124,10 +135,14 @@ impl Quotas {
         }
     }
 
-    /// Checks that `identity` may queue one more acquire without a wait behind a holder or another
-    /// acquire. It may have as many acquires in flight as its quota has keys and waiters, within
-    /// [`TRIES_MIN`] and [`TRIES_MAX`].
+    /// Checks that `identity` may make one more try on a key that is busy.
+    ///
+    /// The try is refused if the identity already has too many acquires in flight. The limit is the
+    /// sum of its quotas for keys and for waiters, but at least [`TRIES_MIN`] and at most
+    /// [`TRIES_MAX`]. So a quota of 100 keys and 50 waiters allows 150.
     pub(super) fn check_try(&self, identity: &Identity) -> Result<(), Denial> {
+        // An identity may have a quota in which neither limit is set. It is counted, but not
+        // limited.
         let Some(quota) = identity.quota.filter(|quota| quota.is_limited()) else {
             return Ok(());
         };
@@ -135,12 +150,15 @@ impl Quotas {
         let charges = self.0.get(&identity.name);
         let in_flight = charges.map_or(0, |charges| charges.in_flight);
         let has_room = in_flight < allowed.clamp(TRIES_MIN, TRIES_MAX);
+        // Tries have no denial of their own, and are reported under the quota of waiters.
         has_room.then_some(()).ok_or(Denial::Waiters)
     }
 
-    /// Counts a charge for the identity with this name, if there is one.
+    /// Counts a charge for the identity with this name. `None` stands for an identity that is not
+    /// counted, and does nothing.
     pub(super) fn add(&mut self, name: Option<&str>, key: &Key, charge: Charge) {
         let Some(name) = name else { return };
+        // Look the name up first, because `entry` would allocate a copy of it on every call.
         let charges = match self.0.get_mut(name) {
             Some(charges) => charges,
             None => self.0.entry(name.into()).or_default(),
@@ -162,6 +180,7 @@ impl Quotas {
         let of_key = charges.keys.get_mut(key).expect("it was added");
         of_key.all -= 1;
         of_key.shared -= u32::from(charge.is_shared);
+        // The charge has been subtracted, so this asks whether adding it again would count a key.
         charges.usage.keys -= usize::from(of_key.grows_with(charge));
         if of_key.all == 0 {
             charges.keys.remove(key);

@@ -1,21 +1,40 @@
 //! Decides when a retry may skip the queue.
 //!
-//! If a claim holds its key, a higher attempt under that claim goes to the front
-//! ([`Place::Holder`]). Otherwise a client that has missed a reply would wait for its own grant.
-//! But that place must never let a client hold the key for longer. There are two ways in which it
-//! could:
+//! A client that has missed the reply to an acquire sends it again, with the same claim and a
+//! higher attempt number. The first attempt may have been granted. If the retry queued normally,
+//! the client would wait for its own grant. So the retry goes to the front of the queue
+//! ([`Place::Holder`]), and the table *replaces* the old grant with a new one.
 //!
-//! - *The client releases and acquires under one claim.* The table would make a fresh grant with a
-//!   fresh maximum hold, ahead of all waiters, again and again. So the attempt is proposed only if
-//!   the table is sure to find the grant that it replaces. If that grant ends first, the attempt is
-//!   [queued again](Serving::requeue), by its own time of arrival.
-//! - *The replacement comes near the end of the maximum hold.* The table would give it a full
-//!   lease, and the client would count on that. So the grant is released instead, and the attempt
-//!   queues like a new call. That is safe, because a client never uses the grant of an attempt that
-//!   it has retried.
+//! An identity may have a *maximum hold*: the longest time for which it may keep a key. A
+//! replacement inherits the start of the old grant, so it does not restart that time. But the
+//! position at the front could still let a client keep a key for too long, in two ways.
 //!
-//! These rules are in the coordinator, not in the table, because nodes of older releases apply the
-//! same log and must get the same outcomes.
+//! # The grant ends before it is replaced
+//!
+//! 1. Client A holds a key, and B waits for it.
+//! 2. A sends a higher attempt, which goes to the front, and also releases its grant.
+//! 3. The release is applied first. The table finds nothing to replace, so A gets a fresh grant
+//!    with a fresh maximum hold.
+//! 4. A repeats this, and B waits for ever.
+//!
+//! So a retry is proposed from the front only if the table is sure to find the grant that it
+//! replaces. If that grant ends first, the retry is [queued again](Serving::requeue) by its own
+//! time of arrival, which puts A behind B.
+//!
+//! # The new lease would pass the maximum hold
+//!
+//! 1. A has held a key for 55 s, and its maximum hold is 60 s.
+//! 2. A retries with a lease of 30 s.
+//! 3. The table checks only that the 60 s have not passed yet. It grants the whole lease, and A
+//!    counts on the key until 85 s.
+//!
+//! So the coordinator releases the old grant instead, and the retry queues like a new call. That is
+//! safe, because a client never uses the grant of an attempt that it has retried.
+//!
+//! # Why the table does not enforce this
+//!
+//! Nodes of older releases apply the same log and must get the same outcomes. So the table's rules
+//! cannot change, and the coordinator enforces these two by what it proposes.
 
 use wire::{Claim, Key, Limit, Token};
 
@@ -26,8 +45,12 @@ use super::waiters::{Place, Waiter};
 use crate::lock_table::{Stamp, hold_end};
 
 impl Serving {
-    /// Returns the token of the grant that `waiter` would replace, if a batch with this stamp must
-    /// not replace it: the grant is about to end, or the new lease would exceed the maximum hold.
+    /// Checks a retry at the front of the queue, just before it would go into a batch with this
+    /// stamp. If it must not replace its claim's grant, returns the token of that grant, which the
+    /// caller then releases.
+    ///
+    /// A grant must not be replaced if it expires by this stamp, if a release of it is in flight,
+    /// or if the new lease would pass the maximum hold.
     pub(super) fn irreplaceable(&self, waiter: &Waiter, stamp: Stamp) -> Option<Token> {
         if waiter.place != Place::Holder {
             return None;
@@ -35,16 +58,18 @@ impl Serving {
         let held = self.keys.get(&waiter.key)?.grant_of(waiter)?;
         let hold_end = hold_end(held.since, waiter.requester.identity.hold_seconds_max);
         let is_too_long = stamp.0.saturating_add(waiter.lease.nanos()) > hold_end.0;
-        // Search the batches too: a release that was proposed before the mirror had the grant could
-        // not be marked on it.
+        // The mirror normally marks a grant whose release is in flight. But a release can be
+        // proposed while the acquire itself is still in flight, when the mirror has no grant to
+        // mark. So search the batches in flight.
         let mut in_flight = self.in_flight.iter().flat_map(|batch| &batch.requests);
         let is_ending = held.grant.deadline <= stamp
             || in_flight.any(|request| request.ends(held) && request.key == waiter.key);
         (is_too_long || is_ending).then_some(held.grant.token)
     }
 
-    /// Returns true if `waiter` replaces a shared grant or attempt that is already counted for its
-    /// identity. It then needs no place among the active keys, and no room in the quota.
+    /// Returns true if `waiter` is a retry that replaces a *permit*: a grant or a proposed acquire
+    /// that accepts more than one holder. Each permit counts as one active key, and as one key in
+    /// its identity's quota. The retry takes over that room, so neither limit may refuse it.
     pub(super) fn replaces_permit(&self, waiter: &Waiter) -> bool {
         if waiter.place != Place::Holder {
             return false;
@@ -53,11 +78,15 @@ impl Serving {
             .keys
             .get(&waiter.key)
             .and_then(|state| state.grant_of(waiter));
+        // If an earlier attempt is in flight, the retry will replace that attempt's grant.
+        // Otherwise it replaces the grant that the claim has now.
         let replaced = match self.waiters.proposed_attempt(waiter) {
             Some(earlier) => Some((earlier.limit(), earlier.requester.identity.charged_name())),
             None => held.map(|held| (held.limit(), held.charged_to())),
         };
         let name = waiter.requester.identity.charged_name();
+        // An exclusive grant has no room of its own to pass on, because it only shares the key's.
+        // And room in one identity's quota cannot be passed to another identity.
         replaced.is_some_and(|(limit, charged)| limit != Limit::EXCLUSIVE && charged == name)
     }
 
@@ -65,7 +94,8 @@ impl Serving {
     /// grant or attempt that it was to replace is gone. It may now wait for a long time, so it must
     /// pass the limits again. [`promote`](Self::promote) the key afterwards.
     pub(super) fn requeue(&mut self, key: &Key, claim: Option<Claim>, step: &mut Step) {
-        // Replacements sort first, so the head of the queue shows whether there are any.
+        // Usually there is no retry to move. Retries at the front sort before all other unproposed
+        // acquires, so one check of the first shows whether there are any.
         let first = self
             .keys
             .get(key)
@@ -74,13 +104,16 @@ impl Serving {
         let Some(claim) = claim.filter(|_| has_holders) else {
             return;
         };
+        // Only the newest attempt can still be queued, because each attempt supersedes the one
+        // before. If it is already proposed, its outcome will answer it.
         let newest = self.waiters.of_claim(claim, key).next_back();
         let Some(id) = newest.filter(|id| !self.waiters.get(*id).proposed) else {
             return;
         };
         let mut waiter = self.unqueue(id, step.sessions);
+        // Ids increase in order of arrival, so the retry's own id gives it its fair position.
         waiter.place = Place::Arrival(id).ranked(waiter.flags.is_urgent);
-        // The disk was checked on arrival.
+        // `false` skips the check for a full disk, which this acquire passed when it arrived.
         match self.let_in(&mut waiter, false, step) {
             Ok(()) => self.insert_waiter(step.now, waiter, step.sessions),
             Err(cause) => self.answer(waiter, Answer::Refused(cause), step),

@@ -1,7 +1,10 @@
-//! Warns about a call of `once` that is valid, but probably a mistake.
+//! Warns about the begin of a run that is valid, but probably a mistake. Clients send such a begin
+//! for each call of `once`, the command that runs a job once across all hosts.
 //!
-//! If callers disagree about the schedule or the time, runs are silently lost or doubled. The
-//! leader detects that and formats the warning, so that all clients show the same text.
+//! Each caller derives the run's id from its own schedule and clock. The run's *tick* is the time
+//! for which it is scheduled. If two callers disagree about the schedule or the time, they name
+//! different runs, and work is silently lost or doubled. The leader detects that and formats the
+//! warning, so that all clients show the same text.
 
 use wire::GRACE_SECONDS_DEFAULT;
 
@@ -11,8 +14,9 @@ use crate::lock_table::{AHEAD_SECONDS_MAX, Change, Verdict};
 /// The time that a scheduler may take to start a call. A call within it never counts as late.
 const START_SECONDS_MAX: u64 = 30;
 
-/// The sentence that only the warning for a late call has. The command line finds that warning by
-/// it, also in the replies of older and newer servers, so its text must not change.
+/// A sentence that appears only in the warning for a late call. The command line recognises that
+/// warning by searching for this sentence, also in the replies of older and newer servers. So the
+/// text must not change.
 pub const LATE_CALL_HINT: &str =
     "If cron made the call, its time zone or its fields differ from the schedule's.";
 
@@ -23,23 +27,28 @@ const LAST_SUCCESS_STAYS: &str = ". This run will not become the last success \
 /// The timing of a run's begin, as measured when it arrives. All values are in seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CallTiming {
-    /// The caller's clock, since 1970.
+    /// The caller's wall clock, since 1970, if the caller has sent it.
     pub(super) clock: Option<u64>,
-    /// How far the caller's clock is ahead of the leader's, if that is too far.
+    /// How far the caller's clock is ahead of the leader's. `None` unless that exceeds
+    /// [`AHEAD_SECONDS_MAX`].
     clock_ahead: Option<u64>,
-    /// How far it is behind, if that is too far.
+    /// How far the caller's clock is behind the leader's. `None` unless that is too far.
     pub(super) clock_behind: Option<u64>,
     /// How far the run's tick is ahead of the leader's clock, if that is too far.
     tick_ahead: Option<u64>,
-    /// How long after its tick the call came, if that is more than the grace.
+    /// How long after its tick the call came. `None` unless that exceeds both [`START_SECONDS_MAX`]
+    /// and the job's *grace*, the time by which a run may be late.
     late: Option<u64>,
 }
 
 impl CallTiming {
-    /// `now` is the leader's wall clock, and `held` is how long the caller has held the job's key.
-    /// The caller may have read its clock that long ago. Allowing for that keeps a begin that was
-    /// retried during an outage from looking like a slow clock.
+    /// Compares the times that the caller has sent with the leader's wall clock, `now`.
+    ///
+    /// `held` is the number of seconds for which the caller has held the job's key. The caller may
+    /// have read its clock that long ago, and then retried the same begin through an outage. So its
+    /// clock may be `held` seconds further behind before it counts as slow.
     pub(super) fn of(options: &Options, now: u64, held: u64) -> Self {
+        // Returns `later - earlier`, but only if that is more than `allowed`.
         let excess = |later: u64, earlier: u64, allowed: u64| {
             later.checked_sub(earlier).filter(|gap| *gap > allowed)
         };
@@ -50,7 +59,7 @@ impl CallTiming {
             clock_ahead: clock.and_then(|clock| excess(clock, now, AHEAD_SECONDS_MAX)),
             clock_behind: clock.and_then(|clock| excess(now, clock, AHEAD_SECONDS_MAX + held)),
             tick_ahead: tick.and_then(|tick| excess(tick.at.0, now, AHEAD_SECONDS_MAX)),
-            // With a grace of 0, the few seconds that cron takes to start a call are still on time.
+            // Even if the grace is 0, allow for the few seconds that cron takes to start a call.
             late: options
                 .late
                 .filter(|late| *late > u64::from(grace).max(START_SECONDS_MAX)),
@@ -74,6 +83,7 @@ impl CallTiming {
                 span(seconds)
             )
         };
+        // The job's newest run and this one overlap in time, so their schedules must differ.
         let misfit = |id| {
             format!(
                 "this call's schedule does not fit the job's newest run, {id}, so runs may be \
@@ -90,6 +100,8 @@ impl CallTiming {
             )
         };
         let is_skipped = change.verdict == Some(Verdict::Skip);
+        // A run with a tick in the future is carried out, but does not count as the last success.
+        // Add that to the warning, unless the run is skipped anyway.
         let sequel = match self.tick_ahead {
             Some(_) if !is_skipped => LAST_SUCCESS_STAYS,
             _ => "",

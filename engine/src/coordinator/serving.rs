@@ -1,6 +1,14 @@
 //! [`Serving`] holds all the state of one leader epoch. The other modules of the coordinator add
 //! their methods to it.
 //!
+//! A request about a key passes through three stages here. It is *pending* while it waits for a
+//! batch, *in flight* once that batch is proposed, and answered when the outcome arrives. An
+//! acquire first waits in the queue of its key. When the head of that queue can be proposed, the
+//! key gets a *turn*: a pending request that stands for whichever acquire is first when the batch
+//! is built.
+//!
+//! The *maximum hold* is the longest time for which an identity may keep a key, renewals included.
+//!
 //! When the epoch ends, the whole value is dropped. So no waiter, pending request or batch of an
 //! old epoch can be answered or proposed in a later one, or be matched with its outcomes.
 
@@ -69,9 +77,10 @@ impl TableRequest {
 /// The kind of a [`TableRequest`], with its requester.
 #[derive(Clone, Debug)]
 pub(super) enum RequestKind {
-    /// A key's turn. The waiter is `None` until the batch is taken, because until then the head of
+    /// A key's turn. The waiter is `None` until the batch is built, because until then the head of
     /// the queue may still disconnect or time out.
     Acquire(Option<WaiterId>),
+    /// A release by token.
     Release {
         /// The token that goes into the command: 0, which frees nothing, if the requester lacks the
         /// right to release.
@@ -84,17 +93,21 @@ pub(super) enum RequestKind {
         /// True if an operator asked for it.
         is_forced: bool,
     },
+    /// A renewal of a lease.
     Renew {
         session: SessionId,
         renew: Renew,
+        /// The maximum hold of the requester's identity.
         hold_seconds_max: Option<u32>,
     },
+    /// A client's request to end the grant that has its claim.
     Withdraw {
         session: SessionId,
         withdraw: Withdraw,
     },
-    /// The coordinator's own release of a grant that no client will use. It names the claim, so it
-    /// cannot end a grant that has become sticky meanwhile.
+    /// The coordinator's own release of a grant that no client will use. It names the claim as well
+    /// as the token. A grant loses its claim when it becomes sticky, so this release cannot end a
+    /// grant that a client has converted meanwhile.
     GiveBack {
         token: Token,
         claim: Claim,
@@ -128,17 +141,19 @@ pub(super) struct StickyRequest {
     pub(super) owner: Owner,
     pub(super) command: Command,
     pub(super) purpose: Purpose,
+    /// True if the client can read attributes in the reply, such as the grant's slot.
     pub(super) wants_details: bool,
 }
 
-/// The limit and lease that an acquire by name needs. The name's grant must satisfy them; see
+/// The terms that a client asks for when it acquires a sticky lock. The holder name may already
+/// have a grant, and the acquire succeeds only if that grant satisfies this limit and lease. See
 /// [`names`](super::names).
 #[derive(Clone, Debug)]
 pub(super) struct Demand {
     pub(super) holder: HolderName,
     pub(super) limit: Limit,
     pub(super) lease: StickyLease,
-    /// The short grant, if the request converts one.
+    /// The token of the short grant, if the request converts one to a sticky grant.
     pub(super) short: Option<Token>,
 }
 
@@ -149,8 +164,8 @@ pub(super) enum Purpose {
     Plain,
     /// The begin or the finish of a run.
     Step(CallTiming),
-    /// A begin from a caller whose clock is slow. It is proposed as a peek first; see
-    /// [`slow_clock`](super::slow_clock).
+    /// A begin from a caller whose clock is slow. It is first proposed in a form that only checks
+    /// whether it would repeat an old run; see [`slow_clock`](super::slow_clock).
     ClockCheck(CallTiming),
     /// An acquire by name, or the conversion of a short grant.
     Acquire(Demand),
@@ -164,8 +179,10 @@ impl StickyRequest {
         Reply::Refused { owner, cause, key }
     }
 
-    /// Returns the token of the grant that this request has marked as
-    /// [unsettled](MirroredGrant::unsettled).
+    /// Returns the token of the grant whose claim this request may take away: the short grant of a
+    /// conversion, or the job's grant of a step. The request has marked that grant as
+    /// [unsettled](MirroredGrant::unsettled), and the mark must be removed when its outcome
+    /// arrives.
     pub(super) fn unsettles(&self) -> Option<Token> {
         match &self.command {
             Command::Stick(stick) => stick.short.map(|(token, _)| token),
@@ -177,13 +194,14 @@ impl StickyRequest {
 /// Counts of the grants in the mirror that have a tenure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StickyCounts {
-    /// Sticky grants, records and reservations.
+    /// Sticky grants, records, and grants that reserve room for a record. Each takes one of the
+    /// table's limited places for these.
     pub(super) places: usize,
     /// Sticky grants and records.
     pub(super) grants: usize,
-    /// Sticky grants without an end.
+    /// Sticky grants that never expire.
     pub(super) endless: usize,
-    /// Keys that have both a sticky grant without an end and waiters.
+    /// Keys that have both waiters and a sticky grant that never expires.
     pub(super) endless_with_waiters: usize,
 }
 
@@ -195,8 +213,9 @@ pub(super) struct BatchInFlight {
     pub(super) taken_at: u64,
     /// The request behind each command, in the same order.
     pub(super) requests: Vec<TableRequest>,
-    /// Every acquire with a lower id had arrived when the batch was taken, so the batch's commit
-    /// confirms their timeouts.
+    /// The id that the next acquire would have got when the batch was built. Every acquire with a
+    /// lower id had arrived by then. The batch's commit proves that this node still led after those
+    /// acquires arrived, so they may then be answered with a timeout.
     pub(super) next_waiter: WaiterId,
 }
 
@@ -218,8 +237,8 @@ pub(super) struct Serving {
     pub(super) watches: Watches,
     /// The cached replies to watches of keys with many holders.
     pub(super) holder_lists: HolderLists,
-    /// The bytes of watch replies that were built or sent since the last tick. They are limited, so
-    /// that watches cannot delay renewals.
+    /// The bytes of watch replies that were built or sent since the last `Event::Tick`. They are
+    /// limited, so that watches cannot delay renewals.
     pub(super) watch_bytes: usize,
     /// The keys by the length of their queues, for operators.
     pub(super) queue_lengths: QueueLengths,
@@ -237,28 +256,33 @@ pub(super) struct Serving {
     pub(super) durable: bool,
     /// The source of this epoch's stamps.
     pub(super) clock: ClusterClock,
-    /// The table grants nothing before this stamp. Only an activation can begin a quarantine, so
-    /// this copy stays correct for the whole epoch.
+    /// The table grants nothing before this stamp. Only the log entry that begins an epoch can
+    /// begin a quarantine, so this copy stays correct for the whole epoch.
     pub(super) quarantine_end: Stamp,
-    /// The requests that wait for the next batch, oldest first. It holds at most one turn for each
-    /// key, one release of the coordinator's own for each grant, the requests in the lane, and the
-    /// retirements, so it is bounded.
+    /// The requests that wait for the next batch, oldest first. Each kind of request in it is
+    /// bounded:
+    ///
+    /// - at most one turn for each key;
+    /// - at most one release of the coordinator's own for each grant;
+    /// - the requests in the lane;
+    /// - a limited number of requests to retire a job.
     pub(super) pending: VecDeque<TableRequest>,
     /// The batches that were proposed and not applied yet, in log order.
     pub(super) in_flight: VecDeque<BatchInFlight>,
-    /// The number of unanswered requests in the lane. Each one's place is returned when it is
-    /// answered, or when the epoch ends.
+    /// The number of unanswered requests in the lane, of any kind. Each takes up one of the lane's
+    /// places, which is returned when the request is answered, or when the epoch ends.
     pub(super) releases: usize,
     /// The number of requests to retire a job that have no outcome yet.
     pub(super) retirements: usize,
-    /// True if the next batch must be proposed even if it is empty, to move cluster time or to
-    /// confirm a timeout.
+    /// True if the next batch must be proposed even if it is empty. Its stamp moves cluster time,
+    /// and its commit lets expired waiters time out.
     pub(super) stamp_due: bool,
     /// The process's metrics, which each epoch takes over from the one before.
     pub(super) metrics: CoordinatorMetrics,
 }
 
 impl Serving {
+    /// Begins an epoch at the monotonic time `now`, and fills the mirror with the table's grants.
     pub(super) fn new(
         now: u64,
         activation: Activation,
@@ -294,15 +318,18 @@ impl Serving {
         for lock in activation.held {
             serving.hold(&lock.key.clone(), MirroredGrant::of(lock));
         }
+        // The clock must know when the first run in progress would lose its lease, so that the time
+        // without a leader does not use that lease up. So start the clock after the mirror.
         let runner_end = serving.keys.first_runner_end();
         serving.clock.activated(now, runner_end);
         serving
     }
 
-    /// Handles a format switch. It arrives in log order, so the mirror changes at the same entry as
-    /// the table.
+    /// Handles the log's switch to a newer format version. The switch arrives in log order, so the
+    /// mirror changes at the same entry as the table.
     pub(super) fn raise_level(&mut self, level: Level) {
         self.level = level;
+        // Level 4 comes with format version 4, at which the table gives every grant a slot.
         if level >= Level::Four {
             self.keys.assign_slots();
             // The cached lists have no slots.
@@ -326,6 +353,8 @@ impl Serving {
         if waiter.counted_as == CountedAs::Waiter {
             self.queue_lengths
                 .change(&key, state.queued, state.queued + 1);
+            // If this is the key's first waiter, and a grant that never expires holds the key, the
+            // key now counts in that gauge.
             self.sticky.endless_with_waiters += usize::from(state.endless > 0 && state.queued == 0);
             state.queued += 1;
         }
@@ -355,6 +384,7 @@ impl Serving {
             self.queue_lengths
                 .change(&waiter.key, state.queued, state.queued - 1);
             state.queued -= 1;
+            // If this was the key's last waiter, the key no longer counts in that gauge.
             self.sticky.endless_with_waiters -= usize::from(state.endless > 0 && state.queued == 0);
         }
         waiter
@@ -374,8 +404,8 @@ impl Serving {
         }
     }
 
-    /// Returns true if `key` needs a turn, which the caller must then add to `pending`. Also drops
-    /// the state of a key that has neither grants nor acquires.
+    /// Returns true if `key` needs a turn, and notes that it has one. The caller must then add the
+    /// turn to `pending`. Also drops the state of a key that has neither grants nor acquires.
     pub(super) fn mark_due(&mut self, key: &Key) -> bool {
         let Some(state) = self.keys.get_mut(key) else {
             return false;
@@ -384,7 +414,8 @@ impl Serving {
             self.keys.tidy(key);
             return false;
         }
-        // One pending turn is enough: when it is taken, the next waiter gets its own.
+        // One pending turn is enough. When a batch takes that turn, it checks the key again, and
+        // the next waiter gets a turn of its own.
         let is_due = !state.acquire_pending && state.next(&self.waiters).is_some();
         state.acquire_pending |= is_due;
         is_due
@@ -397,6 +428,7 @@ impl Serving {
             return None;
         }
         let end = self.keys.first_end_after(self.clock.last());
+        // If all grants are sticky, their leases are long, and rarer stamps are enough.
         let is_idle = self.keys.held_count() == self.sticky.grants;
         let nanos_max = if is_idle {
             IDLE_STAMP_NANOS_MAX

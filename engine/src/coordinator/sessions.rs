@@ -20,7 +20,8 @@ pub(super) enum Input {
     Open,
     /// The client closed its side.
     Closed,
-    /// The input was malformed, or its auth token was withdrawn. This error is the last reply.
+    /// The input was malformed, or the session's auth token was withdrawn. This error is sent as
+    /// the last reply.
     Malformed(Reason),
 }
 
@@ -29,26 +30,31 @@ pub(super) enum Input {
 pub(super) struct Session {
     pub(super) requester: Arc<Requester>,
     pub(super) input: Input,
-    /// True once the session has been sent `M`, `E no_leader` or `E not_active`. Every later
-    /// request is refused as well.
+    /// True once the session has been told that this node does not serve it: by a redirect to the
+    /// leader, or by the error `no_leader` or `not_active`.
+    ///
+    /// That refusal promises the client that none of its unanswered acquires will be granted, so
+    /// that it can safely retry elsewhere. The client may have sent more requests before it read
+    /// the refusal. So every later request is refused as well.
     pub(super) refused: bool,
     /// Its acquires that are not answered.
     pub(super) waiters: BTreeSet<WaiterId>,
-    /// How many of `waiters` are counted as waiters, not as in flight.
+    /// How many of `waiters` have to wait for their key. The others are counted as in flight,
+    /// because one of the next batches will answer them.
     pub(super) queued: usize,
     /// How many of `waiters` are proposed.
     pub(super) waiters_proposed: usize,
-    /// Its requests in the release lane that are not answered.
+    /// The number of its unanswered requests in the lane: releases, renewals and others.
     pub(super) releases: usize,
-    /// Its requests to name a run that are not answered.
+    /// The number of its unanswered requests to compute a run's id from a schedule.
     pub(super) namings: usize,
     /// Its watches that are not answered.
     pub(super) watches: BTreeSet<WatchId>,
-    /// True while it is writing a long list of holders. Its other watches wait until it has
-    /// finished.
+    /// True while it is writing a long list of holders, the reply to a watch. Its other watches
+    /// wait until it has finished.
     pub(super) writes_list: bool,
-    /// True once it has sent a hello. It may then use levels above 1, and is notified of each new
-    /// level.
+    /// True once it has sent a *hello*, which asks for the server's protocol level. It may then use
+    /// levels above 1, and is notified of each new level.
     pub(super) greeted: bool,
 }
 
@@ -69,8 +75,8 @@ impl Session {
         }
     }
 
-    /// Returns true if one of its acquires is proposed. That one may be granted even if this
-    /// process stops leading.
+    /// Returns true if one of its acquires is proposed. Such an acquire may still be granted even
+    /// if this process stops leading.
     pub(super) fn is_proposed(&self) -> bool {
         self.waiters_proposed > 0
     }
@@ -96,8 +102,8 @@ impl Session {
         self.watches.clear();
     }
 
-    /// Returns the effect that finishes the session, if its input has ended and every request is
-    /// answered.
+    /// Returns the effect that writes the session's remaining replies and closes it. `None` until
+    /// its input has ended and every request is answered.
     pub(super) fn finish(&self, id: SessionId) -> Option<Effect> {
         let last = match self.input {
             Input::Open => return None,

@@ -1,24 +1,36 @@
 //! Stops a host with a slow clock from repeating an old run.
 //!
-//! Suppose that a host's clock is a week behind. It names last week's run, whose record has
-//! expired, and would repeat work that the other hosts have done. Such a begin is refused if all of
-//! these hold:
+//! Each caller names a run by its *tick*, the time for which the run is scheduled, and finds that
+//! tick from its own clock. Suppose that a host's clock is a week behind. It names last week's run.
+//! The record of that run has expired, so the host would repeat work that the other hosts have
+//! done.
 //!
-//! | condition | so that |
-//! |---|---|
-//! | the caller's clock is well behind the leader's | a caller that is ahead, or a wrong `at`, cannot get the others refused |
-//! | the caller's clock is also before the job's newest tick | a healthy host's backfill runs, even if the leader's clock is fast |
-//! | the run has no record | a recorded run is still skipped |
+//! Such a begin is refused if all three of these conditions hold:
 //!
-//! For the newest run itself, the second condition is different: its record must be old enough to
-//! have expired, and the caller's clock must be before the following tick. So that run can still be
-//! repeated after `--forget`, or after an interruption.
+//! - *The caller's clock is well behind the leader's.* Without this condition, one caller whose
+//!   clock is ahead, or that passes a wrong time, could move the job's newest tick into the future.
+//!   The healthy hosts could then look slow, and be refused.
+//! - *The caller's clock is also before the job's newest tick.* Without this one, a leader whose
+//!   clock is fast would refuse a healthy host that runs an old tick on purpose (a *backfill*).
+//! - *The run has no record.* A run that has one is skipped as usual.
+//!
+//! A slow host may also name the job's newest run, long after the others have done it. Its clock is
+//! then not before the newest tick, so the second condition takes another form: the run's record
+//! must be old enough to have expired, and the caller's clock must be before the *following* tick.
+//! A record that is missing sooner was removed with `ticketing once --forget`, or the run was
+//! interrupted. In both cases the run may be repeated.
+//!
+//! # How the check is made
 //!
 //! Only the lock table knows the job and its record, but the table's rules cannot change without a
-//! new format version. So the leader first proposes the begin as a *peek*, which skips a recorded
-//! run as the begin would, and otherwise changes nothing. If the peek gives no reason to refuse,
-//! the leader proposes the real begin. The caller holds the job's key meanwhile, and the table
-//! checks that again. Only a caller with a slow clock pays for the second commit.
+//! new format version. So the leader takes two steps:
+//!
+//! 1. It proposes the begin as a *peek*. A peek skips a recorded run, as the begin would. Otherwise
+//!    it changes nothing, and reports the time with which to compare the caller's clock.
+//! 2. If the peek gives no reason to refuse, the leader proposes the real begin.
+//!
+//! The caller holds the job's key between the two, and the table checks that again. Only a caller
+//! with a slow clock pays for the second commit.
 
 use wire::name::SLOW_CLOCK;
 
@@ -36,7 +48,8 @@ impl StickyRequest {
         else {
             return false;
         };
-        // A peek has a verdict only if it skips the run, and then that is the reply.
+        // A peek has a verdict only if the run has a record. The caller is then told to skip the
+        // run, and no real begin is needed.
         let passes = matches!(outcome, Outcome::Changed(Ok(change))
             if change.verdict.is_none() && slowness(timing, change).is_none());
         if passes {
@@ -62,8 +75,11 @@ impl StickyRequest {
     }
 }
 
-/// Returns the seconds by which the caller's clock is behind, if it may be repeating a run.
+/// Returns the seconds by which the caller's clock is behind the leader's, if all three conditions
+/// at the top of this file hold. `peeked` is the outcome of the peek.
 fn slowness(timing: &CallTiming, peeked: &Change) -> Option<u64> {
+    // The table has chosen `slow_before`: the newest tick, or the following one for the newest run.
+    // Below, `peeked.sticky` is the run's record.
     let is_slow = timing.clock? < peeked.slow_before?.0;
     timing
         .clock_behind

@@ -2,20 +2,33 @@
 //!
 //! These requests use the lane, and the lock table decides them. The mirror must not: a deposed
 //! leader's mirror could show no record for a run that has one. The coordinator checks rights and
-//! quotas, and keeps its queues consistent with the outcomes. It handles these cases:
+//! quotas, and keeps its queues consistent with the outcomes.
 //!
-//! - *A name waits for its own grant.* Its acquire is refused with `held_by_name`, on arrival or
-//!   when the name gets the key. The client then sends a request that the table decides, so a stale
+//! To get a sticky grant, a client acquires an ordinary, short grant, and then *converts* it. The
+//! conversion removes the grant's claim. To do a run, a client acquires the job's key and sends a
+//! begin. The begin puts a *reservation* on the job's grant, which keeps room for the run's record.
+//!
+//! This module handles four cases:
+//!
+//! - *A name waits for its own grant.* The name `deploy` holds a key for a week, and another
+//!   process queues for that key under the same name. It would wait for the whole week. So its
+//!   acquire is refused with `held_by_name`, on arrival or as soon as the name gets the key. The
+//!   client then asks to extend the name's grant. The table decides that request, so a stale
 //!   refusal does no harm.
-//! - *A conversion overtakes a withdrawal.* The withdrawal then ends nothing, so the next waiter
-//!   must not be proposed behind it. A grant is therefore *unsettled* while a conversion or a step
-//!   of a run names it. Withdrawals do not mark such a grant as being released, and a retry under
-//!   its claim waits for the outcome.
-//! - *A client guesses a token.* A grant that is not in the mirror yet cannot be marked as
-//!   unsettled. But no client has been sent its token either, so the command is proposed without
-//!   that token.
-//! - *Records could exceed a quota.* The record's key is charged without a gap: first to the step
-//!   that has arrived, then to the reservation, and then to the record.
+//! - *A conversion overtakes a withdrawal.* A client sends a conversion, gives up, and withdraws
+//!   its claim. The conversion is applied first and removes the claim, so the withdrawal ends
+//!   nothing. A waiter that was proposed behind the withdrawal would find the key held. So a grant
+//!   is marked as *unsettled* while an unanswered conversion or step of a run names it. No waiter
+//!   is proposed behind a withdrawal of such a grant, and a retry under its claim waits for the
+//!   outcome.
+//! - *A client guesses a token.* Its acquire is still in flight, and it sends a conversion with the
+//!   token that it expects. The mirror has no such grant yet, so the grant cannot be marked as
+//!   unsettled. No honest client does this, because none has been sent that token. So the command
+//!   is proposed without the token, and cannot affect that grant.
+//! - *Records could exceed a quota.* A record is a key of its own, but is written only later. If it
+//!   counted only from then, many runs could pass the quota's check together. So the record's key
+//!   is counted without a gap: first for the step that has arrived, then for the reservation, and
+//!   then for the record itself.
 
 use std::sync::Arc;
 
@@ -43,14 +56,16 @@ use crate::lock_table::{
 };
 
 impl Serving {
-    /// Checks that the grant of an acquire with a holder name could become sticky.
+    /// Checks that the grant of an acquire with a holder name could become sticky. It could not if
+    /// the name already holds the key, or if the table has no room for another sticky grant.
     pub(super) fn check_name(&self, waiter: &Waiter, now: u64) -> Result<(), Cause> {
         let Some(holder) = &waiter.holder else {
             return Ok(());
         };
         match self.grant_of_name(&waiter.key, holder, waiter.applicant.identity()) {
             // After `HeldByName`, the client would try to extend its name's grant. In a quarantine
-            // that is refused, so the client would return here in a loop.
+            // that is refused with `Ended`, so the client would queue again, in a tight loop.
+            // `Quarantine` makes it wait instead.
             Some(_) if self.clock.at(now) < self.quarantine_end => Err(Cause::Quarantine),
             Some(_) => Err(Cause::HeldByName),
             None if self.sticky.places >= PLACES_MAX => Err(Cause::StickyLimit),
@@ -59,7 +74,8 @@ impl Serving {
     }
 
     /// Handles a request to renew, acquire or look up a name's sticky grant, or to convert a short
-    /// grant. All four use the frame `s`.
+    /// grant. [`names`](super::names) describes the four. They share one message, and its field
+    /// `short` tells them apart.
     pub(super) fn stick(&mut self, id: SessionId, stick: Stick, flags: Flags, step: &mut Step) {
         let Stick {
             lease,
@@ -69,7 +85,9 @@ impl Serving {
             holder,
             label,
         } = stick;
+        // `limit` is the number of holders that the client accepts, and is `None` for a renewal.
         let (limit, short) = match StickForm::of(short) {
+            // A look-up is the first half of a release by name, so it needs the right to release.
             StickForm::LookUp if is_allowed(id, Right::Release, &key, step) => {
                 return self.submit(
                     id,
@@ -91,8 +109,9 @@ impl Serving {
             }
         };
         let identity = Arc::clone(&requester(id, step).identity);
-        // A renewal without a lease reuses the grant's own. If that is long, the identity must
-        // still have the right to it.
+        // A renewal without a lease reuses the lease that is stored in the grant. A *long* lease,
+        // one beyond the maximum of ordinary locks, needs the right `sticky`. The identity may have
+        // lost that right since, so check it again.
         let own = self.grant_of_name(&key, &holder, &identity.name);
         let own = own.and_then(MirroredGrant::sticky);
         let is_long = lease.is_none() && own.is_some_and(|own| own.lease.is_long());
@@ -100,6 +119,8 @@ impl Serving {
         {
             return refuse(id, owner, Cause::Forbidden, key, step);
         }
+        // An acquire or a conversion demands a limit and a lease, which the name's grant is later
+        // checked against. A renewal demands nothing.
         let demand = limit.zip(lease).map(|(limit, lease)| Demand {
             holder: holder.clone(),
             limit,
@@ -107,6 +128,8 @@ impl Serving {
             short: short.map(|(token, _)| token),
         });
         let command = Command::Stick(Box::new(StickCommand {
+            // Mark the short grant as unsettled. If the mirror does not have it, it has ended or
+            // the client has guessed its token, so leave it out of the command.
             short: short.filter(|short| self.unsettle(&key, *short, &identity.name)),
             key,
             holder,
@@ -136,7 +159,7 @@ impl Serving {
         self.submit(id, owner, command, Purpose::Plain, Flags::default(), step);
     }
 
-    /// Handles the begin or the finish of a run.
+    /// Handles the begin or the finish of a run. `unix_ms` is the leader's wall clock.
     pub(super) fn run(
         &mut self,
         id: SessionId,
@@ -146,7 +169,8 @@ impl Serving {
         step: &mut Step,
     ) {
         let (job, record) = (run.key.job().clone(), run.key.record().clone());
-        // The record's key begins with the job's, so it is within the same prefix.
+        // Check the rights for the job's key only. The record's key begins with the job's, so any
+        // prefix that covers one covers the other. `remember` is the record's lease.
         if !is_allowed(id, Right::Acquire, &job, step)
             || run.remember.is_long() && !is_allowed(id, Right::Sticky, &job, step)
         {
@@ -164,9 +188,12 @@ impl Serving {
             step.deny(requester, Right::Acquire, &record, denial);
             return refuse(id, run.owner, Cause::Limit, job, step);
         }
+        // Count the record's key from now until this step's outcome arrives.
         self.quotas.add(identity.charged_name(), &record, charge);
         let is_known = self.unsettle(&job, (run.token, run.claim), &identity.name);
         let runner = self.grants(&job).find(|held| held.grant.token == run.token);
+        // The nanoseconds for which the caller has held the job's key. It may have read its clock
+        // that long ago, which the check for a slow clock must allow for.
         let held = runner.map_or(0, |held| {
             self.clock.at(step.now).0.saturating_sub(held.since.0)
         });
@@ -174,23 +201,27 @@ impl Serving {
         let command = Box::new(RunCommand {
             step: run.step,
             job,
+            // If the mirror has no such grant, use a token that matches none.
             token: if is_known { run.token } else { NO_TOKEN },
             claim: run.claim,
             identity: identity.name.to_string(),
             record,
             remember: run.remember,
             label: run.label,
-            // The maximum hold bounds the job's grant, which no step extends.
+            // A record is exempt from the identity's maximum hold. That limit applies to the grant
+            // of the job's key, which no step extends.
             hold_seconds_max: None,
         });
         let details = || Box::new(run_details(options, unix_ms));
         let (mut extras, mut purpose) = (options.extras.clone(), Purpose::Step(timing));
-        // The caller's clock is slow, so peek first; see `slow_clock`.
+        // The caller's clock is slow, so it may be repeating an old run. First propose a *peek*,
+        // which only checks that; see `slow_clock`.
         if timing.clock_behind.is_some() {
             (extras.is_peek, purpose) = (true, Purpose::ClockCheck(timing));
         }
-        // Each format version from 3 to 5 has its own command for a step. Use none that the log
-        // cannot store yet. Before version 5, `Options::of` lets no extras through.
+        // Each format version from 3 to 5 has its own command for a step, and the log must be able
+        // to store the one that is chosen. Extras need version 5. That needs no check here, because
+        // `Options::of` refuses or drops them before the switch.
         let command = if extras != *RunExtras::NONE {
             Command::RunWithExtras(command, details(), Box::new(extras))
         } else if self.level >= Level::Four {
@@ -239,7 +270,8 @@ impl Serving {
         self.enter_lane(session, TableRequest { key, kind }, step);
     }
 
-    /// Updates the mirror from an outcome, and returns the reply. `now` is cluster time.
+    /// Updates the mirror from the outcome of a sticky request or a step, and returns the reply.
+    /// `now` is cluster time.
     pub(super) fn sticky_decided(
         &mut self,
         key: Key,
@@ -249,6 +281,7 @@ impl Serving {
         step: &mut Step,
     ) -> Envelope<Reply> {
         let owner = request.owner;
+        // The attributes for the reply, if this is a step of a run and the client can read them.
         let mut of_run = None;
         // Undo what the request did on arrival: its mark on the grant, and its charge for the
         // record.
@@ -269,10 +302,12 @@ impl Serving {
                 .remove(request.identity.charged_name(), &run.record, charge);
         }
         let (reply, released) = match outcome {
-            // `sticky_command` has withdrawn the short grant instead of converting it.
+            // This was a conversion that had to be refused, so `sticky_command` has proposed a
+            // withdrawal of the short grant in its place.
             Outcome::Withdrawn(token) if matches!(request.purpose, Purpose::Acquire(_)) => {
                 (request.refusal(Cause::Ended), token)
             }
+            // A release by name.
             Outcome::Withdrawn(token) => {
                 let released = token.is_some();
                 self.metrics.claims_not_current += u64::from(!released);
@@ -300,8 +335,11 @@ impl Serving {
                 };
                 (request.refusal(cause), None)
             }
-            // The command was `no_change`. `Ended` makes an acquire start over. The code below
-            // replaces this reply for a look-up, and for an acquire that has an objection.
+            // The command was `no_change`, which was proposed only to get a commit. That is the
+            // case for a look-up, and for an acquire that might have had to be refused. `Ended` is
+            // only a default, on which an acquire starts over. The match on `purpose` below
+            // replaces it for a look-up, and for an acquire that the name's grant really does not
+            // satisfy.
             Outcome::NotCurrent { .. } => (request.refusal(Cause::Ended), None),
             outcome => unreachable!("{outcome:?} is no outcome of {request:?}"),
         };
@@ -309,6 +347,8 @@ impl Serving {
         // Call `end_grant` even if nothing was released. It also serves the queue, where a retry
         // may have waited for this outcome.
         self.end_grant(&key, released, step);
+        // The mirror is now exact. An acquire succeeds only if the name's grant satisfies its limit
+        // and lease, whatever the table has answered.
         let reply = match &request.purpose {
             Purpose::Plain | Purpose::Step(_) | Purpose::ClockCheck(_) => reply,
             Purpose::Acquire(demand) => self
@@ -330,8 +370,9 @@ impl Serving {
             return self.held_reply(request, held.grant, now);
         }
         let (owner, durable, key) = (request.owner, self.durable, request.command.key().clone());
-        // A caller that is to do the work must not be told that the run is recorded, even if its
-        // own begin has just written the record.
+        // `reserving` is set if the caller is to do the work. Such a caller must not be told that
+        // the run is recorded, or it would skip the run. That matters for `BeginAtMostOnce`, which
+        // has just written the record itself.
         let record = change
             .sticky
             .as_ref()
@@ -355,17 +396,19 @@ impl Serving {
             self.remove_tenure(&key, before);
             let mut held = before.clone();
             (held.grant, held.applicant, held.tenure) = (lock.grant, lock.applicant, lock.tenure);
-            // `renewed` feeds the metric for holders that have died, and the expiry of a sticky
-            // grant is no sign of that.
+            // A metric counts renewed grants that expire, as a sign that their holders have died.
+            // The expiry of a sticky grant is no such sign, so clear the flag.
             held.renewed &= held.sticky().is_none();
             self.keys.amend(&key, token, |old| old.clone_from(&held));
             self.add_tenure(&key, &held);
+            // Watches report the holders' labels.
             if held.applicant.label() != before.applicant.label() {
                 self.holders_changed(&key);
             }
         } else {
             self.hold(&key, MirroredGrant::of(lock));
         }
+        // The grant is new, or was not sticky before. So it may just have become a name's.
         if before
             .as_ref()
             .is_none_or(|before| before.sticky().is_none())
@@ -379,9 +422,11 @@ impl Serving {
         }
     }
 
-    /// If the grant `token` has become sticky, refuses the queued acquires of the same name, which
-    /// would wait for their own grant. A retry under the grant's former `claim` loses its place at
-    /// the front.
+    /// If the grant `token` has become sticky, refuses the queued acquires with the same holder
+    /// name, which would otherwise wait for their own grant.
+    ///
+    /// `claim` is the claim that the grant had before. A retry under that claim has nothing to
+    /// replace any more, so it loses its position at the front of the queue.
     fn refuse_namesakes(&mut self, key: &Key, token: Token, claim: Option<Claim>, step: &mut Step) {
         let state = self.keys.get(key).expect("it is held");
         let Some(held) = state.grant(token).filter(|held| held.sticky().is_some()) else {
@@ -406,6 +451,8 @@ impl Serving {
     pub(super) fn add_tenure(&mut self, key: &Key, held: &MirroredGrant) {
         let Some(tenure) = &held.tenure else { return };
         self.sticky.places += 1;
+        // A reservation counts the future record's key against the quota. The grant that carries it
+        // is an ordinary one, so the counts of sticky grants below do not change.
         if let Tenure::Reserving(record) = &**tenure {
             return self
                 .quotas
@@ -454,6 +501,8 @@ fn may_hold(id: SessionId, key: &Key, lease: Option<StickyLease>, step: &mut Ste
     let Some(Err(denial)) = lease.map(|lease| requester.identity.check_sticky(lease)) else {
         return true;
     };
+    // The log names the right that was at stake. Either the identity lacks the right to long
+    // leases, or the lease exceeds its maximum hold, which counts as a denied acquire.
     let right = if denial == Denial::Right {
         Right::Sticky
     } else {

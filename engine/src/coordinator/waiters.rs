@@ -1,17 +1,25 @@
-//! The unanswered acquires, and their timeouts.
+//! The unanswered acquires, and their timeouts. In this module every unanswered acquire is a
+//! [`Waiter`], even one that has found its key free.
 //!
-//! Thousands of waiters may disconnect at once, or time out one by one. Each is removed from
-//! ordered sets as soon as it ends, in O(log n). Nothing is marked for later or scanned, so a
-//! waiter that is gone costs neither time nor memory.
+//! Thousands of waiters may disconnect at once, or time out one by one. So the waiters are kept in
+//! ordered sets, and each is removed from them as soon as it ends, in O(log n). No set keeps dead
+//! entries that a later sweep would have to find.
 //!
 //! # Why a timeout waits for a commit
 //!
-//! A leader can be deposed up to an election timeout before it finds out. It cannot count on a
-//! leader lease to prevent that: followers drop the lease for a fast failover and for a transfer,
-//! and one that has just started has none. Meanwhile the old leader's mirror may show a key as held
-//! that the new leader has freed. A timeout would then make the client give up on a free lock.
+//! A leader can be deposed up to an election timeout before it finds out. A timeout from its own
+//! state could then be wrong:
 //!
-//! So a timeout needs a *confirmation*: the commit of a batch that was taken after the acquire
+//! 1. Node A leads, and its mirror shows that a key is held.
+//! 2. Node B is elected, and the holder releases the key there.
+//! 3. A client asks A for the key. A replies with a timeout, and the client gives up on a free
+//!    lock.
+//!
+//! Raft's *leader lease*, the followers' promise not to elect another leader for a while, does not
+//! rule this out. Followers drop that promise for a fast failover and for a transfer of leadership,
+//! and a follower that has just started has made none.
+//!
+//! So a timeout needs a *confirmation*: the commit of a batch that was built after the acquire
 //! arrived. Only the leader can commit a batch, so the mirror was correct at some moment between
 //! the request and its reply. One batch confirms all the acquires that arrived before it. If there
 //! is nothing else to propose, an empty batch is used. An acquire whose wait expires before it is
@@ -38,9 +46,11 @@ pub(super) struct WaiterId(u64);
 pub(super) enum Place {
     /// It is in a batch in flight.
     Proposed,
-    /// It is a retry whose claim holds the key, or has an earlier attempt in flight.
+    /// It is a retry whose claim already holds the key, or has an earlier attempt in flight. It
+    /// goes to the front, so that it does not wait for its own grant.
     Holder,
-    /// It is urgent, or could be proposed as soon as it arrived. These are in order of arrival.
+    /// It is urgent, or it could be proposed as soon as it arrived and so must not be overtaken by
+    /// an urgent one. Among themselves, these are in order of arrival.
     Ahead(WaiterId),
     /// An ordinary waiter, in order of arrival. A retry keeps the id of the attempt that it
     /// replaced.
@@ -48,7 +58,8 @@ pub(super) enum Place {
 }
 
 impl Place {
-    /// Moves the place into or out of the group that goes ahead, and keeps its time of arrival.
+    /// Turns `Arrival` into `Ahead` if `is_ahead` is true, and back if it is false. The id, and so
+    /// the order of arrival, is kept. The other two variants stay as they are.
     pub(super) fn ranked(self, is_ahead: bool) -> Self {
         match self {
             Self::Arrival(id) if is_ahead => Self::Ahead(id),
@@ -67,9 +78,11 @@ pub(super) struct Waiter {
     pub(super) owner: Owner,
     /// Monotonic time of the request, in nanoseconds.
     pub(super) arrived: u64,
-    /// The arrival of the first attempt whose place it has inherited. This is only for reports. The
-    /// wait in a reply must count from `arrived`, because the client adds it to the time at which
-    /// it sent this attempt.
+    /// When the call first joined the queue. For a retry that has taken the place of a queued
+    /// attempt, that is earlier than `arrived`.
+    ///
+    /// This is only for reports. The wait in a reply must count from `arrived`, because the client
+    /// adds that wait to the time at which it sent this attempt.
     pub(super) first_arrived: u64,
     pub(super) key: Key,
     pub(super) lease: Lease,
@@ -79,6 +92,7 @@ pub(super) struct Waiter {
     pub(super) flags: Flags,
     /// The monotonic time at which its wait expires.
     pub(super) deadline: u64,
+    /// The server's limit that it counts against: acquires in flight, or waiters.
     pub(super) counted_as: CountedAs,
     /// Its place in the queue until it is proposed.
     pub(super) place: Place,
@@ -105,7 +119,7 @@ impl Waiter {
         }
     }
 
-    /// True for an acquire without a wait.
+    /// Returns true for a *try*, an acquire that is not willing to wait.
     pub(super) fn is_try(&self) -> bool {
         self.deadline <= self.arrived
     }
@@ -119,11 +133,13 @@ pub(super) struct Waiters {
     claims: BTreeSet<(Claim, Key, WaiterId)>,
     /// The unproposed waiters whose wait has not expired, by deadline.
     deadlines: BTreeSet<(u64, WaiterId)>,
-    /// The unproposed waiters whose wait has expired, and that need a commit before they time out.
+    /// The unproposed waiters whose wait has expired, but that have not been answered. Most wait
+    /// for their confirmation. A try also stays here while no holder blocks it.
     over: BTreeSet<WaiterId>,
     /// The id for the next waiter.
     next: WaiterId,
-    /// The value of `next` when the latest batch was taken.
+    /// The value of `next` when the latest batch was built. That batch will confirm every waiter
+    /// with a lower id.
     next_at_batch: WaiterId,
     /// Every waiter with a lower id is confirmed.
     confirmed: WaiterId,
@@ -151,7 +167,8 @@ impl Waiters {
         Place::Arrival(self.next)
     }
 
-    /// Returns the acquires of `key` under `claim`, in order of arrival and so of attempt.
+    /// Returns the acquires of `key` under `claim`, in order of arrival. That is also the order of
+    /// their attempt numbers.
     pub(super) fn of_claim(
         &self,
         claim: Claim,
@@ -219,7 +236,8 @@ impl Waiters {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Returns true if a timed-out waiter still needs a batch to confirm its timeout.
+    /// Returns true if a waiter has expired, and arrived too late for any batch so far to confirm
+    /// it. Another batch is then needed, even an empty one.
     pub(super) fn need_batch(&self) -> bool {
         self.over.last().is_some_and(|id| *id >= self.next_at_batch)
     }

@@ -1,6 +1,10 @@
-//! Stores the unanswered watches.
+//! Stores the unanswered watches. A *watch* is a request that is answered when the holders of a key
+//! change, or when its wait expires. [`watches`](super::watches) has the rules.
 //!
-//! A watch is either *waiting* for a change or its deadline, or *due* to be checked and answered.
+//! A stored watch is in one of two states. It is *waiting* until its key changes or its deadline
+//! passes. Then it is *due*: the coordinator must check it, and either answer it or put it back to
+//! waiting.
+//!
 //! Sessions with due watches take *turns*, one watch at a time, so that one session with many
 //! watches cannot starve the others.
 
@@ -20,7 +24,7 @@ pub(super) struct OpenWatch {
     pub(super) charged_to: Option<Arc<str>>,
     pub(super) owner: Owner,
     pub(super) key: Key,
-    /// The version of the holders that the client has already seen.
+    /// The version, a hash, of the holders that the client has already seen.
     pub(super) after: Version,
     /// Monotonic time, in nanoseconds, at which it is answered without a change.
     pub(super) deadline: u64,
@@ -36,11 +40,12 @@ pub(super) struct Watches {
     deadlines: BTreeSet<(u64, WatchId)>,
     /// The due watches, by session.
     due: BTreeSet<(SessionId, WatchId)>,
-    /// The sessions that have a due watch, except those that were found busy writing a long list.
+    /// The sessions that wait for a turn. Each has a due watch. A session that was still writing a
+    /// long reply when its turn came is left out, until it has finished and is given a new turn.
     turns: BTreeSet<SessionId>,
     /// Turns go round-robin by session id, and continue from this one.
     next_session: u64,
-    /// The number of watches of each identity that has some.
+    /// The number of watches of each identity that has a quota and at least one watch.
     counts: BTreeMap<Arc<str>, usize>,
     next: WatchId,
 }
@@ -72,6 +77,8 @@ impl Watches {
 
     /// Makes the watches of `key` due.
     pub(super) fn changed(&mut self, key: &Key) {
+        // `make_due` removes the watch from `by_key`, so each round finds the next one. The first
+        // test only saves copying the key when no watch is waiting.
         while !self.by_key.is_empty()
             && let Some((found, id)) = self.by_key.range((key.clone(), WatchId(0))..).next()
             && found == key
@@ -105,10 +112,11 @@ impl Watches {
         self.deadlines.insert((watch.deadline, id));
     }
 
-    /// Takes the next session's turn, and returns its oldest due watch. For its other watches,
-    /// [give it another](Self::give_turn).
+    /// Takes the next session's turn, and returns the session and its oldest due watch. The session
+    /// gets no further turn until the caller calls [`give_turn`](Self::give_turn).
     pub(super) fn next_turn(&mut self) -> Option<(SessionId, WatchId)> {
         let later = self.turns.range(SessionId(self.next_session)..).next();
+        // After the highest session id, start again from the lowest.
         let session = *later.or(self.turns.first())?;
         self.turns.remove(&session);
         self.next_session = session.0.wrapping_add(1);

@@ -1,24 +1,30 @@
 //! Watches: requests that are answered when the holders of a key change.
 //!
 //! A watch is a long poll with exactly one reply. So a client that reads slowly gets fewer replies
-//! instead of a growing queue, and the end of an epoch refuses a watch like any other request. A
-//! watch names the *version* that its client has seen. That is a hash of the holders, which every
-//! leader computes alike, so the next leader notices a change during a failover.
+//! instead of a growing queue. And when the leader epoch ends, a watch is refused like any other
+//! request.
+//!
+//! A watch names the *version* of the holders that its client has last seen, and is answered as
+//! soon as the current version differs. The version is a hash of the holders, which every leader
+//! computes alike. So if the holders change during a failover, the next leader notices.
 //!
 //! Replies come from the mirror without a commit, so a deposed leader may send a stale one. That is
 //! why a watch is only advisory.
 //!
 //! # Watches must not delay holders
 //!
-//! One change can make thousands of watches *due*, each for a list of up to 140 KB. A due watch
-//! still counts against the limits, and is answered in its session's turn, with the holders at that
-//! moment.
+//! One change can wake thousands of watches, and each reply can be a list of up to 140 KB. Sending
+//! them all at once would hold up the renewals of locks. So a change only makes its watches *due*.
+//! Sessions then take turns, and in each turn one due watch is answered, with the holders at that
+//! moment. A due watch still counts against the limits on watches.
+//!
+//! A *tick* is a timer event. The server lets the sessions run between two ticks.
 //!
 //! | risk | limit |
 //! |---|---|
-//! | replies occupy the serving thread | only [`BURST_BYTES`] between two ticks |
-//! | a renewal's reply queues behind a thousand lists on its connection | one long list at a time for each session |
-//! | one identity takes all watches | [`SHARE_OF_FREE`] |
+//! | replies occupy the thread that serves all sessions | only [`BURST_BYTES`] of replies between two ticks |
+//! | a renewal's reply queues behind a thousand lists on its connection | a session gets its next reply to a watch only when it has written the last long list |
+//! | one identity takes all the room for watches | an identity with a quota gets only a share; see [`SHARE_OF_FREE`] |
 
 use std::sync::Arc;
 
@@ -37,11 +43,13 @@ pub(super) const WATCHES_PER_SESSION_MAX: usize = 1_024;
 /// The maximum number of unanswered watches of all sessions.
 pub(super) const WATCHES_MAX: usize = 16_384;
 
-/// An identity with a quota may have this many watches for each one that is still free. So it can
-/// use three quarters of the capacity that the others leave.
+/// An identity with a quota may add a watch only while it has fewer than this many times the number
+/// that are still free. So it can use three quarters of the capacity that the others leave. Alone,
+/// it stops at 12,288 watches, with 4,096 free.
 const SHARE_OF_FREE: usize = 3;
 
-/// The budget for lists that are built or sent between two ticks.
+/// The maximum number of bytes of lists that are built or sent between two ticks. The reply that
+/// crosses this limit is still sent.
 pub(super) const BURST_BYTES: usize = 1 << 20;
 
 /// Even the shortest reply counts this much against [`BURST_BYTES`], since it may need a system
@@ -74,10 +82,13 @@ impl Serving {
             deadline: arrived.saturating_add(wait.nanos()),
         };
         let free = WATCHES_MAX - self.watches.len();
+        // An identity without a quota has a count of 0, so it passes whenever a watch is free.
         let has_room = session.watches.len() < WATCHES_PER_SESSION_MAX
             && self.watches.charged_to(watch.charged_to.as_deref()) < free * SHARE_OF_FREE;
-        // Comparing versions may build a list, so it waits for a turn if the session is busy or the
-        // budget is spent. A watch that is answered at once needs no room.
+        // Comparing versions may build a list of holders. So compare now only if the session is not
+        // writing a long list, and this tick's bytes are not used up. Otherwise store the watch as
+        // due, and compare in the session's turn. A watch that is answered at once is never stored,
+        // so it needs no room.
         let is_checked = !session.writes_list && self.watch_bytes < BURST_BYTES;
         if is_checked && let Some(holders) = self.news(&watch, step.now) {
             return self.answer_watch(watch, holders, step);
@@ -100,14 +111,17 @@ impl Serving {
         self.watches.changed(key);
     }
 
-    /// Answers watches whose key has changed or whose wait has expired, as far as the burst allows.
+    /// Answers watches whose key has changed or whose wait has expired, until [`BURST_BYTES`] are
+    /// used up. The rest stay due for the next tick.
     pub(super) fn answer_watches(&mut self, step: &mut Step) {
         self.watches.expire(step.now);
+        // The message for the `expect` calls below: a session that has a watch must still exist.
         let forgotten = "a session's watches end with its input";
         while self.watch_bytes < BURST_BYTES
             && let Some((session, id)) = self.watches.next_turn()
         {
-            // The session gets its next turn with `Event::ListWritten`.
+            // The session is still writing a long list. Skip it, and give it no new turn. It gets
+            // one when it reports `Event::ListWritten`.
             if step.sessions.get(session).expect(forgotten).writes_list {
                 continue;
             }
@@ -118,6 +132,7 @@ impl Serving {
                 watching.watches.remove(&id);
                 self.answer_watch(watch, holders, step);
             } else {
+                // The holders are again those that the client has seen, or they never changed.
                 self.watches.keep_waiting(id);
             }
             self.watches.give_turn(session);

@@ -19,6 +19,7 @@ pub struct Applicant {
     pub claim: Option<Claim>,
     /// The attempt under that claim.
     pub attempt: u32,
+    /// The length of the label at the start of `text`.
     label_bytes: u8,
     /// The label, then the identity's name. A full table has 65,536 of these, so they share one
     /// allocation.
@@ -48,13 +49,15 @@ impl Applicant {
     }
 
     /// Returns the placeholder for the holder of a grant from format version 1, whose commands name
-    /// no client. It is exclusive, and has an empty name, which no identity has.
+    /// no client. The placeholder is exclusive, and its identity's name is empty. No real identity
+    /// has an empty name, so the two cannot be confused.
     pub fn unrecorded() -> Arc<Self> {
         static SHARED: LazyLock<Arc<Applicant>> = LazyLock::new(|| Applicant::exclusive("").into());
         Arc::clone(&SHARED)
     }
 
-    /// Returns false for [`unrecorded`](Self::unrecorded).
+    /// Returns true if the log names this client, and false for the placeholder
+    /// [`unrecorded`](Self::unrecorded).
     pub fn is_recorded(&self) -> bool {
         !(self.text.is_empty()
             && self.limit == Limit::EXCLUSIVE
@@ -85,8 +88,9 @@ impl Applicant {
         })
     }
 
-    /// Returns true if a request of `identity` under `claim` may convert its grant, or run a job
-    /// under it. The identity must match too, or a grant could move into another identity's quota.
+    /// Returns true if both the claim and the identity are this applicant's. A request must pass
+    /// this check to make the grant sticky, or to run a job under it. The claim alone is not
+    /// enough: a client of another identity that knew it could move the grant into its own quota.
     pub(crate) fn is_claimed_by(&self, claim: Claim, identity: &str) -> bool {
         self.claim == Some(claim) && self.identity() == identity
     }
@@ -106,7 +110,8 @@ impl TryFrom<Unchecked> for Applicant {
     type Error = &'static str;
 
     fn try_from(read: Unchecked) -> Result<Self, Self::Error> {
-        // The empty name is reserved for `unrecorded`, which is never encoded.
+        // Reject an empty name, so that decoded bytes cannot pose as the placeholder `unrecorded`.
+        // The placeholder itself is never encoded.
         let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
         match read.text.split_at_checked(read.label_bytes.into()) {
             Some((label, name)) if Label::check(label).is_ok() && is_name(name) => Ok(Self {
@@ -124,6 +129,7 @@ impl TryFrom<Unchecked> for Applicant {
 /// Returns true if an acquire with `limit` may join holders with the limits `others`. The number of
 /// holders afterwards must be within every one of these limits.
 pub(crate) fn fits(limit: Limit, others: impl IntoIterator<Item = Limit>) -> bool {
+    // The count begins at 1, for the new acquire itself.
     let (mut count, mut smallest) = (1, limit);
     others.into_iter().all(|other| {
         count += 1;

@@ -1,5 +1,10 @@
-//! Finds out who fills the room for sticky grants and the job table, so that a notice can name
-//! them. No decision depends on it.
+//! Finds out which clients fill two limited parts of the table, so that a notice can name them to
+//! an operator. No decision depends on it.
+//!
+//! - Every sticky grant, record and reservation takes one of a fixed number of *places*. (A
+//!   reservation keeps room for the record of a run in progress.)
+//! - The *job table* has an entry for each job. When it is full, a new job *evicts* an old entry,
+//!   but never that of a job that is scheduled, running or failing.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +21,13 @@ pub struct Census {
     pub places: usize,
     /// The identity and key prefix that take the most places.
     pub largest: Option<PlaceUser>,
-    /// For each identity: the number of its sticky locks, not counting records, and the key of one.
+    /// For each identity: the number of its sticky locks, not counting records, and the key of one
+    /// of them as an example.
     pub locks: BTreeMap<String, (usize, Key)>,
-    /// The last scheduled or failed job that found no room in the job table. Retiring a job clears
-    /// it.
+    /// The last scheduled or failed job that found no room in the job table. It is cleared when an
+    /// operator retires a job, which removes that job's entry.
     pub job_without_room: Option<Key>,
-    /// `Some` once 80 % of the job table cannot be evicted.
+    /// `Some` once the jobs that cannot be evicted fill 80 % of the job table.
     pub job_crowd: Option<JobCrowd>,
 }
 
@@ -71,6 +77,7 @@ impl LockTable {
         let mut locks: BTreeMap<&str, (usize, &Key)> = BTreeMap::new();
         for (key, held) in self.grants.tenured() {
             let (identity, tenure) = (held.applicant.identity(), held.tenure.as_deref());
+            // A reservation holds its place for the future record, so group it by the record's key.
             let placed = match tenure {
                 Some(Tenure::Reserving(record)) => record,
                 _ => key,
@@ -98,13 +105,15 @@ impl LockTable {
     }
 }
 
-/// Guesses the prefix that one program's keys share. It ends before the id of a run, or before the
-/// first word that contains a digit.
+/// Guesses the prefix that one program's keys share, by cutting off the part that looks like an id.
+/// That is the id of a run after `@`, or anything from the first word that contains a digit. So
+/// `orders@8812` gives `orders@`, and `order-8812@paid` gives `order-`.
 fn stem(key: &str) -> &str {
     let job = key.split_inclusive('@').next().unwrap_or(key);
     match job.split_once(|c: char| c.is_ascii_digit()) {
-        // Drop the letters that begin an id such as `ab12`. But a first word such as `s3` is not an
-        // id.
+        // `head` ends before the first digit. Drop its last letters too, since they begin an id
+        // such as `ab12`. If nothing is left, the digit is in the first word, as in `s3-sync`. That
+        // word is a name, not an id, so keep it.
         Some((head, _)) => match head.trim_end_matches(char::is_alphabetic) {
             "" => job,
             stem => stem,

@@ -12,7 +12,12 @@
 //! | 4 | `RunWith`, which adds due times, attempts and outcomes; `Retire` |
 //! | 5 | `RunWithExtras`, which adds ticks, peeks and reasons |
 //!
-//! [`Command::step`] converts the three commands for a step into one form.
+//! A run's *tick* is the time for which it was scheduled. A *peek* is a begin that only asks
+//! whether the run has a record. [`Command::step`] converts the three commands for a step into one
+//! form.
+//!
+//! Several commands carry a *maximum hold*: the longest time for which the client's identity may
+//! keep a key. The table does not know identities, so the leader puts the number into the command.
 
 use std::sync::Arc;
 
@@ -83,8 +88,9 @@ pub enum Command {
         /// proposes a handover as a release followed by separate acquires.
         next: Option<Lease>,
     },
-    /// Grant `key` to `applicant` if it fits beside the holders. A grant under the same claim and
-    /// a lower attempt is replaced.
+    /// Grant `key` to `applicant` if it fits beside the holders. If the applicant's claim already
+    /// holds the key under a lower attempt number, this is a retry, and the new grant replaces the
+    /// old.
     AcquireAs {
         /// The lock's name.
         key: Key,
@@ -128,7 +134,8 @@ pub enum Command {
         /// The holder name, and the identity that the name belongs to.
         holder: Box<(HolderName, String)>,
     },
-    /// Begin or finish a run, with [`RunDetails::LEVEL_3`].
+    /// Begin or finish a run. This oldest form has no details, and gets the defaults in
+    /// [`RunDetails::LEVEL_3`].
     Run(Box<RunCommand>),
     /// An operator's [`Release`](Self::Release). It has the same effect and outcome, and exists so
     /// that the history of every node can tell the two apart.
@@ -138,7 +145,7 @@ pub enum Command {
         /// The grant to end.
         token: Token,
     },
-    /// Begin or finish a run.
+    /// Begin or finish a run, with details such as the due time and the outcome.
     RunWith(Box<RunCommand>, Box<RunDetails>),
     /// Remove the entry of a job. Its records and grants stay.
     Retire {
@@ -189,7 +196,9 @@ impl Command {
     }
 }
 
-/// Protects a new cluster from the grants of an earlier one, which it does not know.
+/// Protects a new cluster that takes the place of a lost one. The new cluster does not know the
+/// lost one's last grants, whose holders may still be working. So it starts its tokens above
+/// theirs, and grants nothing until their leases have expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenFloor {
     /// Every new token is greater than this one.
@@ -214,7 +223,8 @@ pub(super) struct Held {
     pub(super) grant: Grant,
     /// The lease of the acquire or renewal that set the deadline.
     pub(super) lease: Lease,
-    /// When the holder got the key. Neither a renewal nor a replacement changes it.
+    /// When the holder got the key. The maximum hold counts from here, so neither a renewal nor a
+    /// retry that replaces the grant changes it.
     pub(super) since: Stamp,
     /// Its holder.
     pub(super) applicant: Arc<Applicant>,
@@ -245,16 +255,18 @@ impl Held {
     }
 }
 
-/// The outcome of an attempt to take a key.
+/// The outcome of an acquire. (This is unrelated to the attempt *number* of a retry.)
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempt {
     /// The key is now held under this grant.
     Granted(Grant),
     /// The key has no room. This is the grant of its oldest holder.
     Held(Grant),
-    /// The claim holds the key under the same or a higher attempt.
+    /// The request is a duplicate or was delayed: its claim already holds the key under the same or
+    /// a higher attempt number.
     Repeated,
-    /// The claim has held the key for its identity's maximum hold, so its grant is not replaced.
+    /// The request is a retry, but its claim has already held the key for the maximum hold. The old
+    /// grant stays, and is not replaced.
     HeldTooLong,
     /// The cap on grants is reached.
     KeysFull,
@@ -315,16 +327,19 @@ impl Outcome {
 pub struct Change {
     /// The sticky grant or the record as it is now, if there is one.
     pub sticky: Option<Lock>,
-    /// The job's grant with its reservation, if the requester is to do the work.
+    /// The job's grant, which now reserves room for the run's record. It is set only if the
+    /// requester is to do the work.
     pub reserving: Option<Lock>,
     /// The short grant or the job's grant, if it was released.
     pub released: Option<Token>,
-    /// The result of a step of a run. `None` for a repeated finish, and for a peek that finds no
-    /// record.
+    /// The result of a step of a run. `None` for a finish that was sent again after it took effect,
+    /// and for a peek that finds no record.
     pub verdict: Option<Verdict>,
-    /// For a begin: the id of the job's newest run, if it does not fit the caller's schedule.
+    /// For a begin: the id of the job's newest run, if the caller's schedule cannot have produced
+    /// that run. The callers then disagree about the schedule, and get a warning.
     pub misfit: Option<String>,
-    /// For a peek with a tick: a caller whose clock precedes this time may be repeating the run.
+    /// For a peek with a tick: a threshold for the caller's clock. If that clock is before this
+    /// time, the caller may be repeating a run whose record has expired.
     pub slow_before: Option<WallTime>,
 }
 
@@ -374,8 +389,8 @@ impl Lock {
 pub struct Listed {
     /// Key, token and deadline.
     pub lock: Lock,
-    /// The lease of the acquire or renewal that set the deadline. A [sticky](Lock::sticky) grant
-    /// has its own.
+    /// The lease of the acquire or renewal that set the deadline. For a sticky grant, use the lease
+    /// in [`Lock::sticky`] instead.
     pub lease: Lease,
 }
 

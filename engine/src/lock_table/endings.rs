@@ -1,5 +1,6 @@
-//! Collects the grants that the commands of the latest batch ended, for the history. They are not
-//! part of the replicated state, and nothing in the table reads them.
+//! Collects the grants that the commands of the latest batch ended, and why. The node's history,
+//! the log of past grants that operators can read, needs them. They are not part of the replicated
+//! state, and nothing in the table reads them.
 
 use wire::Key;
 
@@ -12,7 +13,8 @@ pub enum End {
     Released,
     /// Its lease expired.
     Expired,
-    /// Its lease expired because the identity's maximum hold allowed no further renewal.
+    /// Its lease expired because its identity may not keep a key for longer, so that it could not
+    /// be renewed again.
     MaxHold,
     /// An operator released it.
     Forced,
@@ -20,7 +22,7 @@ pub enum End {
     Withdrawn,
     /// A retry of the same acquire got a new token.
     Replaced,
-    /// Its runner reported the end of the run.
+    /// Its holder had acquired it to run a job, and has reported the end of the run.
     Finished,
 }
 
@@ -39,6 +41,7 @@ pub struct Ending {
 pub(super) struct Endings(Option<Vec<Ending>>);
 
 impl Endings {
+    /// Starts collecting, unless that has already begun.
     pub(super) fn keep(&mut self) {
         self.0.get_or_insert_default();
     }
@@ -47,6 +50,7 @@ impl Endings {
         self.0.as_deref().unwrap_or_default()
     }
 
+    /// Empties the list for the next batch. Collecting stays on if it was on.
     pub(super) fn clear(&mut self) {
         self.0.iter_mut().for_each(Vec::clear);
     }

@@ -1,4 +1,5 @@
-//! An index of grants by deadline.
+//! An index of grants by deadline, which finds the next lease to expire. An *end* is a grant's
+//! deadline together with its token.
 //!
 //! It uses ordered maps. A min-heap would be slower, because each new short lease would have to
 //! rise past the deadlines of all idle locks. A heap would also keep stale entries after a release
@@ -51,6 +52,8 @@ impl Ends {
 
     /// Returns the first deadline that is later than `stamp`.
     pub(crate) fn first_after(&self, stamp: Stamp) -> Option<Stamp> {
+        // Entries sort by deadline and then by token. So starting after the highest possible token
+        // skips every grant whose deadline is `stamp` itself.
         let last = (stamp, Token::new(u64::MAX));
         let later = (Bound::Excluded(last), Bound::Unbounded);
         let trees = self.trees.iter();

@@ -43,6 +43,8 @@ impl Fingerprint {
     }
 }
 
+/// Hashes one grant. Each format version has added fields, and a grant that does not use them must
+/// hash as it did before. So the newer fields are mixed in only if they are present.
 fn lock_hash(key: &Key, held: &Held) -> u64 {
     let rest = [
         held.grant.token.get(),
@@ -61,12 +63,13 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
             hash = fields.into_iter().map(u64::from).fold(hash, chain);
         }
     }
-    // Slot 0 is left out, so the switch to format version 4 changes neither the hash of an
-    // exclusive lock nor its cost.
+    // Slot 0 is hashed like no slot at all. Every exclusive lock has slot 0, so the switch to
+    // format version 4, which adds slots, neither changes its hash nor makes hashing it slower.
     if let Some(slot @ 1..) = held.slot {
         hash = chain(hash, slot.into());
     }
-    // A grant from format version 1 must hash as it does in the builds that know only that format.
+    // A grant from format version 1 names no holder. Stop here, so that it hashes as it does in the
+    // builds that know only that format.
     let applicant = &held.applicant;
     if !applicant.is_recorded() {
         return hash;
@@ -83,12 +86,14 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
     rest.into_iter().fold(hash, chain)
 }
 
+/// Returns the values of a tenure that are hashed. A reservation has only one, the record's key.
 fn tenure_fields(tenure: &Tenure) -> [u64; 3] {
     match tenure {
         Tenure::Reserving(record) => [text_hash(record.as_str()), 0, 0],
         Tenure::Sticky(sticky) => [
             text_hash(sticky.holder.as_str()),
             u32::from(sticky.lease).into(),
+            // Of the request that last wrote a record, hash only the step. Its claim is a secret.
             sticky.writer.map_or(0, |(_, step)| step as u64),
         ],
     }
@@ -99,6 +104,7 @@ pub(crate) fn text_hash(text: &str) -> u64 {
     bytes_hash(text.as_bytes())
 }
 
+/// Hashes bytes with FNV-1a.
 pub(super) fn bytes_hash(bytes: &[u8]) -> u64 {
     const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
@@ -106,7 +112,8 @@ pub(super) fn bytes_hash(bytes: &[u8]) -> u64 {
     bytes.iter().copied().fold(FNV_OFFSET, step)
 }
 
-/// Hashes a label or a name eight bytes at a time.
+/// Hashes a label or an identity's name. These can be long, so it takes eight bytes at a time. The
+/// result differs from that of [`text_hash`], so the two are not interchangeable.
 fn long_text_hash(text: &str) -> u64 {
     let (words, rest) = text.as_bytes().as_chunks();
     let last = rest

@@ -1,5 +1,5 @@
-//! Stores the grants of a lock table, indexed by key and by deadline, with their counts and their
-//! hash. All changes go through this module, so these always agree.
+//! Stores the grants of a lock table. It keeps an index by key, an index by deadline, some counts
+//! and a hash. All changes go through this module, so those always agree.
 
 use std::sync::Arc;
 
@@ -13,13 +13,16 @@ use super::key_table::KeyTable;
 /// All current grants.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Grants {
+    /// The grants, by key.
     keys: KeyTable,
+    /// The index by deadline.
     ends: Ends,
     /// The number of grants that have a tenure.
     tenures: usize,
-    /// The number of records among them.
+    /// The number of records of runs among them.
     records: usize,
-    /// The number of reservations among them.
+    /// The number of reservations among them. A reservation marks the grant of a *runner*, a client
+    /// that has begun a run and not finished it.
     runners: usize,
     fingerprint: Fingerprint,
 }
@@ -101,14 +104,16 @@ impl Grants {
     ) -> Option<T> {
         let mut grants = self.keys.get_mut(key).iter_mut();
         let held = grants.find(|held| is_named(held))?;
+        // `change` may alter any field. So take the grant out of the hash, the counts and the index
+        // by deadline, and put it back afterwards.
         self.fingerprint.remove(key, held);
         self.tenures -= usize::from(held.tenure.is_some());
         self.records -= usize::from(held.is_record());
         self.runners -= usize::from(held.is_runner());
         let noted = self.ends.remove(held.grant);
         let result = change(held);
-        // Reuse the index's own key. Keeping the command's copy would hold one more allocation for
-        // each renewed grant.
+        // Put the index's own copy of the key back, instead of cloning `key`. A clone would keep
+        // the command's allocation alive, which is one more for each renewed grant.
         let noted = noted.expect("every grant has an end");
         self.ends.insert(held.grant, noted, held.tenure.is_some());
         self.tenures += usize::from(held.tenure.is_some());
@@ -118,7 +123,8 @@ impl Grants {
         Some(result)
     }
 
-    /// Gives the grants of each key their slots, in order of token.
+    /// Numbers the grants of each key from 0, in order of token. This happens once, at the switch
+    /// to format version 4, which introduces slots.
     pub(super) fn assign_slots(&mut self) {
         self.keys.change_all(|key, grants| {
             for (slot, held) in (0..).zip(grants) {
@@ -129,7 +135,8 @@ impl Grants {
         });
     }
 
-    /// Removes the claim of every grant.
+    /// Removes the claim of every grant, so that none can be renewed. This is for grants that a new
+    /// cluster inherits from a lost one, which may have granted their keys again.
     pub(super) fn forget_claims(&mut self) {
         let all = self.with_prefix("");
         let all = Vec::from_iter(all.map(|(key, held)| (key.clone(), held.grant.token)));

@@ -1,4 +1,11 @@
 //! The stored entry of one job, and the state that a listing derives from it.
+//!
+//! A run's *tick* is the time for which it was scheduled. The *latest* run is the one that began
+//! last, and the *newest* is the one with the highest tick. The *runner* is the client that does a
+//! run. A run is *interrupted* if its runner's grant ends before it reports an outcome.
+//!
+//! From format version 5, a job has an [`Order`], which tracks its newest run and its failure by
+//! ticks. An older entry has none, and knows only the order of arrival.
 
 use std::sync::Arc;
 
@@ -17,13 +24,14 @@ pub struct Job {
     pub key: Key,
     /// The identity of its latest runner.
     pub identity: String,
-    /// The run that began last. That may be a late attempt at an old tick.
+    /// The run that began last. It need not be the newest, because an old run may be retried late.
     pub latest: JobRun,
     /// Its newest successful run.
     pub success: Option<Success>,
-    /// `None` unless it is scheduled.
+    /// When its next run should begin. `None` if the job has no schedule.
     pub due: Option<Due>,
-    /// True if the run that ended before the latest one failed or was interrupted. It counts only
+    /// True if the job was failing before its latest run: the run before it failed or was
+    /// interrupted. This keeps the alert on while the next run is in progress. It is used only
     /// while there is no `order`.
     pub(super) failed_before: bool,
     /// `None` before the switch to format version 5. Snapshots store it separately, so that the
@@ -75,7 +83,7 @@ pub enum JobState {
     Running,
     /// The runner's grant ended without an outcome.
     Interrupted,
-    /// The next run has not begun by its due time plus the grace.
+    /// The next run has not begun by its due time plus the *grace*, the delay that is allowed.
     Overdue,
 }
 
@@ -104,7 +112,8 @@ pub struct ListedJob {
     pub job: Arc<Job>,
     /// The time since its latest run began, while the runner holds the key.
     pub running_nanos: Option<u64>,
-    /// The name that holds the job's key as a sticky lock, so that no run can begin.
+    /// The holder name that has the job's key as a sticky lock, if any. No run can begin while it
+    /// does.
     pub held_by: Option<HolderName>,
     /// The reason for the latest run's failure, from the label of its record.
     pub recorded_reason: Option<String>,
@@ -114,6 +123,8 @@ impl ListedJob {
     /// Returns the job's state at the wall time `now`.
     pub fn state(&self, now: WallTime) -> JobState {
         let has_passed = |due: Due| now.0.saturating_sub(due.at.0) > due.grace_seconds.into();
+        // The first arm that applies wins. So `Overdue` hides the other states, and a run in
+        // progress hides an earlier failure.
         match self.failure_at(now) {
             _ if self.job.due.is_some_and(has_passed) => JobState::Overdue,
             _ if self.run_state() == JobState::Running => JobState::Running,
@@ -133,8 +144,11 @@ impl ListedJob {
         }
     }
 
-    /// Returns the job's order as a new attempt should inherit it. That attempt replaces the latest
-    /// run, so an interruption of that run must be noted now, or it would be lost.
+    /// Returns the job's [`Order`] for a new attempt to continue from.
+    ///
+    /// An interruption is not stored when it happens. It shows only as a latest run that has begun,
+    /// and whose runner no longer holds the key. The new attempt is about to replace that latest
+    /// run, so the interruption must be stored now, or it would be lost.
     pub(super) fn order_for(&self, step: &OrderedStep) -> Option<Order> {
         let mut order = self.job.order.clone()?;
         if self.run_state() == JobState::Interrupted {
@@ -150,21 +164,30 @@ impl ListedJob {
         match (&job.order, self.run_state()) {
             (_, JobState::Interrupted) => Some(Failure::interruption(&job.latest.id)),
             (Some(order), _) => order.failure.clone(),
+            // The last three arms are for an entry from before format version 5, which has no
+            // order.
             (None, JobState::Ok) => None,
             (None, JobState::Running) if !job.failed_before => None,
             (None, _) => Some(Failure::without_reason(&job.latest.id)),
         }
     }
 
-    /// Returns the failure to show at the wall time `now`. Unlike [`failure`](Self::failure), this
-    /// never feeds into the replicated state, so it can change without a new format version.
+    /// Returns the failure to show to operators at the wall time `now`. It adds to
+    /// [`failure`](Self::failure) in two cases that involve a tick in the future.
+    ///
+    /// The result of `failure` can end up in the replicated state, so its rules are fixed. This
+    /// method is only for display, so it can change without a new format version.
     pub fn failure_at(&self, now: WallTime) -> Option<Failure> {
         let (latest, order) = (&self.job.latest, self.job.order.as_ref());
         let Some(mut failure) = self.failure() else {
+            // No run has failed. But a run with a tick far in the future may have set the due time,
+            // when the leader's clock was wrong too. The job could then not become overdue, so show
+            // that as a failure.
             return order?.tick_far_ahead(now);
         };
-        // The entry keeps only one failure, and a tick in the future takes priority. Show the
-        // latest run's own failure as well.
+        // The entry has room for only one failure, and "tick in the future" takes priority. If the
+        // latest run has also failed for a reason of its own, show both, as in `exit 3; tick in the
+        // future`.
         if failure.is_tick_ahead() && self.run_state() == JobState::Failed {
             let own = self.recorded_reason.as_deref();
             let own = own.unwrap_or(RunOutcome::Failed.as_str());
@@ -191,6 +214,7 @@ impl Job {
         let success_tick = self.success.as_ref().and_then(|success| tick(&success.id));
         let has_failed = match self.latest.outcome {
             RunOutcome::Ok => false,
+            // The latest run has no outcome yet, so the one before it decides.
             RunOutcome::Started => self.failed_before,
             _ => true,
         };
@@ -207,9 +231,11 @@ impl Job {
         self.order.as_ref().is_some_and(|it| it.failure.is_some())
     }
 
-    /// Returns true if a new job may take its place. From format version 5, a job whose latest run
-    /// has not finished is kept: that run may have been interrupted, which the entry alone does not
-    /// show.
+    /// Returns true if a full job table may drop this entry to make room for a new job.
+    ///
+    /// A scheduled job is always kept. From format version 5, a job that is failing is kept too,
+    /// and so is one whose latest run has not finished. That run may have been interrupted, which
+    /// the entry alone does not show.
     pub(super) fn is_evictable(&self) -> bool {
         let is_fine = self.latest.outcome == RunOutcome::Ok && !self.has_failed();
         self.due.is_none() && (is_fine || self.order.is_none())
@@ -223,7 +249,7 @@ pub struct JobListing {
     pub is_kept: bool,
     /// In order of key.
     pub jobs: Vec<ListedJob>,
-    /// The last scheduled or failed job that found no room, under any prefix. Retiring a job clears
-    /// it.
+    /// The last scheduled or failed job that got no entry because the job table was full. It may be
+    /// under any prefix. It is cleared when an operator retires a job.
     pub without_room: Option<Key>,
 }

@@ -1,15 +1,24 @@
-//! Stores the entries of jobs, indexed by key and by age, with their hash. All changes go through
-//! this module, so these always agree. Each change takes a few lookups in a tree.
+//! Stores the entries of jobs. It keeps an index by key, an index by age and a hash. All changes go
+//! through this module, so those always agree. Each change takes a few lookups in a tree.
 //!
-//! A program that makes a new job for each order can fill the table. A new job then replaces the
-//! oldest one that is unscheduled and `ok`. No other job is evicted, because its alert would end
-//! silently. That holds even within one identity, since many clusters have only one.
+//! An entry exists so that operators can see a job's state, and get an alert if it fails or stops.
+//! It does not decide whether the job runs.
 //!
-//! If nothing can be evicted, the new job runs without an entry. If it is scheduled or fails, the
-//! table keeps its key for a notice, until an operator retires a job.
+//! The table holds at most [`JOBS_MAX`] entries. A program can fill it, for example a shop that
+//! uses a new job key for each purchase. A new job then *evicts* the oldest entry of a job that has
+//! no schedule and whose state is `ok`.
 //!
-//! Before format version 5, every unscheduled job can be evicted, and the notice also ends as soon
-//! as one can.
+//! No other entry is evicted, because the job's alert would end silently. Not even a job of the
+//! same identity may evict one: many clusters have only one identity, so the shop could then evict
+//! the nightly backup.
+//!
+//! If nothing can be evicted, the new job runs without an entry, and so without alerts. If that job
+//! is scheduled or fails, the table stores its key in `without_room`, and operators get a notice.
+//! The notice ends when an operator *retires* a job, which removes that job's entry.
+//!
+//! The rules were looser before format version 5, and still apply to a log from that time. Any job
+//! without a schedule can then be evicted, even a failing one. And the notice also ends as soon as
+//! an evictable job is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -21,7 +30,8 @@ use super::command::Stamp;
 use super::fingerprint::{bytes_hash, chain, text_hash};
 use super::job::Job;
 
-/// The maximum number of jobs. Replicas apply it, so another value needs a new format version.
+/// The maximum number of jobs. Every node must evict the same entries when it applies the log, so
+/// another value needs a new format version.
 pub const JOBS_MAX: usize = 4_096;
 
 /// The entries of all jobs.
@@ -33,9 +43,10 @@ pub(super) struct JobTable {
     evictable: BTreeSet<(Stamp, Key)>,
     /// The sum of the entries' hashes.
     hash: u64,
-    /// The last scheduled or failed job that found no room.
+    /// The last scheduled or failed job that got no entry because the table was full.
     without_room: Option<Key>,
-    /// True after the switch to format version 5, when every job has an order.
+    /// True after the switch to format version 5. Every job then has an `Order`, the state with
+    /// which its runs are ordered by their scheduled times.
     is_ordered: bool,
 }
 
@@ -51,7 +62,8 @@ impl JobTable {
         }
     }
 
-    /// Applies the switch to format version 5.
+    /// Applies the switch to format version 5, by giving every job an `Order`. That can change a
+    /// job's hash and whether it is evictable, so the table is rebuilt.
     pub(super) fn order(&mut self) {
         if !self.is_ordered {
             let jobs = self.jobs.values().map(|job| Arc::new(job.ordered()));
@@ -63,7 +75,7 @@ impl JobTable {
         self.is_ordered
     }
 
-    /// Returns the number of jobs that no new one can replace.
+    /// Returns the number of jobs that cannot be evicted.
     pub(super) fn kept(&self) -> usize {
         self.jobs.len() - self.evictable.len()
     }
@@ -88,8 +100,9 @@ impl JobTable {
         key.map_or(self.hash, |key| chain(self.hash, text_hash(key.as_str())))
     }
 
-    /// Replaces the entry of a job, or adds it if there is room.
+    /// Replaces the entry of a job, or adds it if there is room or an entry can be evicted.
     pub(super) fn put(&mut self, job: Arc<Job>) {
+        // Remove the old entry first, so that a job that has an entry always finds room.
         self.remove(&job.key);
         if self.jobs.len() == JOBS_MAX {
             let Some((_, oldest)) = self.evictable.first().cloned() else {
@@ -102,15 +115,19 @@ impl JobTable {
         }
         if job.is_evictable() {
             self.evictable.insert((job.latest.since, job.key.clone()));
-            // Before format version 5, an evictable job is enough to end the notice.
+            // Before format version 5, the notice ends here, since the next new job could evict
+            // this one.
             self.without_room.take_if(|_| !self.is_ordered);
         }
         self.hash = self.hash.wrapping_add(job_hash(&job));
         self.jobs.insert(job.key.clone(), job);
     }
 
-    /// Removes the entry of a job. Returns false if there is none. Retiring the job that found no
-    /// room also ends the notice, so that an operator need not give up a job that is in use.
+    /// Removes the entry of a job for an operator. Returns false if there is none.
+    ///
+    /// Removing any entry makes room, and so ends the notice about a job without room. From format
+    /// version 5, the operator can also end the notice by retiring the very key that it names. That
+    /// key has no entry, so nothing is removed, and no job that is in use has to be given up.
     pub(super) fn retire(&mut self, key: &Key) -> bool {
         let was_there = self.remove(key);
         if was_there || self.is_ordered && self.without_room.as_ref() == Some(key) {
@@ -129,9 +146,11 @@ impl JobTable {
     }
 }
 
-/// Hashes a job's encoding in a snapshot. That contains no claim, so the hash reveals no secret.
+/// Hashes a job by its encoding in a snapshot. Claims are secret and the hash is shown to
+/// operators, but that encoding contains no claim.
 fn job_hash(job: &Job) -> u64 {
     let mut bytes = support::codec::encode(job).expect("a job is plain data");
+    // The job's own encoding skips its `order`, so append that.
     if let Some(order) = &job.order {
         support::codec::encode_into(order, &mut bytes).expect("an order is plain data");
     }

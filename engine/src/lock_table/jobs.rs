@@ -1,9 +1,15 @@
 //! Updates a job's entry when one of its runs begins, finishes or is skipped.
 //!
 //! The entry is what `ticketing jobs` and the alerts show: the latest run, the last success, the
-//! due time and any failure. Two words are easy to confuse here. The *latest* run is the one that
-//! began last, and the *newest* is the one with the highest tick. They differ when an old run is
-//! retried or backfilled.
+//! due time and any failure. The terms here are:
+//!
+//! - A run's *tick* is the time for which it was scheduled. The *due time* is when the next run
+//!   should begin. A job that misses it is *overdue*.
+//! - The *latest* run is the one that began last, and the *newest* is the one with the highest
+//!   tick. They differ when an old run is retried, or is made up for later (a *backfill*).
+//! - The *runner* is the client that does a run. A caller that finds the run's record *skips* it.
+//! - A job's `order` is the state that tracks its newest run and its failure by ticks. A `Position`
+//!   tells where one run stands in that order.
 //!
 //! # Format versions
 //!
@@ -15,16 +21,18 @@
 //!
 //! # Why the state is right
 //!
-//! - **A runner that dies is never shown as `ok`.** Its begin replaces the latest run, in the same
+//! - **A runner that dies is never shown as `ok`.** Its begin makes its run the latest, in the same
 //!   commit that lets it work. Only a finish gives that run an outcome.
-//! - **No way of ending a grant is missed.** A listing checks whether the runner's token is still
-//!   current. So releases and expiries need not update the entries, and cost nothing extra.
+//! - **An interrupted run is always noticed,** however its grant ends. A listing checks whether the
+//!   runner's token still holds the job's key. So releases and expiries need not update the
+//!   entries, and cost nothing extra.
 //! - **A skip hides nothing.** It never changes the latest run, and moves the due time only if the
 //!   skipped run is the newest.
-//! - **The state only moves forward,** by the rules of `ordering`.
+//! - **A late run does not move the job back.** The rules of `ordering` keep the due time and the
+//!   last success from returning to an earlier tick.
 //! - **An entry does not decide whether a job runs.** Only the record skips a run or limits its
-//!   attempts, so a job that was evicted or retired, or found no room, runs as before. The one
-//!   exception is the leader's check for a slow clock.
+//!   attempts. So a job runs as before if its entry was evicted or removed, or if it never got one.
+//!   The one exception is that the leader uses the entry to refuse a caller whose clock is slow.
 
 use std::sync::Arc;
 
@@ -46,8 +54,8 @@ pub(super) struct Progress<'a> {
     pub(super) outcome: RunOutcome,
     /// Why the attempt has failed, if it has.
     pub(super) reason: Option<&'a str>,
-    /// The number of the attempt according to the record. Only runs that write their record at the
-    /// begin (at most once) have it.
+    /// The number of the attempt according to the record. Only a run that begins with
+    /// `BeginAtMostOnce` has it, because only that step writes the record before the work.
     pub(super) counted: Option<u16>,
     /// True if the run has a record now.
     pub(super) is_recorded: bool,
@@ -65,6 +73,8 @@ impl LockTable {
         listing.unwrap_or_default()
     }
 
+    /// Returns the entry together with what it does not store: whether its runner still holds the
+    /// key.
     fn listed(&self, job: &Arc<Job>, now: Stamp) -> ListedJob {
         let mut holders = self.grants.of(&job.key).iter();
         let is_running = holders.any(|held| Some(held.grant.token) == job.latest.token);
@@ -81,8 +91,9 @@ impl LockTable {
         let (key, latest) = (&listed.job.key, &listed.job.latest);
         let sticky = self.grants.of(key).iter().find_map(Held::sticky);
         listed.held_by = sticky.map(|sticky| sticky.holder.clone());
-        // The entry keeps only one failure, which may be about a tick in the future. The record's
-        // label can still show why the latest run failed.
+        // The entry has room for only one failure, and a call with a tick in the future may have
+        // taken it. So also read why the latest run failed from its record's label, such as `web:1
+        // exit 3`.
         if latest.outcome == RunOutcome::Failed
             && latest.is_recorded
             && let Ok(run) = RunKey::new(key.clone(), &latest.id)
@@ -104,23 +115,26 @@ impl LockTable {
     }
 
     /// Returns the id of the job's newest run, if that run and the step's cannot belong to the same
-    /// schedule.
+    /// schedule. The caller then gets a warning.
     pub(super) fn misfit(&self, key: &Key, step: &OrderedStep) -> Option<String> {
         Some(self.job(key)?.order.as_ref()?.misfit(step)?.to_owned())
     }
 
-    /// Returns the threshold for a slow clock. A caller whose clock is before this time may be
+    /// Returns a threshold for the caller's clock. A caller whose clock is before this time may be
     /// repeating a run whose record has expired. `None` if there is no such risk. The coordinator's
-    /// `slow_clock` has the rules.
+    /// module `slow_clock` decides whether to refuse the caller.
     pub(super) fn slow_before(&self, run: &RunCommand, step: &OrderedStep) -> Option<WallTime> {
         let job = self.job(&run.job)?;
         let (own, newest) = (step.tick?, job.order.as_ref()?.newest_tick(step)?);
-        // The job has moved past this run. A deliberate backfill has a clock after the newest tick.
+        // The job has moved past this run. A healthy host may run an old tick on purpose, but its
+        // clock is then after the newest tick. A clock before that tick is slow.
         if own.at < newest {
             return Some(newest);
         }
-        // This run is the newest, or newer. It is suspect only if it had a record that is old
-        // enough to have expired. A record that is missing sooner was removed on purpose.
+        // This run is the newest, or newer. It is suspect only if it once had a record, and that
+        // was written so long ago that it has expired (`remember` is the record's lease). A healthy
+        // host would by then be past the following tick, so that is the threshold. A record that is
+        // missing sooner was removed on purpose.
         let age = self.record_age_seconds(job, step)?;
         (age >= run.remember.seconds()?.into()).then_some(own.next)
     }
@@ -134,6 +148,7 @@ impl LockTable {
             let age = self.now.0.saturating_sub(written) / 1_000_000_000;
             return latest.is_recorded.then_some(age);
         }
+        // The last success has only a wall time, so compare that with the leader's wall clock.
         let success = job.success.as_ref().filter(|it| it.id == step.id)?;
         step.details.at?.0.checked_sub(success.at?.0)
     }
@@ -161,6 +176,7 @@ impl LockTable {
             None => self.with_new_run(old, run, step, progress),
         };
         let latest = &mut job.latest;
+        // If the record counts the attempts, its number overrides the entry's own count.
         let attempt = progress.counted.map_or(latest.attempt, u32::from);
         (latest.attempt, latest.outcome) = (attempt, progress.outcome);
         latest.is_recorded = progress.is_recorded;
@@ -170,8 +186,9 @@ impl LockTable {
             job.begin(position, step);
         } else {
             latest.duration_nanos = Some(self.now.0 - latest.since.0);
-            // The job's key is shared, and the entry's latest run belongs to another runner that is
-            // still working. Keep that run as the latest, and take only the result from this one.
+            // A key with a limit above 1 can have two runners at once. If the entry's latest run is
+            // still in progress, it is the other runner's, because this finish has already released
+            // its own grant. Keep that run as the latest, and take only the result from this one.
             if let Some(old) = old.filter(|old| old.running_nanos.is_some()) {
                 job = Job::clone(&old.job);
                 job.failed_before = progress.outcome != RunOutcome::Ok;
@@ -191,14 +208,16 @@ impl LockTable {
         step: &OrderedStep,
         progress: &Progress,
     ) -> Job {
-        // Continue the count only after an attempt at the same run that left no record. If it left
-        // one, the record has expired or was removed since, and the count starts over. (A record
-        // that counts attempts overrides this number in `note_run`.)
+        // Number the attempt. It follows on from the entry's latest run if that was an attempt at
+        // the same run, and left no record. If it did leave a record, that record must have expired
+        // or been removed since, so the count starts again at 1. (If the record counts the
+        // attempts, `note_run` overrides this number.)
         let previous = old.map(|old| &old.job.latest);
         let previous = previous.filter(|latest| latest.id == run.id() && !latest.is_recorded);
-        // A finish gets here if the entry does not have its begin: that came before format version
-        // 4, or the entry was removed or taken over by another runner. The start of the grant is
-        // then the best estimate of the run's start.
+        // Usually this step is a begin. A finish gets here only if the entry does not have its
+        // begin. Either the begin came before format version 4, or the entry was removed since, or
+        // another runner's run has become the latest. The start of the runner's grant is then the
+        // best estimate of the run's start.
         let is_begin = progress.outcome == RunOutcome::Started;
         let latest = JobRun {
             id: run.id().to_owned(),
@@ -217,6 +236,7 @@ impl LockTable {
         };
         let due = old.and_then(|old| old.job.due);
         let mut order = old.map_or_else(|| self.first_order(), |old| old.order_for(step));
+        // Without an order, before format version 5, every run counts as the newest.
         let mut is_newest = true;
         if let Some(order) = &mut order {
             order.latest = match is_begin {
@@ -230,8 +250,10 @@ impl LockTable {
             identity: run.identity.clone(),
             latest,
             success: old.and_then(|old| old.job.success.clone()),
-            // A caller that cannot send due times would leave the job overdue for ever, so its run
-            // removes the due time. An older run must not unschedule the job.
+            // An old client that cannot send due times sends `Remove`. It never advances the due
+            // time, so the job would be overdue for ever, and its run removes the due time instead.
+            // Only the newest run may do that: a late, older run must not take the job off its
+            // schedule.
             due: due.filter(|_| !(is_newest && step.details.due == DueChange::Remove)),
             failed_before: old.is_some_and(ListedJob::is_failing),
             order,
@@ -247,16 +269,20 @@ impl LockTable {
         };
         let mut job = Job::clone(old);
         let sets_due = match &mut job.order {
+            // Before format version 5, only a skip of the latest run sets the due time.
             None => job.latest.id == run.id(),
-            // A wrong clock is reported even if its run is skipped, and must not move the due time.
+            // The caller's tick is in the future, so its clock is probably wrong. Report that even
+            // though its run is skipped, and do not let it move the due time.
             Some(order) if order.position(step, job.due.is_some()) == Position::Ahead => {
                 order.note_tick_ahead(step);
                 false
             }
             Some(order) => {
-                // A caller that has a schedule but sends no tick computes the due time from its own
-                // clock. So its late duplicate could postpone the due time, and hide that the job
-                // is overdue.
+                // Only a skip of the newest run sets the due time, and only if the caller has
+                // computed that time from the run's tick. A caller that has a schedule but sends no
+                // tick uses its own clock instead. If it repeated Monday's call on Thursday, it
+                // would move the due time to Friday, and hide that the job has been overdue since
+                // Tuesday. If the job has no due time yet, there is nothing to hide.
                 order.is_newest(run.id()) && (step.has_due_of_its_tick() || job.due.is_none())
             }
         };
@@ -296,12 +322,13 @@ impl LockTable {
         };
         let mut position = Position::Arrival;
         if let Some(order) = &mut job.order {
+            // `false`, because a new entry has no due time, so the job is not scheduled yet.
             position = order.position(step, false);
             order.latest = position;
         }
         job.begin(position, step);
-        // If the record shows only a begin, the run has no result to note. The job is then listed
-        // as interrupted, since the entry has no runner's token.
+        // If the record shows only a begin, the run has no result to note. The entry has no
+        // runner's token, so a listing finds no runner, and shows the job as interrupted.
         if outcome != RunOutcome::Started {
             let reason = (outcome != RunOutcome::Ok).then(|| RunExtras::NONE.reason(label));
             job.end(
@@ -314,6 +341,8 @@ impl LockTable {
         job
     }
 
+    /// Stores a job's entry. Before format version 4 the table keeps no jobs, and this does
+    /// nothing.
     fn store(&mut self, job: Job) {
         if let Some(jobs) = &mut self.jobs {
             jobs.put(Arc::new(job));
@@ -337,7 +366,7 @@ impl Job {
     }
 
     /// Notes that the step's run ended at the time `at`. With a `reason` it has failed. Otherwise
-    /// it becomes the last success, unless its position rules that out.
+    /// it becomes the last success, unless the job's order rules that out, as for an older run.
     fn end(
         &mut self,
         position: Position,
@@ -352,7 +381,8 @@ impl Job {
         }
     }
 
-    /// Applies `DueChange::Set`. Only `with_new_run` removes a due time.
+    /// Sets the due time, if `change` has one. `DueChange::Remove` is ignored here, because only
+    /// `with_new_run` removes a due time.
     fn set_due(&mut self, change: DueChange) {
         if let DueChange::Set(due) = change {
             self.due = Some(due);

@@ -1,8 +1,11 @@
 //! The grants of each key, in a hash map for lookups and a tree for listings.
 //!
 //! A command looks up its key several times, and in a tree of many keys each lookup would cost as
-//! much as the rest of the command. So only listings use the tree. A key that becomes free stays in
-//! both for a while, because the same keys are usually acquired again and again.
+//! much as the rest of the command. So only listings use the tree.
+//!
+//! A key whose last grant ends is not removed at once. It stays in the map and the tree with an
+//! empty list, because the same keys are usually acquired again and again. An occasional sweep
+//! removes the keys that are still free.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -20,7 +23,7 @@ const FREED_MAX: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyTable {
     /// The grants of each key, in order of token. Never iterate this map: its order is random. The
-    /// largest limit on holders bounds each list, and so each search in it.
+    /// lists are searched linearly, which is bounded because a key can have only so many holders.
     grants: KeyMap<Few<Held>>,
     /// The same keys, in an order that is equal on every node.
     order: BTreeSet<Key>,
@@ -85,7 +88,8 @@ impl KeyTable {
                 self.order.remove(&key);
             }
         }
-        // Return memory once the map is mostly empty.
+        // Return memory once the map is mostly empty. Leave room for the free keys that will
+        // collect until the next sweep.
         let needed = self.grants.len() + FREED_MAX;
         if needed < self.grants.capacity() / 8 {
             self.grants.shrink_to(2 * needed);

@@ -8,12 +8,13 @@
 //!   beside the others. It ends only by a command that names its token, its claim or its holder
 //!   name, or when cluster time reaches its deadline. An old holder's late release names an old
 //!   token and changes nothing.
-//! - **A repeated acquire gets a new token.** A release of the old one may still be in flight; it
-//!   then frees nothing. Only a higher attempt replaces a grant, so a delayed request cannot end
-//!   the grant that its successor got.
-//! - **A renewal revives nothing and shortens nothing.** Expiry comes before the commands of a
-//!   batch, and a deadline only moves forward. It needs the claim, because tokens can be guessed
-//!   and single mode reuses them.
+//! - **A retried acquire gets a new token.** If its claim already holds the key, the new grant
+//!   *replaces* the old one. A release of the old token may still be in flight, and then frees
+//!   nothing. Only a higher attempt number replaces a grant, so a delayed first attempt cannot end
+//!   the grant that the retry got.
+//! - **A renewal revives nothing and shortens nothing.** Leases expire before the commands of a
+//!   batch run, and a deadline only moves forward. A renewal must name the claim as well as the
+//!   token, because tokens can be guessed, and single mode reuses them after a restart.
 //! - **Tokens only grow.** There is one counter for all keys. It is part of the state, goes into
 //!   snapshots, and is raised before each grant. When it is exhausted, the table stops granting
 //!   instead of starting over.
@@ -25,22 +26,27 @@
 //!   added. A batch with a greater stamp does not move the clock and gets no grants, though its
 //!   releases still count. So one such stamp can neither expire all leases nor create one that
 //!   never expires.
-//! - **A cluster that follows a lost one repeats none of its grants,** if it is given a
-//!   [`TokenFloor`]: the counter jumps to the floor, and nothing is granted until cluster time has
-//!   passed the quarantine. Both are state, so no restart or change of leader shortens it. The
-//!   grants that it inherits lose their claims: the lost cluster may have granted their keys again,
-//!   so they must not outlast the quarantine by a renewal.
-//! - **The cap on active keys is part of the state.** The log sets it once. If it were a constant,
-//!   two releases could disagree about it.
-//! - **Slots and jobs begin at one entry of the log,** the switch to format version 4. Before it,
-//!   the state and its hash are the same as in builds that know neither. After it, every entry
-//!   maintains both, even one that a new leader still wrote in an older version. The order of a
-//!   job's runs begins in the same way, at the switch to version 5.
+//! - **A cluster that replaces a lost one repeats none of its grants,** if it is given a
+//!   [`TokenFloor`]. The token counter then jumps to the floor. Nothing is granted during the
+//!   *quarantine*, in which the lost cluster's leases expire. Both are part of the state, so no
+//!   restart or change of leader shortens the quarantine. Grants from a backup lose their claims,
+//!   so that they cannot be renewed: the lost cluster may have given their keys to other clients.
+//! - **The cap on active keys is part of the state.** It is the maximum number of grants, and the
+//!   log sets it once. If it were a constant, two versions of the server could disagree about it,
+//!   and give different outcomes.
+//! - **All nodes start to keep slots and jobs at the same log entry,** the *switch* to format
+//!   version 4. Before the switch, the state and its hash are the same as in builds that know
+//!   neither. After it, every entry maintains both, even an entry that a new leader has still
+//!   written in an older format. The switch to version 5 starts the ordering of a job's runs in the
+//!   same way.
 //!
 //! Further rules are in `slots`, `sticky`, `runs`, `jobs` and `ordering`.
 //!
 //! The table knows no waiters or sessions, which exist only on the leader. It sees wall times only
 //! as data in the steps of runs.
+//!
+//! It knows no identities either. So a command carries its identity's *maximum hold*, the longest
+//! time for which that identity may keep a key, renewals included.
 
 mod applicant;
 mod census;
@@ -102,8 +108,9 @@ pub const STAMP_MAX: Stamp = Stamp(u64::MAX - LEASE_SECONDS_MAX as u64 * 1_000_0
 /// The cap on active keys of a new cluster, and of single mode.
 pub const ACTIVE_KEYS_MAX: u32 = 65_536;
 
-/// The greatest [`TokenFloor`] that operators may ask for. It is half the positive range of a
-/// signed 64-bit column, which leaves the other half for new tokens.
+/// The greatest [`TokenFloor`] that operators may ask for. Applications often store tokens in a
+/// signed 64-bit database column. This is half of its positive range, which leaves the other half
+/// for new tokens.
 pub const TOKEN_FLOOR_MAX: u64 = 1 << 62;
 
 /// The replicated state: every grant, the token counter and the clock.
@@ -120,12 +127,14 @@ pub struct LockTable {
     grants: Grants,
     /// `None` before the switch to format version 4.
     jobs: Option<JobTable>,
+    /// The grants that the latest batch ended, for the history. They are not replicated state.
     endings: Endings,
 }
 
 impl LockTable {
-    /// Returns an empty table for at most `active_keys_max` grants. In contrast, the default table
-    /// has no cap, and grants nothing until [`fix_active_keys_max`](Self::fix_active_keys_max).
+    /// Returns an empty table for at most `active_keys_max` grants. The cap of
+    /// `LockTable::default()`, in contrast, is not set yet. Such a table grants nothing until
+    /// [`fix_active_keys_max`](Self::fix_active_keys_max) is called.
     pub fn new(active_keys_max: u32) -> Self {
         Self {
             active_keys_max: Some(active_keys_max),
@@ -189,6 +198,7 @@ impl LockTable {
     /// every build gets the same result. The entry implies the switch to that version.
     pub fn apply_in(&mut self, version: u8, batch: &Batch) -> Applied {
         self.switch_to(version);
+        // A stamp beyond the maximum is ignored, and the batch then counts as not dated.
         let dated = batch.stamp <= STAMP_MAX;
         if dated {
             self.now = self.now.max(batch.stamp);
@@ -340,6 +350,7 @@ impl LockTable {
             }
             Command::Release { key, token, next } => {
                 let ended = self.end(key, End::Released, |held| held.grant.token == *token);
+                // Older releases put the next waiter's acquire into the release itself.
                 let next = next
                     .map(|lease| self.attempt(key, lease, &Applicant::unrecorded(), None, dated));
                 match ended {
@@ -359,6 +370,7 @@ impl LockTable {
                     Attempt::Granted(_) if applicant.limit == Limit::EXCLUSIVE => {
                         self.has_switched().then_some(0)
                     }
+                    // The new grant has the highest token, so it is the last of its key.
                     Attempt::Granted(_) => self.grants.of(key).last().and_then(|held| held.slot),
                     _ => None,
                 };
@@ -376,6 +388,8 @@ impl LockTable {
                 Outcome::Renewed(renewed.flatten())
             }
             Command::Withdraw { key, token, claim } => {
+                // With a token, this is how a client releases its lock. Without one, it cancels an
+                // acquire. Only the history tells the two apart.
                 let end = token.map_or(End::Withdrawn, |_| End::Released);
                 Outcome::Withdrawn(self.end(key, end, |held| {
                     held.claim() == Some(*claim)
@@ -504,7 +518,8 @@ impl LockTable {
     }
 }
 
-/// Returns the stamp at which a holder has had its key for the maximum hold.
+/// Returns `since` plus `hold_seconds_max`: the stamp at which a holder that got its key at `since`
+/// reaches its maximum hold. Without a maximum, that is [`Stamp::NEVER`].
 pub(crate) fn hold_end(since: Stamp, hold_seconds_max: Option<u32>) -> Stamp {
     let nanos = hold_seconds_max.map_or(u64::MAX, |seconds| u64::from(seconds) * 1_000_000_000);
     Stamp(since.0.saturating_add(nanos))

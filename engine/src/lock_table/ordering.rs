@@ -1,24 +1,37 @@
-//! Orders the runs of a job by their ticks, from format version 5. A run's *tick* is the time for
-//! which it was scheduled.
+//! Orders the runs of a job by their ticks, from format version 5. The terms here are:
+//!
+//! - A run's *tick* is the time for which it was scheduled.
+//! - The *latest* run is the one that began last. The *newest* is the one with the highest tick.
+//! - The *due time* is when the next run should begin. A job that misses it is *overdue*.
+//! - A *backfill* is a run of a scheduled job under an id that the caller chose, usually to make up
+//!   for a missed run.
+//! - A caller *skips* a run if it finds the run's record.
 //!
 //! Callers may come late, twice, out of order, or with a wrong clock. If the last one to arrive
 //! always set the job's state, a job that has failed or stopped could be shown as `ok`. These rules
 //! prevent that:
 //!
-//! | rule | so that |
-//! |---|---|
-//! | A skip sets the due time only if it was computed from the run's tick | a duplicate of an old task does not clear `overdue` |
-//! | A run never moves the due time or the last success to an earlier tick | an incremental job does not repeat old work |
-//! | A failure shows until that run or a newer one succeeds | a late retry does not hide tonight's failure |
-//! | On a scheduled job, a run with an id that the caller chose counts as the oldest, unless it is the newest run's id | a backfill moves neither the due time nor the last success |
-//! | A tick far ahead of the leader's clock leaves the due time and the last success unchanged, and counts as a failure | a wrong clock cannot silence a job for a year |
+//! 1. *A skip sets the due time only if that time was computed from the run's tick.* Otherwise a
+//!    duplicate of Monday's task that arrives on Thursday could move the due time to Friday, and
+//!    clear `overdue`.
+//! 2. *A run never moves the due time or the last success to an earlier tick.* Some jobs continue
+//!    from their last success. If a late retry of Monday's run replaced Tuesday's success, such a
+//!    job would repeat Tuesday's work.
+//! 3. *A failure shows until that run or a newer one succeeds.* So a successful retry of Monday's
+//!    run does not hide that Tuesday's has failed.
+//! 4. *A backfill counts as older than all other runs.* So it moves neither the due time nor the
+//!    last success. A run that has the newest run's id is not a backfill.
+//! 5. *A tick far ahead of the leader's clock counts as a failure,* and leaves the due time and the
+//!    last success unchanged. Otherwise a host whose clock is a year ahead would set the due time
+//!    to next year, and the job could not be overdue until then.
 //!
-//! If the leader's clock was as wrong as the caller's, such a tick has been stored. It is ignored
-//! once a leader sees that it is in the future, so the next run repairs the job. Until then,
-//! listings report it as a failure if it is over a day ahead.
+//! Rule 5 does not help if the leader's clock was as wrong as the caller's. The future tick is then
+//! stored as the newest. But a stored tick is ignored as soon as a leader sees that it is in the
+//! future, so the next run under a correct clock repairs the job. Until then, listings report the
+//! tick as a failure if it is over a day ahead.
 //!
-//! None of these rules refuses or skips a run. A leader with a wrong clock raises alerts, but stops
-//! no run that is newer than the job's newest.
+//! None of these rules refuses or skips a run. They only decide what operators see. Even a leader
+//! with a wrong clock only raises alerts, and stops no run that is newer than the job's newest.
 
 use serde::{Deserialize, Serialize};
 use wire::RunOutcome;
@@ -26,27 +39,31 @@ use wire::RunOutcome;
 use super::run_details::{DueChange, RunDetails, WallTime};
 use super::run_extras::{Tick, tick_in_id};
 
-/// How far a tick may be ahead of the leader's clock. Replicas apply it, so another value needs a
-/// new format version.
+/// How far a tick may be ahead of the leader's clock. Every node must reach the same result when it
+/// applies the log, so another value needs a new format version.
 pub const AHEAD_SECONDS_MAX: u64 = 120;
 
-/// How far a stored tick may be ahead of the clock of the node that lists it. Any node may do that,
-/// so this allows for a clock that is off by hours.
+/// How far a stored tick may be ahead of the clock of the node that lists it, before the listing
+/// shows a failure. Any node may list jobs, so this allows for a clock that is off by hours.
 const SHOWN_AHEAD_SECONDS_MAX: u64 = 86_400;
 
+/// The reason that is shown for a run whose runner's grant ended without an outcome.
 const INTERRUPTED: &str = "interrupted";
+/// The reason that is shown for a call whose tick was in the future.
 const AHEAD: &str = "tick in the future";
 
 /// The fields that format version 5 adds to a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Order {
-    /// The run that has set the due time; `None` if all ticks so far were in the future.
+    /// The newest run, which has set the due time. `None` if the job has had no run, or only runs
+    /// with ticks in the future.
     newest: Option<Newest>,
     /// The position of the job's latest run.
     pub(super) latest: Position,
     /// The tick of the job's last success.
     success_tick: Option<WallTime>,
-    /// The newest failure that no success has cleared. An interruption is noted at the next begin.
+    /// The newest failure that no success has cleared. An interrupted run is stored here only when
+    /// the next run begins. Until then, listings derive the interruption from the latest run.
     pub(super) failure: Option<Failure>,
 }
 
@@ -59,11 +76,11 @@ struct Newest {
     next: Option<WallTime>,
 }
 
-/// The place of a run among those of its job. Snapshots store a variant by its position, so never
-/// reorder them.
+/// Where a run stands in the order of its job's runs. Snapshots store a variant by its index, so
+/// never reorder them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Position {
-    /// Its tick is not known, so it is newer than the runs that arrived before it.
+    /// Its tick is not known, so it counts as newer than all runs that arrived before it.
     Arrival,
     /// It has this tick.
     At(WallTime),
@@ -82,9 +99,11 @@ pub struct Failure {
     pub reason: String,
     /// True if its runner's grant ended without an outcome.
     pub is_interrupted: bool,
+    /// Where the failed run stands. A success clears the failure if it is at least as new.
     position: Position,
-    /// True if only a newer run can clear it, not a success of the same run. It then also stands
-    /// for another run's failure, or for a tick in the future.
+    /// True if only a newer run can clear this failure, and a successful retry of the same run
+    /// cannot. That is so in two cases: this value also stands for the failure of another backfill,
+    /// or it stands for a tick in the future.
     needs_newer_run: bool,
 }
 
@@ -130,19 +149,24 @@ pub(super) struct OrderedStep<'a> {
 }
 
 impl OrderedStep<'_> {
-    /// Returns true if the step's due time was computed from its run's tick. A caller that has a
-    /// schedule but sends no tick computes it from its own clock instead.
+    /// Returns true unless the step's due time may have come from the caller's clock instead of the
+    /// run's tick. That is the case for a caller that has a schedule but sends no tick. Such a
+    /// caller is recognised by its run's id, which has the form of a time.
     pub(super) fn has_due_of_its_tick(&self) -> bool {
         self.tick.is_some() || tick_in_id(self.id).is_none()
     }
 
+    /// Returns true if `tick` is too far ahead of the leader's clock. A step of format version 3
+    /// does not carry that clock, so nothing is ahead for it.
     fn is_ahead(&self, tick: WallTime) -> bool {
         let now = self.details.at;
         now.is_some_and(|now| tick.0.saturating_sub(now.0) > AHEAD_SECONDS_MAX)
     }
 
-    /// Returns true if a run at `position` is at least as new as the tick `other`. A stored tick
-    /// that is in the future holds back no run, which is how a job recovers from a wrong clock.
+    /// Returns true if a run at `position` counts as at least as new as the stored tick `other`.
+    ///
+    /// If the stored tick is in the future, every run with a normal tick counts as newer. That is
+    /// how a job recovers after a wrong clock has stored such a tick.
     fn reaches(&self, position: Position, other: Option<WallTime>) -> bool {
         match position {
             Position::Arrival => true,
@@ -192,8 +216,9 @@ impl Order {
 
     /// Notes that the latest run, `id`, was interrupted. The step is about to replace it.
     pub(super) fn note_interruption(&mut self, id: &str, step: &OrderedStep) {
-        // A tick in the future was noted when it arrived. Noting it again would date the failure
-        // from now, and the new run could not clear it.
+        // A run with a tick in the future was already stored as a failure when it began. Storing it
+        // again would place the failure two minutes after the present, so that the run that is now
+        // beginning could not clear it.
         if self.latest != Position::Ahead {
             self.note_failure(Failure::interruption(id).at(self.latest), step);
         }
@@ -201,12 +226,15 @@ impl Order {
 
     /// Returns the position of a run that begins, or that a caller skips.
     pub(super) fn position(&self, step: &OrderedStep, is_scheduled: bool) -> Position {
-        // A caller with a schedule or a period sends `Set`, and a caller of level 3 sends `Remove`.
-        // So `Keep` means that the caller chose the id.
+        // Find out whether the caller chose the id itself, from what it sent about the due time. A
+        // caller with a schedule or a period sends `Set`, and an old client (protocol level 3)
+        // sends `Remove`. So only a caller with an id of its own sends `Keep`.
         let has_own_id = step.tick.is_none() && step.details.due == DueChange::Keep;
         if has_own_id && is_scheduled && !self.is_newest(step.id) {
             return Position::Backfill;
         }
+        // If the caller sent no tick, parse it from the id. An id that the caller chose is not
+        // trusted for that, even if it looks like a time.
         let in_id = || tick_in_id(step.id).filter(|_| !has_own_id);
         self.position_at(step.tick.map(|tick| tick.at).or_else(in_id), step)
     }
@@ -216,6 +244,8 @@ impl Order {
         self.position_at(tick_in_id(step.id), step)
     }
 
+    /// Returns the position of a run with this tick. Without a tick, a run that has the newest
+    /// run's id gets that run's tick.
     fn position_at(&self, tick: Option<WallTime>, step: &OrderedStep) -> Position {
         let of_newest = || self.newest.as_ref().filter(|it| it.id == step.id)?.tick;
         match tick.or_else(of_newest) {
@@ -236,6 +266,8 @@ impl Order {
         }
         let is_newest = step.reaches(position, self.newest.as_ref().and_then(|it| it.tick));
         if is_newest {
+            // If this is another attempt at the newest run and sends no tick, keep the following
+            // tick that an earlier attempt has sent.
             let before = self.newest.take().filter(|newest| newest.id == step.id);
             self.newest = Some(Newest {
                 id: step.id.to_owned(),
@@ -246,8 +278,12 @@ impl Order {
         is_newest
     }
 
-    /// Notes a call whose tick is in the future. The runs of the next two minutes do not clear it,
-    /// because the healthy hosts of the same cron line call at about the same time.
+    /// Stores a failure for a call whose tick is in the future.
+    ///
+    /// The failure is placed two minutes after the present, so that only a run with a tick from
+    /// then on clears it. The healthy hosts with the same cron line call at about the same time as
+    /// the faulty one. Their success would otherwise clear the alert before an operator could see
+    /// it.
     pub(super) fn note_tick_ahead(&mut self, step: &OrderedStep) {
         let now = step.details.at.unwrap_or_default();
         let position = Position::At(WallTime(now.0.saturating_add(AHEAD_SECONDS_MAX)));
@@ -269,6 +305,9 @@ impl Order {
             self.note_failure(Failure::new(step.id, position, reason), step);
             return false;
         }
+        // This success clears the failure if it is at least as new as the failed run. A retry of
+        // the failed run itself clears it too, which matters for a backfill, since that counts as
+        // older than everything.
         self.failure.take_if(|failure| {
             step.reaches(position, failure.position.tick())
                 || failure.id == step.id && !failure.needs_newer_run
@@ -280,8 +319,8 @@ impl Order {
         is_last
     }
 
-    /// Keeps the newer of the stored failure and `new`. Any success that clears the newer one would
-    /// also clear the older.
+    /// Stores the failure `new`, unless the stored failure is newer. One is enough, because any
+    /// success that clears the newer one would also clear the older.
     fn note_failure(&mut self, mut new: Failure, step: &OrderedStep) {
         if new.position == Position::Ahead {
             return self.note_tick_ahead(step);
@@ -290,8 +329,9 @@ impl Order {
             Some(old)
                 if (old.position, new.position) == (Position::Backfill, Position::Backfill) =>
             {
-                // Backfills have no order. If two different ones have failed, repeating only one
-                // must not clear the alert.
+                // Backfills have no order among themselves, and only one failure can be stored. If
+                // two different backfills have failed, a successful retry of one must not clear the
+                // alert, so a newer run is required.
                 new.needs_newer_run = old.needs_newer_run || old.id != new.id;
             }
             Some(old) if !step.reaches(new.position, old.position.tick()) => return,
@@ -300,8 +340,11 @@ impl Order {
         self.failure = Some(new);
     }
 
-    /// Returns the id of the newest run if its interval overlaps that of the step's run, but is not
-    /// the same. The two runs then come from different schedules.
+    /// Returns the id of the newest run, if that run and the step's come from different schedules.
+    ///
+    /// Each run covers the interval from its tick to the following tick. Two runs of one schedule
+    /// have the same interval, or intervals that do not overlap. Anything else, such as 02:00 to
+    /// 03:00 beside 02:30 to 03:30, means that the callers disagree.
     pub(super) fn misfit(&self, step: &OrderedStep) -> Option<&str> {
         let (own, newest) = (step.tick?, self.newest.as_ref()?);
         let (at, next) = newest.tick.zip(newest.next)?;

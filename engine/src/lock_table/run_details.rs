@@ -1,5 +1,5 @@
-//! The fields that format version 4 adds to the steps of a run. Their rules are in `runs` and
-//! `jobs`.
+//! The fields that format version 4 adds to the steps of a run: the leader's wall time, the job's
+//! due time, the limit on attempts, and the outcome. Their rules are in `runs` and `jobs`.
 
 use serde::{Deserialize, Serialize};
 use wire::RunOutcome;
@@ -9,10 +9,11 @@ use wire::RunOutcome;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WallTime(pub u64);
 
-/// The time at which a job's next run must begin.
+/// The time at which a job's next run must begin. If none has begun by `at` plus the grace, the job
+/// is shown as overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Due {
-    /// The next tick, or the end of the next period.
+    /// The next time in the job's schedule, or the end of its next period.
     pub at: WallTime,
     /// How late the run may be.
     pub grace_seconds: u32,
@@ -22,10 +23,12 @@ pub struct Due {
 /// reorder them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DueChange {
-    /// The step has attributes but no due time, such as that of a run started by hand.
+    /// Leave the due time as it is. The caller could have sent one, but has none, as for a run that
+    /// is started by hand.
     Keep,
-    /// The caller cannot send due times. If it runs the job, the old due time is removed, because
-    /// it would raise a false alert.
+    /// Remove the due time, if the caller runs the job. The caller is an old client that cannot
+    /// send due times. It would never advance the stored one, so the job would falsely be shown as
+    /// overdue.
     Remove,
     /// The step has a due time.
     Set(Due),
@@ -34,20 +37,23 @@ pub enum DueChange {
 /// The attributes of a step, and its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunDetails {
-    /// The leader's clock. An entry of format version 3 does not have it.
+    /// The leader's wall clock when the step arrived. An entry of format version 3 does not have
+    /// it.
     pub at: Option<WallTime>,
     /// The effect on the job's due time.
     pub due: DueChange,
-    /// For a begin that writes the record: the number of attempts that the caller allows.
+    /// For `BeginAtMostOnce`, the begin that writes the record and so counts attempts: the number
+    /// of attempts that the caller allows.
     pub max_attempts: u16,
-    /// For a finish: the outcome, or `None` if only the label has it.
+    /// For a finish: the outcome. If it is `None`, the outcome is read from the end of the record's
+    /// label, such as `web:1 ok`.
     pub outcome: Option<RunOutcome>,
     /// For a finish: true if the next caller should try the failed run again.
     pub retry: bool,
 }
 
 impl RunDetails {
-    /// The details of a step without attributes.
+    /// The details that are assumed for a step that has none, as from a client of protocol level 3.
     pub const LEVEL_3: Self = Self {
         at: None,
         due: DueChange::Remove,
@@ -63,8 +69,8 @@ pub(super) struct Recorded {
     pub(super) outcome: RunOutcome,
     /// The number of attempts that have begun under this record.
     pub(super) attempts: u16,
-    /// The maximum number of attempts, as the first runner set it. A finish without `retry` lowers
-    /// it to `attempts`.
+    /// The maximum number of attempts, as the first runner set it. A finish that does not ask for a
+    /// retry lowers it to `attempts`, so that no further attempt can begin.
     pub(super) attempts_max: u16,
 }
 

@@ -1,14 +1,17 @@
 //! The fields that format version 5 adds to the steps of a run. Their rules are in `ordering`.
+//!
+//! A run's *tick* is the time for which it was scheduled. A finish carries a *label*, a short text
+//! that the runner builds from its own name and the result, such as `web:1 exit 3`.
 
 use serde::{Deserialize, Serialize};
 use wire::RunOutcome;
 
 use super::run_details::WallTime;
 
-/// The time that a scheduled run stands for.
+/// The interval of time that a scheduled run stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tick {
-    /// The tick of its schedule, or the start of its period.
+    /// The run's own tick: a time in its schedule, or the start of its period.
     pub at: WallTime,
     /// The tick of the following run.
     pub next: WallTime,
@@ -19,7 +22,8 @@ pub struct Tick {
 pub struct RunExtras {
     /// For a begin: the run's tick, if the caller has sent it.
     pub tick: Option<Tick>,
-    /// For a begin: the caller will not work, and only asks whether the run has a record.
+    /// For a begin: true if it is only a *peek*. The caller will not do the work, and only asks
+    /// whether the run has a record.
     pub is_peek: bool,
     /// For a finish: why the run has failed, if the label does not show it.
     pub reason: Option<String>,
@@ -41,9 +45,11 @@ impl RunExtras {
     }
 }
 
+/// Returns the end of `label` if that is `exit N` or `signal N`, with a number up to 255.
 fn exit_status(label: &str) -> Option<&str> {
     let (head, number) = label.rsplit_once(' ')?;
     let word = head.rsplit(' ').next()?;
+    // The length check rejects leading zeros that would make the reason arbitrarily long.
     let is_status = matches!(word, "exit" | "signal") && number.len() <= 3;
     (is_status && number.parse::<u8>().is_ok()).then(|| &label[head.len() - word.len()..])
 }
@@ -51,6 +57,7 @@ fn exit_status(label: &str) -> Option<&str> {
 /// Parses the tick from the id of a scheduled run, such as `2027-03-28T23:30Z`. This serves callers
 /// that send no tick.
 pub(super) fn tick_in_id(id: &str) -> Option<WallTime> {
+    // Each `0` stands for a digit. Every other byte must match exactly.
     const SHAPE: &[u8] = b"0000-00-00T00:00Z";
     let fits = |(byte, shape): (u8, &u8)| byte == *shape || *shape == b'0' && byte.is_ascii_digit();
     if id.len() != SHAPE.len() || !id.bytes().zip(SHAPE).all(fits) {
@@ -69,6 +76,7 @@ pub(super) fn tick_in_id(id: &str) -> Option<WallTime> {
     };
     const DAYS_BEFORE_MONTH: [u64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
     let leap_days_until = |year: u64| year / 4 - year / 100 + year / 400;
+    // In January and February, this year's leap day has not passed yet.
     let leap_days = leap_days_until(year - u64::from(month <= 2)) - leap_days_until(1969);
     let days = (year - 1970) * 365 + leap_days + DAYS_BEFORE_MONTH[month as usize - 1] + day - 1;
     Some(WallTime(((days * 24 + hour) * 60 + minute) * 60))

@@ -1,24 +1,29 @@
 //! Begins and finishes runs.
 //!
 //! A caller acquires the job's key, and sends a begin. If the run has a *record*, the caller skips
-//! it. Otherwise the table marks the caller's grant with a *reservation*, which keeps room for the
-//! record. The finish writes the record, a sticky grant on the key `JOB@ID`, and releases the job's
-//! key.
+//! it. Otherwise the caller becomes the run's *runner*, and the table marks its grant with a
+//! *reservation*. The table has a limited number of *places* for records, and the reservation keeps
+//! one of them. The finish writes the record, a sticky grant on the key `JOB@ID`, and releases the
+//! job's key.
 //!
-//! With `BeginAtMostOnce`, the begin already writes the record, so that a run whose host dies is
-//! not repeated beyond its limit of attempts.
+//! If the runner dies after a plain `Begin`, there is no record, so the next caller repeats the
+//! run. Some work must not be repeated freely. For that there is `BeginAtMostOnce`, which writes
+//! the record before the work, with a count of attempts and a limit. A later caller may then *take
+//! over* the run only while attempts are left.
 //!
 //! # Why the answers are safe
 //!
-//! - **Only a record skips a run.** A reservation is a mark on the job's grant, not a grant on the
-//!   record's key, and ends with the job's grant.
-//! - **Only the holder of the job's key writes a record.** Every step is fenced by token and claim.
-//!   The record and the release are one step, so the next runner cannot come between them.
+//! - **Only a record makes a caller skip a run.** A reservation does not. It is a mark on the job's
+//!   grant, not a grant on the record's key, and it ends with the job's grant.
+//! - **Only the holder of the job's key writes a record.** Every step must name that grant's token
+//!   and claim. The finish writes the record and releases the key in one command, so the next
+//!   runner cannot come between the two.
 //! - **A run that has begun has room for its record.** The finish replaces the job's grant with the
 //!   record, so it needs neither another grant nor another of the [`places`].
-//! - **A run has no more attempts than its limit.** The record counts an attempt before the work
-//!   begins, so one that takes its host down counts too. A repeated step has the claim that wrote
-//!   the record, and counts nothing. No later caller can raise the limit.
+//! - **A run has no more attempts than its limit.** `BeginAtMostOnce` counts an attempt before the
+//!   work begins, so an attempt that crashes its host counts too. A begin that is sent twice counts
+//!   once, because the record remembers the claim that wrote it. No later caller can raise the
+//!   limit.
 
 use std::sync::Arc;
 
@@ -52,6 +57,7 @@ impl LockTable {
             .iter()
             .find(|held| held.is_record());
         let record = record.map(|record| record.lock(&run.record));
+        // True if the client has sent this same step before, and missed the reply.
         let is_repeat = record
             .as_ref()
             .is_some_and(|record| wrote(run, run.step, record));
@@ -68,7 +74,8 @@ impl LockTable {
                 .then_some(change)
                 .ok_or(Refusal::Ended);
         };
-        // Another runner has recorded this run, so the caller skips it.
+        // The run has a record, so a begin skips it. There are two exceptions: the caller's own
+        // begin wrote the record, or the caller may make a further attempt.
         if let Some(record) = &change.sticky
             && !(is_finish || is_repeat || self.may_take_over(run, details, record))
         {
@@ -76,11 +83,14 @@ impl LockTable {
             change.verdict = Some(Verdict::Skip);
             return Ok(change);
         }
+        // A peek only asks whether the run has a record, so it stops here and changes nothing. The
+        // leader uses `slow_before` to check for a caller whose clock is slow.
         if extras.is_peek {
             change.slow_before = self.slow_before(run, step);
             return Ok(change);
         }
-        // A finish with `retry` creates no record, so it needs no room.
+        // A finish with `retry` leaves the run to the next caller. It creates no record, so it
+        // needs no room.
         if !(is_finish && details.retry) {
             self.check_room(run, runner, change.sticky.is_some(), version)?;
         }
@@ -98,9 +108,11 @@ impl LockTable {
 
     /// Returns true if a begin may make a further attempt at a run that has a record.
     fn may_take_over(&self, run: &RunCommand, details: RunDetails, record: &Lock) -> bool {
+        // Both limits apply: the one in the record, and the caller's own.
         let has_attempts =
             |before: Recorded| before.attempts < before.attempts_max.min(details.max_attempts);
-        // If the job's key is shared, the previous runner may still be working.
+        // If the job's key allows several holders, the previous runner may still be working on this
+        // run. Its grant then still has the reservation for this record.
         let is_at_work = |held: &Held| match held.tenure.as_deref() {
             Some(Tenure::Reserving(key)) => *key == run.record && held.grant.token != run.token,
             _ => false,
@@ -110,6 +122,8 @@ impl LockTable {
             && !self.grants.of(&run.job).iter().any(is_at_work)
     }
 
+    /// Begins an attempt: reserves a place for the record, and with `BeginAtMostOnce` also writes
+    /// the record. `record` is the run's present record, if it has one.
     fn begin(
         &mut self,
         run: &RunCommand,
@@ -160,6 +174,8 @@ impl LockTable {
         }
     }
 
+    /// Finishes an attempt: releases the job's key, and writes the result into the record. If the
+    /// runner asks for a retry, no new record is created.
     fn finish(
         &mut self,
         run: &RunCommand,
@@ -176,14 +192,16 @@ impl LockTable {
         let released = self.end(&run.job, End::Finished, |held| {
             held.grant.token == run.token
         });
+        // The record's counts, if this attempt's own `BeginAtMostOnce` wrote it.
         let own = record
             .as_ref()
             .filter(|record| wrote(run, RunStep::BeginAtMostOnce, record));
         let own = own.and_then(Lock::recorded);
         let counted = own.map(|own| own.attempts);
         let recorded = if details.retry {
-            // Leave the run to the next caller. If this attempt wrote the record at its begin, keep
-            // the count and the limit. Never touch another attempt's record.
+            // Leave the run to the next caller. If this attempt wrote the record at its begin,
+            // update the outcome, and keep the count and the limit. Otherwise write nothing: there
+            // is no record, or it is another attempt's.
             own.map(|own| Recorded { outcome, ..own })
         } else {
             // Lower the limit to the attempts made, so that no caller takes the run over.
@@ -213,7 +231,8 @@ impl LockTable {
         }
     }
 
-    /// Checks that the step has room for what it adds, and a begin also for its finish.
+    /// Checks that the table has room for what the step adds. A begin must also leave room for its
+    /// finish.
     fn check_room(
         &self,
         run: &RunCommand,
@@ -221,20 +240,22 @@ impl LockTable {
         has_record: bool,
         version: u8,
     ) -> Result<(), Refusal> {
+        // The places that the run needs: one for a begin's reservation, and one for a new record.
         let needed = match run.step {
             RunStep::Begin => 1,
             RunStep::BeginAtMostOnce => 1 + usize::from(!has_record),
             RunStep::Finish => usize::from(!has_record),
         };
-        // The runner's reservation already holds one place.
+        // If the runner already has a reservation, its place counts towards that.
         let more = needed.saturating_sub(usize::from(runner.tenure.is_some()));
         self.check_places(more, places::for_run(version, &run.job, &self.grants))?;
-        // Only `BeginAtMostOnce` adds a grant. A finish frees the job's grant before it writes the
-        // record.
+        // A new record also counts against the cap on grants. That matters only for
+        // `BeginAtMostOnce`, because a finish frees the job's grant before it writes the record.
         let is_full = run.step == RunStep::BeginAtMostOnce
             && self
                 .active_keys_max
                 .is_none_or(|max| self.grants.len() >= max as usize);
+        // A new record also needs its key to be free, and a token. An existing one needs nothing.
         let is_blocked =
             is_full || !self.grants.of(&run.record).is_empty() || self.tokens_granted == u64::MAX;
         (has_record || !is_blocked)
@@ -244,7 +265,8 @@ impl LockTable {
 
     /// Updates or creates the record of a run. The caller must have checked that there is room.
     fn write_record(&mut self, run: &RunCommand, recorded: Recorded) -> Lock {
-        // Before format version 4 a record has only its label, and must hash as it did then.
+        // Before format version 4 a record stores no outcome or attempts, only its label. Leave
+        // them out, so that the table's hash matches that of older builds.
         let recorded = self.has_switched().then_some(recorded);
         let (key, now) = (&run.record, self.now);
         let write = |held: &mut Held| {
@@ -261,7 +283,8 @@ impl LockTable {
             return record;
         }
         self.tokens_granted += 1;
-        // `Held::stick` converts a short grant, so begin with the shortest one.
+        // There is no record yet. `Held::stick` only converts an existing grant, and never shortens
+        // its lease. So make a grant with the shortest lease, and let `write` convert it.
         let lease = Lease::from_seconds(1).expect("it is a valid lease");
         let mut held = Held {
             grant: Grant {

@@ -1,16 +1,19 @@
-//! Numbers the holders of a shared key, so that each knows which of the permits it has.
+//! Numbers the holders of a shared key. With a limit of 3, for example, the holders get the *slots*
+//! 0, 1 and 2, and each can use its slot to pick one of three resources.
 //!
-//! A grant gets the lowest number that no other holder has. With n other holders, that number is at
-//! most n, and the grant fits only if n is below its limit. So a slot is always below its holder's
-//! limit, whatever limits the others have.
+//! A grant gets the lowest number that no other holder has. That number is always below the grant's
+//! own limit, whatever limits the others have. If there are n other holders, one of the numbers
+//! from 0 to n is free. And the grant is made only if n is below its limit.
 
 use wire::{HOLDERS_MAX, Limit};
 
 /// The number of a grant among the current ones of its key, from 0.
 pub type Slot = u16;
 
-/// Returns the slot of a grant with `limit` that fits beside grants with the slots `taken`.
-/// `replaced` is the slot of the grant that it replaces, which may have had a greater limit.
+/// Returns the slot for a new grant with `limit`. `taken` has the slots of the key's other holders.
+///
+/// If the grant is for a retry that replaces an earlier grant, `replaced` is the slot of that one.
+/// The retry keeps it, unless the retry has a lower limit and the slot is not below that.
 pub(super) fn choose(
     limit: Limit,
     replaced: Option<Slot>,

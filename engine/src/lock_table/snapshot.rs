@@ -1,21 +1,25 @@
 //! Encodes and decodes snapshots of a lock table. Equal tables give equal bytes.
 //!
 //! A snapshot is the format version (1 byte), the body, and a CRC-32 of both (4 bytes,
-//! little-endian). The checksum detects corruption on the disk or on the way from another node, in
-//! addition to the checksums there. Bytes can pass it by chance or by malice, so decoding also
-//! checks the table's invariants (`check`). The index by deadline and the state hash are not
-//! stored, since they follow from the grants.
+//! little-endian). The disk and the network have checksums of their own, and this one covers the
+//! whole way. Bad bytes can still pass it by chance or by malice, so decoding also checks the
+//! table's invariants (`check`). The index by deadline and the state hash are not stored, since
+//! they follow from the grants.
+//!
+//! The encoding of a released version must never change. So each version keeps its additions in
+//! separate fields and lists, and the types here follow that layout instead of the table's.
 //!
 //! | version | adds to the body |
 //! |---|---|
-//! | 2 | each grant's holder; a key may be listed several times |
+//! | 2 | each grant's holder; a shared key is listed once for each holder |
 //! | 3 | the tenures, in a list of their own, so that an ordinary grant takes no more room |
-//! | 4 | the slots, the fields of records, and the jobs; there may be more tenures |
-//! | 5 | the order of each job |
+//! | 4 | the slots, the outcomes and attempts of records, and the jobs; the limit on tenures is higher |
+//! | 5 | each job's `Order`, the state that orders its runs by their scheduled times |
 //!
-//! A snapshot is made in two steps. An [`Image`] is taken between two entries. That visits every
-//! grant, but shares its strings by reference counts instead of copying them. Encoding the image
-//! takes longer, but does not need the table.
+//! A snapshot is made in two steps. First an [`Image`], a copy of the table, is taken between two
+//! log entries. That visits every grant, but shares its strings by reference counts instead of
+//! copying them. Then the image is encoded. That takes longer, but the table can continue to apply
+//! entries meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,26 +52,31 @@ const CHECKSUM_BYTES: usize = 4;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
     state: State,
-    /// In order of key and token.
+    /// The grants, in order of key and token. A grant from format version 1 has no holder.
     locks: Vec<(HeldKey, Option<Holder>)>,
     /// By the token of their grant.
     tenures: Vec<(Token, Arc<Tenure>)>,
-    /// `None` before the switch to format version 4. The snapshot's own version does not show that:
-    /// a restarted node already writes the new version while it replays older entries.
+    /// `None` until the table has applied the log entry that switches to format version 4.
+    ///
+    /// The snapshot's own version does not show whether it has. A restarted node already writes
+    /// snapshots in the new version while it is still replaying entries from before the switch.
     switched: Option<Switched>,
 }
 
 /// The state that begins at the switch to format version 4.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Switched {
-    /// One for each of the locks.
+    /// The slot of each grant, in the order of `Image::locks`.
     slots: Vec<Slot>,
-    /// One for each of the tenures.
+    /// The outcome and attempts of each record, in the order of `Image::tenures`. `None` for a
+    /// tenure that is no record, or a record from before the switch.
     recorded: Vec<Option<Recorded>>,
     /// In order of key.
     jobs: Vec<Arc<Job>>,
+    /// The last scheduled or failed job that got no entry because the job table was full.
     without_room: Option<Key>,
-    /// True after the switch to format version 5.
+    /// True after the switch to format version 5. It is not encoded here. A snapshot shows it by
+    /// whether the list of the jobs' orders is present.
     #[serde(skip)]
     is_ordered: bool,
 }
@@ -98,7 +107,8 @@ struct Holder {
 }
 
 impl Image {
-    /// Removes the claim of every grant.
+    /// Removes the claim of every grant. Claims are secrets with which a grant can be renewed, and
+    /// a cluster that starts from this image must not renew the old cluster's grants.
     pub fn forget_claims(&mut self) {
         for holder in self.locks.iter_mut().flat_map(|(_, holder)| holder) {
             Arc::make_mut(&mut holder.applicant).claim = None;
@@ -150,7 +160,7 @@ impl Image {
         Some(jobs.iter().flat_map(|job| &job.order).collect())
     }
 
-    /// Reverses [`orders`](Self::orders).
+    /// Puts the decoded orders back into their jobs, which reverses [`orders`](Self::orders).
     fn with_orders((mut image, orders): (Self, Option<Vec<Order>>)) -> Result<Self, codec::Error> {
         let Some(orders) = orders else {
             return Ok(image);
@@ -223,6 +233,7 @@ impl LockTable {
             return Err(FORMAT.damaged("its checksum does not match"));
         }
         let (_, body) = FORMAT.split(sealed)?;
+        // Versions 1 to 3 have only these three parts.
         let older = |(state, locks, tenures)| Image {
             state,
             locks,
@@ -270,6 +281,7 @@ fn check(
     if state.now > STAMP_MAX {
         return Err("its cluster time is past the end");
     }
+    // A table whose cap is not set grants nothing, so it must be empty.
     if locks.len() > state.active_keys_max.unwrap_or(0) as usize {
         return Err("it has more keys than its cap");
     }
@@ -309,8 +321,11 @@ fn check(
             return Err("a name holds a key twice");
         }
     }
-    // A renewal that moves the deadline stores its lease, so this holds for renewed grants, too.
-    // `now` is at most STAMP_MAX, so adding a lease to it does not wrap.
+    // Each deadline must be in the future, but at most one lease away. That holds for a renewed
+    // grant too, because a renewal that moves the deadline also stores its lease. A sticky grant
+    // has two leases, its own and that of the short grant from which it was converted, and either
+    // may have set the deadline. `now` is at most `STAMP_MAX`, so adding a short lease does not
+    // wrap.
     let runs = |(lock, _): &(HeldKey, _)| {
         let short = Stamp(state.now.0 + lock.lease.nanos());
         let long = sticky(lock).map_or(short, |sticky| end_of(sticky.lease, state.now));
@@ -328,7 +343,7 @@ fn check(
         .try_for_each(check_shared)
 }
 
-/// Checks the grants of one key.
+/// Checks the grants of a key that has several holders.
 fn check_shared(grants: &[(HeldKey, Option<Holder>)]) -> Result<(), &'static str> {
     let mut claims = BTreeSet::new();
     for (_, holder) in grants {
@@ -365,6 +380,7 @@ fn check_switched(image: &Image) -> Result<(), &'static str> {
         let limit = holder
             .as_ref()
             .map_or(1, |holder| holder.applicant.limit.get());
+        // An exclusive grant is alone on its key, so only shared ones can collide.
         if *slot >= limit || limit > 1 && !taken.insert((&lock.key, slot)) {
             return Err("a slot is taken twice, or is not below its limit");
         }
@@ -377,6 +393,8 @@ fn check_switched(image: &Image) -> Result<(), &'static str> {
     if jobs.len() > JOBS_MAX || !jobs.is_sorted_by(|a, b| a.key < b.key) {
         return Err("its jobs are too many, or not in order");
     }
+    // The note about a job without room is cleared when room appears. That happens when an entry is
+    // removed, and before format version 5 also when an entry can be evicted.
     let has_room = jobs.len() < JOBS_MAX || !is_ordered && jobs.iter().any(|it| it.is_evictable());
     if without_room.is_some() && has_room {
         return Err("a job was left out although there is room");
@@ -419,6 +437,7 @@ impl From<Image> for LockTable {
                 sticky.recorded = recorded;
             }
         }
+        // Before the switch this list is empty, so every grant gets `None`.
         let mut slots = switched.slots.into_iter();
         let mut tenures = BTreeMap::from_iter(tenures);
         let mut grants = Grants::default();
@@ -457,7 +476,7 @@ impl From<Image> for LockTable {
 mod tests {
     use super::*;
 
-    /// Returns a table that is at the limit of each rule.
+    /// Returns a valid table in which each value is at the boundary of what `check` allows.
     fn image() -> Image {
         let held = |key: &str, token, deadline| {
             let lock = HeldKey {
@@ -483,7 +502,7 @@ mod tests {
         }
     }
 
-    /// Returns the same with both grants on one key, each with two permits.
+    /// Returns the same table with both grants on one key, each with a limit of 2.
     fn shared_image() -> Image {
         let mut image = image();
         for ((lock, holder), claim) in image.locks.iter_mut().zip(1..) {
@@ -611,7 +630,8 @@ mod tests {
         );
     }
 
-    /// Returns the shared table after the switch and a successful run, with a second permit again.
+    /// Returns the shared table after the switch to format version 4. One holder has finished a
+    /// successful run, which released its grant, and a new holder has joined.
     fn switched_image() -> Image {
         use crate::lock_table::{Batch, Command, Due, DueChange, RunCommand, RunDetails, WallTime};
         let mut table = LockTable::from(shared_image());

@@ -1,14 +1,18 @@
-//! Sticky grants, which belong to a name and may last for days.
+//! Sticky grants, which belong to a holder name and may last for days.
+//!
+//! A client gets one in two steps. It acquires an ordinary, *short* grant, and then *converts* it
+//! with a `Stick` command. The same command extends a grant that the name already has. Every sticky
+//! grant takes one of the table's limited [`places`].
 //!
 //! # Why the answers are safe
 //!
-//! - **The token can stay the same.** A sticky grant is converted from a short one, and loses its
-//!   claim in that step. Withdrawals and the coordinator's own releases name the claim, so any that
-//!   are still in flight end nothing.
+//! - **A conversion can keep the token.** An old release of the short grant may still be in flight,
+//!   and must not end the sticky one. The conversion removes the grant's claim. Withdrawals and the
+//!   coordinator's own releases name that claim, so they then end nothing.
 //! - **A name has at most one grant of a key.** Only a conversion gives a name a grant. If the name
-//!   has one by then, the short grant is released instead.
-//! - **A dead waiter holds nothing for long.** The queue hands out only short grants, and a
-//!   conversion needs the token that the caller has received.
+//!   has one by then, that grant is extended, and the short grant is released.
+//! - **A dead waiter holds nothing for long.** The queue hands out only short grants. A conversion
+//!   needs the token, which only a client that was alive to receive the grant knows.
 
 use std::sync::Arc;
 
@@ -33,6 +37,7 @@ impl Held {
         self.sticky().is_some_and(Sticky::is_record)
     }
 
+    /// Returns true if its holder has begun a run, so that the grant reserves room for the record.
     pub(super) fn is_runner(&self) -> bool {
         matches!(self.tenure.as_deref(), Some(Tenure::Reserving(_)))
     }
@@ -41,9 +46,10 @@ impl Held {
         self.grant.token == token && self.applicant.is_claimed_by(claim, identity)
     }
 
-    /// Makes the grant sticky with these terms, and removes its claim. The deadline only moves
-    /// forward, and at most to the end of the maximum hold. If it does not move, a grant that was
-    /// already sticky keeps its stored lease.
+    /// Makes the grant sticky with these terms, and removes its claim.
+    ///
+    /// The deadline only moves forward. `hold` is the identity's *maximum hold*, the number of
+    /// seconds for which it may keep a key, and the deadline is not moved beyond that.
     pub(super) fn stick(
         &mut self,
         mut terms: Sticky,
@@ -55,6 +61,8 @@ impl Held {
         if deadline > self.grant.deadline {
             self.grant.deadline = deadline;
         } else if let Some(before) = self.sticky() {
+            // The deadline stays, so keep the lease that set it. A snapshot is valid only if each
+            // deadline is within its stored lease.
             terms.lease = before.lease;
         }
         let label = label.map_or(self.applicant.label(), Label::as_str);
@@ -65,6 +73,7 @@ impl Held {
 
 /// Returns the end of a lease that begins at `now`.
 pub(super) fn end_of(lease: StickyLease, now: Stamp) -> Stamp {
+    // `hold_end` just adds seconds to a stamp, and gives `Stamp::NEVER` for a lease without end.
     hold_end(now, lease.seconds())
 }
 
@@ -88,14 +97,18 @@ impl LockTable {
             .find(|held| held.belongs_to(holder, identity));
         let held = named.or_else(|| holders.iter().find(|held| is_short(held)));
         let held = held.ok_or(Refusal::Ended)?;
+        // A grant that has a tenure already has its place. Any other needs one.
         self.check_places(
             usize::from(held.tenure.is_none()),
             places::for_lock(version),
         )?;
+        // Without a lease in the command, reuse the sticky grant's own. A short grant has none, so
+        // its conversion is then refused.
         let lease = command.lease.or(held.sticky().map(|sticky| sticky.lease));
         let terms = Sticky {
             holder: holder.clone(),
             lease: lease.ok_or(Refusal::Ended)?,
+            // The grant may be the record of a run. Extending it must keep the record's own fields.
             writer: held.sticky().and_then(|sticky| sticky.writer),
             recorded: held.sticky().and_then(|sticky| sticky.recorded),
         };
@@ -118,6 +131,8 @@ impl LockTable {
         })
     }
 
+    /// Ends the sticky grant of `holder` within `identity`, and returns its token. If `token` is
+    /// given, the grant must have that token.
     pub(super) fn unstick(
         &mut self,
         key: &Key,
@@ -130,9 +145,10 @@ impl LockTable {
         })
     }
 
+    /// Checks that `more` further places can be taken without exceeding `places_max`.
     pub(super) fn check_places(&self, more: usize, places_max: usize) -> Result<(), Refusal> {
-        // A command that needs no new place always passes. Others may have filled the reserve
-        // beyond its limit since it took its place.
+        // A command that needs no new place always passes, even if more than `places_max` are
+        // taken. That can happen, because other kinds of request have higher limits.
         let has_room = more == 0 || self.grants.tenures() + more <= places_max;
         has_room.then_some(()).ok_or(Refusal::StickyLimit)
     }

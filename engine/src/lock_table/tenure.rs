@@ -6,32 +6,37 @@ use wire::{Claim, HolderName, Key, Label, RECORD_HOLDER, RunStep, StickyLease, T
 
 use super::run_details::Recorded;
 
-/// The part of a grant that makes it sticky, or that reserves room for a run's record. Each takes
-/// one of the limited places. Snapshots store a variant by its position, so never reorder them.
+/// The part of a grant that makes it sticky, or that reserves room for a run's record. The table
+/// allows only so many tenures, and we say that each takes one *place*. Snapshots store a variant
+/// by its index, so never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Tenure {
     /// The grant belongs to a name.
     Sticky(Sticky),
-    /// The grant is an ordinary one, and keeps room for the record with this key.
+    /// The grant is an ordinary one on a job's key, and its holder has begun a run. It keeps a
+    /// place for that run's record, which will have this key.
     Reserving(Key),
 }
 
 /// The terms of a sticky grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sticky {
-    /// The name to which it belongs, within the identity of its applicant.
+    /// The holder name to which it belongs. The same name under another identity is another holder.
     pub holder: HolderName,
     /// The lease that last set its deadline.
     pub lease: StickyLease,
-    /// For a record: the claim and the step that wrote it last. They identify a retry of that step.
+    /// For a record: the claim and the step that wrote it last. If a client misses the reply and
+    /// sends that step again, these identify the repeat, so that it is not counted twice.
     pub(super) writer: Option<(Claim, RunStep)>,
-    /// For a record written after the switch to format version 4. A snapshot stores it separately.
+    /// The run's outcome and attempts, for a record that was written after the switch to format
+    /// version 4. A snapshot stores them separately, so that the encoding of version 3 stays the
+    /// same.
     #[serde(skip)]
     pub(super) recorded: Option<Recorded>,
 }
 
 impl Sticky {
-    /// Returns true if it is the record of a run.
+    /// Returns true if it is the record of a run. All records have the same holder name.
     pub fn is_record(&self) -> bool {
         self.holder.as_str() == RECORD_HOLDER
     }
@@ -46,6 +51,7 @@ impl Tenure {
         }
     }
 
+    /// Removes the claim that a record remembers, as is done to all claims after a restore.
     pub(super) fn forget_claim(&mut self) {
         if let Self::Sticky(sticky) = self {
             sticky.writer = None;
@@ -53,7 +59,8 @@ impl Tenure {
     }
 }
 
-/// Extends the grant of a name, or converts a short grant into one.
+/// Extends the sticky grant of a holder name. If the name has none, converts the client's ordinary,
+/// short grant into one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StickCommand {
     /// The lock's name.
@@ -64,11 +71,12 @@ pub struct StickCommand {
     pub identity: String,
     /// The new lease, counted from this batch. `None` reuses the grant's stored lease.
     pub lease: Option<StickyLease>,
-    /// The short grant to convert, or to release if the name holds the key.
+    /// The token and claim of the short grant to convert. If the name already holds the key, the
+    /// short grant is released instead.
     pub short: Option<(Token, Claim)>,
     /// The new label, if any.
     pub label: Option<Label>,
-    /// The maximum hold of the identity.
+    /// The longest time for which the identity may keep the key, counted from when it got the key.
     pub hold_seconds_max: Option<u32>,
 }
 
@@ -79,19 +87,20 @@ pub struct RunCommand {
     pub step: RunStep,
     /// The job's key.
     pub job: Key,
-    /// The token of the runner's grant of that key.
+    /// The token of the grant by which the client holds the job's key.
     pub token: Token,
     /// The claim that the grant must have.
     pub claim: Claim,
     /// The requester's identity.
     pub identity: String,
-    /// The record's key.
+    /// The record's key, `JOB@ID`.
     pub record: Key,
-    /// The record's lease.
+    /// The record's lease: how long the run is remembered.
     pub remember: StickyLease,
     /// The record's label.
     pub label: Label,
-    /// A bound on the record's lease. Only release 0.2.0 writes one: the identity's maximum hold.
+    /// A bound on the record's lease. Current leaders always send `None`. Release 0.2.0 sent the
+    /// identity's maximum hold, and the field remains so that its log entries replay as they did.
     pub hold_seconds_max: Option<u32>,
 }
 
@@ -105,10 +114,12 @@ impl RunCommand {
 /// The reason why a [`StickCommand`] or a [`RunCommand`] changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The name does not hold the key, and the grant in the command is not current.
+    /// The client has no grant to act on: the grant that the command names is not current. For a
+    /// `StickCommand`, the name does not hold the key either.
     Ended,
-    /// All places that the command may fill are taken.
+    /// The table has no place left for another sticky grant, record or reservation of this kind.
     StickyLimit,
-    /// The record cannot be granted: its key is held as a lock, or there is no key or token left.
+    /// The record cannot be written. Its key is held as a lock, or the cap on grants is reached, or
+    /// the tokens are exhausted.
     Blocked,
 }

@@ -1,6 +1,9 @@
-//! Checks the promises about slots: no two holders share one, it is below its holder's limit, and
-//! it never changes. The slot of a grant from before format version 4 is unknown until an outcome
-//! shows it.
+//! The witness's checks of slots. The *witness* is a test oracle that keeps its own model of the
+//! grants. It checks that no two holders of a key share a slot, that a slot is below its holder's
+//! limit, and that a grant's slot never changes.
+//!
+//! Slots begin with format version 4. For an older grant, the witness learns the slot from the
+//! first outcome that shows it.
 
 use wire::{Key, Token};
 
@@ -8,8 +11,9 @@ use super::Witness;
 use crate::lock_table::Slot;
 
 impl Witness {
-    /// Checks the slot that an outcome reports for a current grant.
+    /// Checks the slot that an outcome reports for a current grant, and panics if it is wrong.
     pub(super) fn has_slot(&mut self, key: &Key, token: Token, slot: Option<Slot>) {
+        // Once any outcome has had a slot, the table has switched, and every grant must have one.
         assert!(slot.is_some() || !self.has_switched, "{token} has no slot");
         let Some(slot) = slot else { return };
         self.has_switched = true;

@@ -1,4 +1,6 @@
-//! Checks the promises about sticky grants and runs:
+//! The witness's checks of sticky grants and runs. The *witness* is a test oracle that keeps its
+//! own model of the grants, and compares each outcome of the lock table with it. The promises here
+//! are:
 //!
 //! - A name keeps its token, and has at most one grant of a key.
 //! - Only a holder of the job's key writes a record.
@@ -26,6 +28,7 @@ impl HeldKey {
             .is_some_and(|holder| holder.as_str() == RECORD_HOLDER)
     }
 
+    /// Returns true if it is the ordinary grant with this token, claim and identity.
     fn is_short(&self, (token, claim): (Token, Claim), identity: &str) -> bool {
         self.token == token && self.is_of(claim) && self.identity == identity
     }
@@ -40,7 +43,8 @@ impl Witness {
             .map(|held| held.token)
     }
 
-    /// Notes that a grant is sticky now, and the time that its holder was promised.
+    /// Makes a grant sticky in the model, and notes the real time until which its lease was
+    /// promised.
     fn promise(&mut self, lock: &Lock, holder: &HolderName, (taken_at, now): Moment) {
         self.has_slot(&lock.key, lock.grant.token, lock.slot);
         let mut grants = self.held.get_mut(&lock.key).into_iter().flatten();
@@ -55,6 +59,8 @@ impl Witness {
         held.end_min = held.end_min.max(promised);
     }
 
+    /// Checks the outcome of a `Stick` command, which extends the name's grant if it has one, and
+    /// otherwise converts the command's short grant.
     pub(super) fn stuck(&mut self, at: Moment, stick: &StickCommand, outcome: &Outcome) {
         let (key, identity) = (&stick.key, &stick.identity);
         let named = self.find(key, |held| held.is_named(&stick.holder, identity));
@@ -62,6 +68,7 @@ impl Witness {
             .short
             .and_then(|short| self.find(key, |held| held.is_short(short, identity)));
         let Ok(change) = outcome else {
+            // A refusal is right only if there was no grant to extend or convert.
             return assert_eq!(named.or(short), None, "{stick:?} is refused");
         };
         let lock = change.sticky.as_ref().expect("the name holds the key");
@@ -70,11 +77,15 @@ impl Witness {
             named.or(short),
             "a name has one token"
         );
+        // If the name already had a grant, the short one must have been released. Otherwise the
+        // name would hold the key twice.
         assert_eq!(change.released, named.and(short), "a name has one permit");
         self.free(key, |held| Some(held.token) == change.released);
         self.promise(lock, &stick.holder, at);
     }
 
+    /// Checks the outcome of a step of a run. It works out from the model what the step should have
+    /// done, compares that with `outcome`, and then updates the model.
     pub(super) fn ran(
         &mut self,
         at: Moment,
@@ -82,14 +93,19 @@ impl Witness {
         details: RunDetails,
         outcome: &Outcome,
     ) {
+        // The caller's grant of the job's key, and the run's record, before this step.
         let runner = self.find(&run.job, |held| {
             held.is_short((run.token, run.claim), &run.identity)
         });
         let record = self.find(&run.record, HeldKey::is_record);
+        // True if the caller has sent this same step before, and that wrote the record.
         let is_repeat =
             record.is_some_and(|record| self.writers.get(&record) == Some(&(run.claim, run.step)));
         let is_finish = run.step == RunStep::Finish;
         let Ok(change) = outcome else {
+            // A caller that holds the job's key may be refused only for lack of room for a new
+            // record. Any other caller must get `Ended`, unless it repeats a finish that has
+            // already released the key.
             let is_right = match runner {
                 Some(_) => *outcome != Err(Refusal::Ended) && record.is_none(),
                 None => *outcome == Err(Refusal::Ended) && !(is_finish && is_repeat),
@@ -100,12 +116,18 @@ impl Witness {
             runner.is_some() || is_finish && is_repeat,
             "{run:?} has lost its lock"
         );
+        // The attempts that have begun, and the number allowed. A record that the witness has no
+        // counts for was not written by a step, and stands for one attempt out of one. Without a
+        // record, none has begun, and the caller sets the limit.
         let counted = record.map(|record| self.attempts.get(&record).copied().unwrap_or((1, 1)));
         let (made, allowed) = counted.unwrap_or((0, details.max_attempts));
-        // The previous runner may still hold another permit of the job's key.
+        // A caller may take over a recorded run while attempts are left, unless the previous runner
+        // is still working. The model does not track that. So if the job's key has several holders,
+        // accept whichever answer the table gave. If it has one, the caller must take over.
         let takes_over = run.step == RunStep::BeginAtMostOnce
             && made < allowed.min(details.max_attempts)
             && (change.reserving.is_some() || self.held[&run.job].len() == 1);
+        // The table sets `reserving` exactly if it tells the caller to do the work.
         let is_to_run = !is_finish && (record.is_none() || is_repeat || takes_over);
         assert_eq!(
             change.reserving.is_some(),
@@ -116,6 +138,9 @@ impl Witness {
         self.free(&run.job, |held| Some(held.token) == change.released);
         let writer = record.and_then(|record| self.writers.get(&record));
         let is_own = writer == Some(&(run.claim, RunStep::BeginAtMostOnce));
+        // A finish without `retry` closes the run for good. Three steps write the record: such a
+        // finish, any finish whose own `BeginAtMostOnce` wrote the record, and a `BeginAtMostOnce`
+        // that is to do the work.
         let closes = is_finish && !details.retry;
         let writes = runner.is_some()
             && (closes || is_finish && is_own || is_to_run && run.step != RunStep::Begin);
@@ -127,6 +152,8 @@ impl Witness {
         let Some(lock) = change.sticky.as_ref().filter(|_| writes) else {
             return;
         };
+        // A new record is a new grant, and takes the next token. `promise` below sets its holder
+        // name and its end.
         if record.is_none() {
             self.newest = Token::new(self.newest.get() + 1);
             let held = HeldKey {
@@ -142,6 +169,7 @@ impl Witness {
             assert_eq!(before, None, "{} is held twice", run.record);
         }
         let made = made + u16::from(is_to_run && !is_repeat);
+        // After a closing finish, no further attempt is allowed.
         let allowed = if closes { 0 } else { allowed };
         self.attempts.insert(lock.grant.token, (made, allowed));
         self.writers.insert(lock.grant.token, (run.claim, run.step));
