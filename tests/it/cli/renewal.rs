@@ -229,7 +229,7 @@ fn the_key_of_a_killed_holder_is_free_within_its_lease() {
     let rest = ["--lease=4", "job", "-c", &stubborn("command")];
     let mut holder = Running::start(lock(&server.address, &rest));
     let next = successor(&server.address, holder.pid("command "));
-    await_renewal(&server);
+    super::outages::await_renewal(&server);
     holder.process.kill();
     // By the server's clock, so that a slow test changes nothing.
     let locks = get(&server.admin, "/v1/locks").json();
