@@ -145,9 +145,6 @@ async fn block(client: Client, call: String, instruction: Value, mut orders: Ord
     if instruction["renew"] == true {
         request = request.renew();
     }
-    if let Some(max_hold) = seconds("max_hold_s") {
-        request = request.max_hold(max_hold);
-    }
     let work = async |ticket: &Ticket| {
         report_ticket(&call, ticket);
         orders.recv().await;

@@ -155,9 +155,9 @@ fn a_lost_reply_to_the_convert_in_memory() {
 fn a_lost_reply_to_the_convert_real() {
     let server = Server::single(&[]);
     run(async {
-        let proxy = TcpListener::bind("127.0.0.1:0").await?;
+        let proxy = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let client = Client::builder()
-            .addresses([proxy.local_addr()?.to_string()])
+            .addresses([proxy.local_addr().expect("it is bound").to_string()])
             .build()?;
         let acquiring = tokio::spawn(acquire_despite_a_lost_reply(client));
         let connect = async || -> std::io::Result<_> {
@@ -166,15 +166,18 @@ fn a_lost_reply_to_the_convert_real() {
                 TcpStream::connect(&server.address).await?,
             ))
         };
-        forward_until_converted(connect().await?).await?;
-        let (mut near, mut far) = connect().await?;
+        let first = connect().await.expect("the client connects");
+        forward_until_converted(first).await.expect("no I/O error");
+        let (mut near, mut far) = connect().await.expect("the client connects again");
         tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
         acquiring.await.expect("no panic")
     });
 }
 
 /// Forwards a connection, and closes it in place of the first `S`.
-async fn forward_until_converted((mut near, mut far): (TcpStream, TcpStream)) -> Result<(), Error> {
+async fn forward_until_converted(
+    (mut near, mut far): (TcpStream, TcpStream),
+) -> std::io::Result<()> {
     let mut challenge = Nonce::from_random([0; NONCE_RANDOM_BYTES]).challenge();
     far.read_exact(&mut challenge).await?;
     near.write_all(&challenge).await?;

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use client::{Error, ReleaseOutcome, RunOutcome, Ticket};
 use tokio::time::{Instant, sleep};
