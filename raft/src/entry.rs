@@ -46,8 +46,8 @@ impl EntryContent {
     ///
     /// # Panics
     ///
-    /// Panics if the entry has a command that `version` does not have. Writing it would stop every
-    /// node with an older build.
+    /// Panics if the entry has a command that `version` does not have. [`decode`](Self::decode)
+    /// refuses such an entry, so writing it would stop every node.
     pub fn encode(&self, version: u8) -> Payload {
         assert!(self.is_in(version), "a command before its format switch");
         Payload(Bytes::from(FORMAT.encode(version, self)))

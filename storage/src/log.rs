@@ -16,8 +16,8 @@
 //!
 //! **Only votes and appends wait for a sync.** Truncations and purges do not, because they promise
 //! nothing to a peer. They precede the next append in the log, so its sync covers them. If the node
-//! crashes before that, it restarts as it was just before the truncation or the purge, which is a
-//! valid state.
+//! crashes before that, it may restart as it was just before the truncation or the purge, which is
+//! a valid state.
 //!
 //! **The result of an election is saved without waiting.** openraft saves a vote twice: when it is
 //! cast, and again, marked as committed, when its candidate has won. Raft's safety needs only the

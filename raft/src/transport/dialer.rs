@@ -174,9 +174,10 @@ impl Dialer {
             };
             // Try TLS first. Only the two errors below can lead to a second try without it.
             let error = match open(Some(tls)).await {
-                // In TLS 1.3, the dialer finishes its handshake before the peer checks its
-                // certificate. So a rejection shows up as a connection that is lost at the first
-                // read.
+                // Every failure of TLS arrives here as `Lost`. That includes a peer that has TLS
+                // off or has no free slot, and so just closes the connection. It also includes a
+                // rejection of this node's certificate. In TLS 1.3 that shows only at the first
+                // read, because the dialer finishes its handshake before the peer checks it.
                 Err(Error::Lost(error)) => Error::Tls(error),
                 Err(error @ Error::Refused(Refusal::CertificateName)) => error,
                 ended => return ended,
@@ -186,8 +187,9 @@ impl Dialer {
             }
             // TLS is optional while a cluster is turning it on or off.
             let plain = open(None).await;
-            // Warn if the fallback worked, or if the TLS error will last. If both tries failed for
-            // a passing reason, the peer is probably just restarting.
+            // Warn if the fallback worked, or if the TLS error will last. Otherwise the peer closed
+            // the first connection and the second try failed too, as happens while the peer
+            // restarts.
             if (plain.is_ok() || !error.is_transient())
                 && let Some(dropped) = self.log.admit_text(&format!("{address}: {error}"))
             {

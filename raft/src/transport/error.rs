@@ -86,7 +86,8 @@ impl Error {
             Self::Refused(Refusal::NotReady | Refusal::NoCluster | Refusal::OldCopy { .. }) => true,
             // `InvalidData` is an error of TLS itself, such as a bad certificate, which will last.
             // Any other kind means that the connection was just closed. Either the peer is
-            // stopping, or it has refused this node and logs the reason itself.
+            // stopping, or it has refused this node, for example because it has TLS off or no free
+            // slot. The peer logs such a refusal itself.
             Self::Tls(error) => error.kind() != io::ErrorKind::InvalidData,
             _ => false,
         }

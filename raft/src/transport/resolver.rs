@@ -84,9 +84,10 @@ impl Resolver {
     /// Returns at least one socket address for `address` (`host:port`). Starts a lookup, unless one
     /// is in flight.
     ///
-    /// If the name has known addresses, this waits only until the lookup is `fresh_within` old, and
-    /// then returns those. So when a name server hangs, only the first callers are delayed.
-    /// Otherwise it waits for up to [`FIRST_LOOKUP_TIMEOUT`].
+    /// If the name has known addresses, this waits only until the lookup is `fresh_within` old. If
+    /// the lookup has not succeeded by then, it returns the known addresses. So when a name server
+    /// hangs, only the first callers are delayed. For a name without known addresses, it waits for
+    /// up to [`FIRST_LOOKUP_TIMEOUT`].
     pub(super) async fn resolve(
         &self,
         address: &str,

@@ -487,7 +487,7 @@ impl<C: Consensus> Driver<C> {
         }
         for request in requests {
             // The coordinator reads no clock. It needs the wall time to date the begin or the
-            // finish of a run, and to compare the caller's clock with this node's.
+            // finish of a run, and to detect a tick in the future or a caller whose clock is wrong.
             if let Request::Run(_) = request.message {
                 self.handle(now, Event::WallClock(self.clock.unix_ms()));
             }

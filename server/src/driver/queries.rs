@@ -4,8 +4,9 @@
 //! Queries have a short queue of their own. So they never wait behind the sessions' backlog, and a
 //! caller that sends too many delays only other queries. The driver answers one query each time it
 //! wakes, in a time that does not depend on the number of sessions, waiters or locks. A listing of
-//! the lock table can take longer, so the driver passes it to the consensus, which owns the table,
-//! and does not wait for it. Any answer also shows that the driver is running.
+//! the lock table can take longer, and is left to the consensus, which owns the table. In a cluster
+//! the driver does not wait for it. In single mode the table is in the driver's own task, so the
+//! listing does delay the driver. Any answer also shows that the driver is running.
 
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
 use engine::lock_table::{Census, JobListing, Listing, Lock, Summary};

@@ -6,11 +6,11 @@
 //! server often has no auth token. Browsers let any page post plain text to any site, and the API
 //! reads every body as JSON, so that `curl -d` works. So a page could take or release locks.
 //!
-//! Two headers give such a request away. The browser adds an `Origin` to a request for another
-//! site. If the page instead points its own host name at this machine (DNS rebinding), the `Host`
-//! is a name that the server does not know. So a request without a token is refused if it has an
-//! `Origin` or an unknown `Host`. Requests with a token need no such check, because a page does not
-//! know the token.
+//! Two headers give such a request away. The browser adds an `Origin` when a page posts to another
+//! site, or wants to read its response. If the page instead points its own host name at this
+//! machine (DNS rebinding), the `Host` is a name that the server does not know. So a request
+//! without a token is refused if it has an `Origin` or an unknown `Host`. Requests with a token
+//! need no such check, because a page does not know the token.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -120,8 +120,8 @@ impl Access {
         if token.is_empty() {
             self.refuse_web_pages(headers)?;
         }
-        // `establish` protects the slot from eviction. It fails if the node cannot keep the
-        // connection.
+        // `establish` protects the slot from eviction. It fails if the connection has just been
+        // evicted, or if too many are established already.
         if admission.slot.is_spare() && !is_for_holders || !admission.slot.establish() {
             return Err(node_is_full());
         }

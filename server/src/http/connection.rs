@@ -118,8 +118,8 @@ pub(super) async fn serve(
     let last = connection.exchange(&shared).await;
     let stream = connection.state().stream.take();
     let mut stream = stream.expect("it is taken only here");
-    // A stopping server waits until every reference to `shared` is gone. Drop this one now, so that
-    // the stop does not wait while this connection closes.
+    // `shared` has a handle to the driver, and a stopping server waits until all of those are gone.
+    // Drop this reference now, so that the stop does not wait while this connection closes.
     drop(shared);
     // Spare slots are few, so free this one at once. `turn_away` closes the stream without it.
     if connection.state().admission.is_spare() {

@@ -37,8 +37,9 @@ pub(super) fn problem(outcome: Outcome) -> Problem {
 /// Like [`problem`], for the begin or the finish of a run, whose reply may have attributes.
 pub(super) fn run_problem((outcome, attributes): (Outcome, Attributes)) -> Problem {
     // Some refusals carry their own explanation and cause as attributes. `VOLATILE` means that a
-    // server in single mode would forget the run, and `SLOW_CLOCK` that the caller's clock is so
-    // far behind that it could repeat an old one.
+    // server in single mode would forget the run, and `SLOW_CLOCK` that this node's clock is so far
+    // behind the leader's that it could repeat an old run. The HTTP client's clock plays no part,
+    // because this node names the run.
     if let Some(message) = attributes.get(name::MESSAGE) {
         let code = match attributes.get(name::CAUSE) {
             Some(name::UNKNOWN_ATTRIBUTE) => Code::NotUpgraded,

@@ -186,8 +186,8 @@ async fn by_schedule(
             })
         }
         // There was no reply. But this request changes nothing even if it reached the leader, so
-        // the caller need not be told that the outcome is unknown. If there is a leader, it was too
-        // busy. Otherwise report that there is none.
+        // the caller need not be told that the outcome is unknown. If there is a leader, it was
+        // probably too busy. Otherwise report that there is none.
         (Err(Failure::Unknown), ..) if gateway.has_leader() && !gateway.is_stopping() => {
             Err(Code::Limit.because("the leader has not evaluated the schedule in time"))
         }

@@ -173,8 +173,8 @@ pub(super) async fn release(
     fields: &Fields,
 ) -> Result<Value, Problem> {
     let given = fields.text("token", parse_token)?;
-    // A lookup is a `Stick` request too, and the protocol requires a lease in it. The lease of 1 s
-    // has no effect.
+    // A lookup is a `Stick` request too. It is sent with a lease of 1 s, which has no effect.
+    // Besides returning the token, it bars the name's short grants from being converted.
     let mut look_up = by_name(fields, StickyLease::from_seconds(1).ok())?;
     look_up.short = StickForm::LookUp.short();
     let (key, holder) = (look_up.key.clone(), look_up.holder.clone());
@@ -262,7 +262,7 @@ fn granted(
     delay: Duration,
 ) -> Result<Value, Problem> {
     // A refusal can carry its own explanation. For example, a server in single mode refuses sticky
-    // locks, because it would forget them at a restart.
+    // locks by default, because it would forget them at a restart.
     if let Some(message) = attributes.get(name::MESSAGE) {
         return Err(Code::Forbidden.because(message.to_owned()));
     }

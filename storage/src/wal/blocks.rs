@@ -31,7 +31,7 @@ pub(crate) struct BlockWriter {
 
 impl BlockWriter {
     pub(crate) fn open(directory: &dyn Directory, segment: &Segment) -> Self {
-        // The last write to a segment ends at the end of the file. So direct writes are possible
+        // The last write to a segment may end at the end of the file. So direct writes are possible
         // only if the file's size is a multiple of the block size.
         let direct = match segment.bytes as usize % BLOCK_BYTES {
             0 => directory.open_direct(&segment::name(segment.number)),

@@ -8,10 +8,10 @@
 //! **A filler** is a single [record](super::record) that takes the rest of the block. It is used
 //! from format version 3 on, if the gap is long enough for it.
 //!
-//! **Padding records** are used otherwise, because the releases with earlier formats know no
-//! filler. Each is a truncation far beyond the last entry, so it changes nothing. They have a fixed
-//! length of 40 bytes, so the last one rarely ends exactly at the block boundary. Suppose that 96
-//! bytes of a block are left:
+//! **Padding records** are used in the earlier versions, because their releases know no filler, and
+//! in every version for a gap that is too short for a filler. Each is a truncation far beyond the
+//! last entry, so it changes nothing. They have a fixed length of 40 bytes, so the last one rarely
+//! ends exactly at the block boundary. Suppose that 96 bytes of a block are left:
 //!
 //! 1. The write ends with two whole padding records, and the first 16 bytes of a third. That third
 //!    record is called *cut*.

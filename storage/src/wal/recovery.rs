@@ -22,7 +22,8 @@
 //!
 //! One case cannot be detected. The disk corrupts the last synced write, and a power cut also loses
 //! the update of the watermark that covered it. No proof is then left, so recovery takes that write
-//! for one that never finished, and cuts it off.
+//! for one that never finished, and cuts it off. Only a second copy of the data could tell the two
+//! apart.
 //!
 //! **Completeness.** The newest segment names the oldest one that is still needed. Recovery checks
 //! that:

@@ -143,8 +143,9 @@ impl Proposals {
         }
         // Encode on the caller's thread, to keep that work off Raft's thread.
         let payload = EntryContent::Batch(batch).encode(self.written.get());
-        // The driver keeps batches far smaller, so this is a bug. The batch cannot be proposed, and
-        // the coordinator must not wait for it, so end the epoch.
+        // The driver's limit on the commands in a batch keeps even the largest below this size, so
+        // this is a bug. The batch cannot be proposed, and the coordinator must not wait for it, so
+        // end the epoch.
         if payload.0.len() > BATCH_BYTES_MAX {
             tracing::error!(
                 bytes = payload.0.len(),
@@ -254,7 +255,7 @@ impl Proposer {
             ProposalEnd::LeadTransferred => {
                 self.metrics.lost.add_one();
                 // `give_up` returns a guard that would allow epochs again when it is dropped.
-                // `keep` makes the decision permanent for this term.
+                // `keep` prevents that.
                 self.leadership.give_up(term).keep();
             }
         }

@@ -15,8 +15,8 @@ use tokio::sync::{Notify, watch};
 use super::leader_history::{LeaderChange, LeaderHistory};
 use crate::status::{Leader, Status};
 
-/// The target of this module's log line. It is not the module's path, because operators select the
-/// line with `RUST_LOG=raft::node::leadership`.
+/// The target of this module's log line. It is the target that earlier releases used, and not the
+/// module's path, so that `RUST_LOG=raft::node::leadership` keeps selecting the line.
 const LOG_TARGET: &str = "raft::node::leadership::record";
 
 /// The cluster at one moment, as this node sees it.
@@ -172,8 +172,9 @@ impl LeadershipRecord {
     /// Ends the epoch of `term`, and prevents new ones in that term. Call this before a leadership
     /// transfer.
     ///
-    /// The transfer may fail to start, and the node should then serve again. So dropping the
-    /// returned guard allows new epochs, unless the guard was [kept](GivenUpTerm::keep).
+    /// The caller may be cancelled before Raft has received its request, and the node should then
+    /// serve again. So dropping the returned guard allows new epochs, unless the guard was
+    /// [kept](GivenUpTerm::keep).
     pub(crate) fn give_up(&self, term: u64) -> GivenUpTerm<'_> {
         let mut inner = self.lock();
         let before = inner.given_up;
@@ -292,8 +293,12 @@ pub(crate) struct GivenUpTerm<'a> {
 }
 
 impl GivenUpTerm<'_> {
-    /// Makes this permanent, because Raft has started the transfer and accepts no more proposals in
-    /// the term.
+    /// Leaves the term given up, because Raft has been asked for the transfer, and then accepts no
+    /// more proposals in the term.
+    ///
+    /// Guards do not nest. If two transfers overlap, dropping the earlier guard restores its old
+    /// value even though the later one was kept. An epoch can then begin, but it never serves: Raft
+    /// refuses its `Activate` entry, and that refusal gives up the term again.
     pub(crate) fn keep(mut self) {
         self.before = None;
     }

@@ -26,8 +26,8 @@
 //!   But the node has a new id. A dialer that expects a particular node names its id, and any other
 //!   node refuses.
 //! - *An old copy of a node's data,* which has forgotten votes and entries. A node refuses a peer
-//!   whose incarnation is older than one that it has already seen from that peer; see
-//!   [`incarnation`](crate::incarnation).
+//!   if it knows of a newer incarnation of that peer, whether from the peer itself or from another
+//!   node; see [`incarnation`](crate::incarnation).
 //! - *Another cluster.* Cluster ids are compared in every handshake. A node that has no cluster id
 //!   yet may only send and answer control requests, which are the requests outside of Raft. It
 //!   learns its cluster id through them.

@@ -3,11 +3,12 @@
 //! Handles:
 //!
 //! - *Floods of connections.* Each connection occupies one of a limited number of *slots*, and must
-//!   authenticate within [`HANDSHAKE_TIMEOUT`]. A flood never closes a peer's authenticated
-//!   connection. Nor can it keep out a peer's new connection, which an election needs. When the
-//!   slots are full, a silent connection is *evicted*, which means closed to make room, and
-//!   members' addresses have priority ([`admission`](support::admission)). A dialer that gets no
-//!   slot receives a refusal.
+//!   authenticate within [`HANDSHAKE_TIMEOUT`]. When the slots are full, a connection that has not
+//!   authenticated yet can be *evicted*, which means closed to make room, and members' addresses
+//!   have priority ([`admission`](support::admission)). So a flood never closes a peer's
+//!   authenticated connection. Nor can a flood from other addresses keep out a peer's new
+//!   connection, which an election needs. A dialer that gets no slot is disconnected, after a
+//!   `Busy` refusal if it does not use TLS.
 //! - *Running out of file descriptors.* See [`accept`](support::accept).
 //! - *Garbage.* The connection is closed, and at most one line per second is logged.
 //! - *Shutdown.* The listener and all sockets are closed immediately, so that peers notice without
@@ -250,7 +251,7 @@ where
         connections.shutdown().await;
     }
 
-    /// Starts the task of a new connection if it gets a slot. Otherwise sends it a `Busy` refusal,
+    /// Starts the task of a new connection if it gets a slot. Otherwise passes it to [`turn_away`],
     /// or just closes it if too many refusals are in progress.
     fn begin(self: Arc<Self>, stream: TcpStream, address: SocketAddr, tasks: &mut JoinSet<()>) {
         if let Some((slot, eviction)) = self.slots.admit(address.ip()) {
@@ -317,7 +318,7 @@ where
                 }
             }
             // Protect the slot from eviction. That fails if too many connections have
-            // authenticated.
+            // authenticated, or if this one has just been evicted.
             slot.establish().then_some(()).ok_or(Refusal::Busy)
         };
         let accepted = handshake::accept(&mut connection, &self.own, is_raft_ready, admit);
@@ -394,7 +395,10 @@ where
 }
 
 /// Sends a `Busy` refusal. No TLS is offered, so a dialer that starts with TLS is just
-/// disconnected.
+/// disconnected, and sees a failure of TLS.
+///
+/// With [`TlsMode::Allow`], that dialer retries at once without TLS. If it gets a slot then, it
+/// logs a warning and keeps that connection, which only the cluster secret protects.
 async fn turn_away(stream: TcpStream) -> Result<(), Error> {
     handshake::turn_away(
         &mut Connection::accepted(stream, None).await?,
