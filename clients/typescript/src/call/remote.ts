@@ -52,7 +52,8 @@ export class Remote implements Backend {
     const hasStalled = () => elapsed(since, dispatcher.time.read()) > timeoutMs + STALL_MS_MIN;
     const unanswered = () => (hasStalled() ? STALLED : dispatcher.unserved().message);
     const answered: Answer<undefined> = (error) => {
-      const cause = error && (hasStalled() ? STALLED : error.message);
+      // The state of the connections explains a missing reply better than "the outcome is unknown".
+      const cause = error && (error.code === "closed" || error.code === "unsupported" ? error.message : unanswered());
       grant.obstacle = cause === undefined ? undefined : () => cause;
       answer(error);
     };
