@@ -149,7 +149,7 @@ fn advice_for_unit_line(name: &str, value: &str) -> Option<String> {
     (name.trim_start_matches(BYTE_ORDER_MARK) == "Environment" && is_name).then(|| {
         format!(
             "`Environment=` works only in a unit, so the node never gets {meant}. Write \
-             {meant}=VALUE, with one setting on each line, and with real paths in place of %S and %d"
+             {meant}=VALUE, with one setting on each line, and real paths in place of %S and %d"
         )
     })
 }
