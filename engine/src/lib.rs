@@ -116,7 +116,7 @@
 //! - A restarted node continues from the last stamp, so the time between that stamp and the restart
 //!   is never counted, and leases get longer by that much. To keep that gap close to the downtime
 //!   itself, the leader stamps a batch at least once a second while a grant can expire, even an
-//!   empty batch. Once a minute is enough if all grants are sticky, since those last for days.
+//!   empty batch. Once a minute is enough if all grants are sticky, since those are usually long.
 //! - A runner that finishes its work during an outage must still be able to report the result
 //!   afterwards, or the job would run again. So the last 10 s of a runner's lease pass only while
 //!   batches commit. That only holds cluster time back, which is always safe.

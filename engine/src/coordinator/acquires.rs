@@ -6,8 +6,10 @@
 //! and none is proposed only to find the key held.
 //!
 //! A *try* is an acquire that is not willing to wait. It is treated as a waiter whose wait has
-//! already expired. If the key has room, the try is proposed like any acquire. Otherwise it times
-//! out, once a later commit [confirms](super::waiters) that this node still leads.
+//! already expired. If the key has room, the try is proposed like any acquire. Otherwise it stays
+//! queued until a later commit [confirms](super::waiters) that this node still leads. It then times
+//! out if the holders block it, or block the head of the queue. If its turn comes first, it is
+//! still proposed.
 //!
 //! The word "limit" has two senses here. An acquire's own limit is the number of holders that it
 //! accepts. The server's limits bound the acquires in flight, the waiters and the active keys. Each
@@ -148,8 +150,9 @@ impl Serving {
         if !is_claimed {
             return Reply::Busy { owner, key };
         }
-        // The metric is meant to show a lack of capacity. These four causes come from the client's
-        // own behaviour, so they do not count.
+        // These four causes arise in ordinary use, when a client retries, cancels, goes silent or
+        // already holds the key by name. They do not count as busy. Every other cause does, even
+        // one that is no limit, such as a missing right or a quarantine.
         let is_busy = !matches!(
             cause,
             Cause::Repeated | Cause::Superseded | Cause::Silent | Cause::HeldByName
@@ -174,8 +177,9 @@ impl Serving {
             let allowed = identity.check_right(Right::Urgent);
             allowed.map_err(denied(Right::Urgent))?;
             // A try may still be queued behind acquires that do not block it. If this urgent
-            // acquire overtakes the try and takes the key, the try must time out. That is checked
-            // only when a batch is applied, so make sure that there is another batch.
+            // acquire becomes the head of the queue and has to wait for the holders, the try is
+            // stuck behind it, and must time out. That is checked only when a batch is applied, and
+            // an acquire that waits causes no batch. So ask for one.
             self.stamp_due |= self.waiters.any_expired();
         }
         self.check_name(waiter, step.now).map_err(Refusal::Other)?;

@@ -8,12 +8,13 @@
 //! next deadline. Deadlines that are close together share a stamp, so that a thousand leases that
 //! expire at once don't cause a thousand batches.
 //!
-//! The leader also stamps a batch at least once a second. A restarted node continues from the last
-//! stamp in the log, so the time between that stamp and the restart is never counted, and every
-//! lease lasts that much longer. Frequent stamps keep that gap small.
+//! While a grant can expire, the leader also stamps a batch at least once a second. A restarted
+//! node continues from the last stamp in the log, so the time between that stamp and the restart is
+//! never counted, and every lease lasts that much longer. Frequent stamps keep that gap small.
 //!
-//! Sticky grants last for days, so one stamp a minute is enough while there are no other grants.
-//! With no stamps at all, a restart after an idle day would make each of them last a day longer.
+//! Sticky grants may last for days, so one stamp a minute is enough while there are no other
+//! grants. With no stamps at all, a restart after an idle day would make each of them last a day
+//! longer.
 //!
 //! # Outages
 //!

@@ -48,10 +48,10 @@ pub(super) struct MirroredGrant {
     pub(super) renewed: bool,
     /// `None` for an ordinary grant.
     pub(super) tenure: Option<Arc<Tenure>>,
-    /// The number of unanswered requests that name this grant and may take its claim away:
-    /// conversions to a sticky grant, and steps of runs. While there are any, the grant is
-    /// *unsettled*. The coordinator then cannot predict whether a withdrawal or a retry under that
-    /// claim will still find the grant. See [`sticky`](super::sticky).
+    /// The number of unanswered conversions and steps of runs that name this grant. A conversion
+    /// removes the grant's claim, and a finish ends the grant. While there are any such requests,
+    /// the grant is *unsettled*. The coordinator then cannot predict whether a withdrawal or a
+    /// retry under that claim will still find the grant. See [`sticky`](super::sticky).
     pub(super) unsettled: u32,
     /// True if it must not be converted to a sticky grant any more, because a client has begun to
     /// release the key by the holder name that it may have been acquired for. See
@@ -113,9 +113,10 @@ impl MirroredGrant {
     pub(super) fn charged_to(&self) -> Option<&str> {
         match &self.granted {
             Some((requester, _)) => requester.identity.charged_name(),
-            // This leader did not see the acquire, so it does not know whether the identity has a
-            // quota. Count the grant in any case, unless the log names no identity, or the default
-            // one of a server without named identities.
+            // The grant is from an earlier epoch, or is the record of a run. No requester is stored
+            // for it, so it is not known whether the identity has a quota. Count the grant in any
+            // case, unless the log names no identity, or the default one of a server without named
+            // identities.
             None => Some(self.applicant.identity())
                 .filter(|name| self.applicant.is_recorded() && *name != DEFAULT_NAME),
         }

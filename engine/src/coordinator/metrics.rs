@@ -63,9 +63,8 @@ pub struct CoordinatorMetrics {
     pub silent: u64,
     /// Grants that were replaced because the client retried the same acquire.
     pub replaced: u64,
-    /// Acquires with a claim that were refused. Refusals that the client caused itself do not
-    /// count: a duplicate or superseded attempt, a silent client, or a holder name that already has
-    /// the key.
+    /// Acquires with a claim that were refused. Four causes do not count: a duplicate attempt, a
+    /// superseded or cancelled one, a silent client, and a holder name that already has the key.
     pub claims_busy: u64,
     /// Acquires that met a limit while a gate was closed, by gate.
     pub busy: BusyByGate,
@@ -164,6 +163,6 @@ pub struct ClosedGates {
     pub waiters: bool,
     /// Active keys.
     pub keys: bool,
-    /// The disk of this node, which refuses acquires while it is nearly full.
+    /// The disk of this node; see [`Status::disk_low`](crate::Status::disk_low).
     pub disk: bool,
 }

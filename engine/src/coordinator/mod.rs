@@ -15,10 +15,10 @@
 //! - **No grant, release or timeout comes from the mirror alone.** A leader may have been deposed
 //!   without knowing it. So grants, renewals and releases are answered only from an applied batch.
 //!   A timeout is sent only after the commit of a batch that was proposed after the acquire arrived
-//!   (see `waiters`). A deposed leader cannot commit such a batch. Two replies do come straight
-//!   from the mirror. One is the reply to a watch, which is advisory. The other refuses an acquire
-//!   because its holder name already has the key. The client then sends a request that the table
-//!   decides (see `sticky`).
+//!   (see `waiters`). A deposed leader cannot commit such a batch. The reply to a watch does come
+//!   straight from the mirror, and is only advisory. So do some refusals of an acquire, which
+//!   promise no lock. One of them reports that the acquire's holder name already has the key. The
+//!   client then sends a request that the table decides (see `sticky`).
 //! - **Busy replies and redirects are only about this process.** `B` reports one of its own limits,
 //!   such as the active keys that it has admitted. `M` and `E` promise that none of the session's
 //!   unanswered acquires was proposed here, or will be. The address in `L` and `M` is only a hint,
@@ -141,7 +141,8 @@ pub struct Coordinator {
     revoked: LeaderEpoch,
     /// True once the process has begun to shut down. No further epoch begins.
     stopping: bool,
-    /// True while the disk is nearly full, so that acquires are refused.
+    /// True while the disk is full and most of the log's reserve is used up. Acquires are then
+    /// refused.
     disk_low: bool,
     /// The highest protocol level that the log's format version can store. It never falls.
     level: Level,

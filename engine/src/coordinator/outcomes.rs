@@ -28,8 +28,8 @@ pub(super) const NANOS_PER_MILLISECOND: u64 = 1_000_000;
 
 /// The reply with a grant reports how long the acquire waited, and the client moves the start of
 /// its lease forward by that much. If the client's clock runs slower than the leader's, it would
-/// start counting too late. So the reported wait is reduced by one part in this many, which is 0.1
-/// %. That is twice the maximum rate at which NTP slews a clock.
+/// start counting too late. So the reported wait is reduced by one part in this many, which is
+/// 0.1 %. That is twice the maximum rate at which NTP slews a clock.
 const CLOCK_TOLERANCE: u64 = 1_000;
 
 /// How an acquire ends.

@@ -1,5 +1,5 @@
-//! Warns about the begin of a run that is valid, but probably a mistake. Clients send such a begin
-//! for each call of `once`, the command that runs a job once across all hosts.
+//! Warns about a call of `once` that is valid, but probably a mistake. (`once` runs a job once
+//! across all hosts.) The warning goes into the reply to the run's begin.
 //!
 //! Each caller derives the run's id from its own schedule and clock. The run's *tick* is the time
 //! for which it is scheduled. If two callers disagree about the schedule or the time, they name

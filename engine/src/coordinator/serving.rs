@@ -7,10 +7,10 @@
 //! key gets a *turn*: a pending request that stands for whichever acquire is first when the batch
 //! is built.
 //!
-//! The *maximum hold* is the longest time for which an identity may keep a key, renewals included.
-//!
 //! When the epoch ends, the whole value is dropped. So no waiter, pending request or batch of an
 //! old epoch can be answered or proposed in a later one, or be matched with its outcomes.
+//!
+//! The *maximum hold* is the longest time for which an identity may keep a key, renewals included.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -179,7 +179,7 @@ impl StickyRequest {
         Reply::Refused { owner, cause, key }
     }
 
-    /// Returns the token of the grant whose claim this request may take away: the short grant of a
+    /// Returns the token of the grant that this request may change or end: the short grant of a
     /// conversion, or the job's grant of a step. The request has marked that grant as
     /// [unsettled](MirroredGrant::unsettled), and the mark must be removed when its outcome
     /// arrives.
@@ -428,7 +428,8 @@ impl Serving {
             return None;
         }
         let end = self.keys.first_end_after(self.clock.last());
-        // If all grants are sticky, their leases are long, and rarer stamps are enough.
+        // Sticky leases are usually long, so rarer stamps are enough if all grants are sticky. A
+        // deadline that comes sooner still gets a stamp of its own.
         let is_idle = self.keys.held_count() == self.sticky.grants;
         let nanos_max = if is_idle {
             IDLE_STAMP_NANOS_MAX

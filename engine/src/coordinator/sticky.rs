@@ -170,7 +170,7 @@ impl Serving {
     ) {
         let (job, record) = (run.key.job().clone(), run.key.record().clone());
         // Check the rights for the job's key only. The record's key begins with the job's, so any
-        // prefix that covers one covers the other. `remember` is the record's lease.
+        // prefix that covers the job also covers the record. `remember` is the record's lease.
         if !is_allowed(id, Right::Acquire, &job, step)
             || run.remember.is_long() && !is_allowed(id, Right::Sticky, &job, step)
         {

@@ -112,8 +112,8 @@ impl Watches {
         self.deadlines.insert((watch.deadline, id));
     }
 
-    /// Takes the next session's turn, and returns the session and its oldest due watch. The session
-    /// gets no further turn until the caller calls [`give_turn`](Self::give_turn).
+    /// Takes the next session's turn, and returns the session and its oldest due watch. Its other
+    /// due watches get no turn by themselves, so call [`give_turn`](Self::give_turn) afterwards.
     pub(super) fn next_turn(&mut self) -> Option<(SessionId, WatchId)> {
         let later = self.turns.range(SessionId(self.next_session)..).next();
         // After the highest session id, start again from the lowest.

@@ -17,7 +17,8 @@
 //! form.
 //!
 //! Several commands carry a *maximum hold*: the longest time for which the client's identity may
-//! keep a key. The table does not know identities, so the leader puts the number into the command.
+//! keep a key. The table does not know the limits of identities, so the leader puts the number into
+//! the command.
 
 use std::sync::Arc;
 

@@ -186,8 +186,8 @@ impl ListedJob {
             return order?.tick_far_ahead(now);
         };
         // The entry has room for only one failure, and "tick in the future" takes priority. If the
-        // latest run has also failed for a reason of its own, show both, as in `exit 3; tick in the
-        // future`.
+        // latest run has also failed for a reason of its own, show both, as in
+        // `exit 3; tick in the future`.
         if failure.is_tick_ahead() && self.run_state() == JobState::Failed {
             let own = self.recorded_reason.as_deref();
             let own = own.unwrap_or(RunOutcome::Failed.as_str());

@@ -92,8 +92,8 @@ impl LockTable {
         let sticky = self.grants.of(key).iter().find_map(Held::sticky);
         listed.held_by = sticky.map(|sticky| sticky.holder.clone());
         // The entry has room for only one failure, and a call with a tick in the future may have
-        // taken it. So also read why the latest run failed from its record's label, such as `web:1
-        // exit 3`.
+        // taken it. So also read why the latest run failed from its record's label, such as
+        // `web:1 exit 3`.
         if latest.outcome == RunOutcome::Failed
             && latest.is_recorded
             && let Ok(run) = RunKey::new(key.clone(), &latest.id)
@@ -132,9 +132,9 @@ impl LockTable {
             return Some(newest);
         }
         // This run is the newest, or newer. It is suspect only if it once had a record, and that
-        // was written so long ago that it has expired (`remember` is the record's lease). A healthy
-        // host would by then be past the following tick, so that is the threshold. A record that is
-        // missing sooner was removed on purpose.
+        // was written so long ago that it has expired (`remember` is the record's lease). A record
+        // that is missing sooner was removed on purpose. The threshold is the following tick,
+        // because a caller whose clock is past that tick has chosen an old run deliberately.
         let age = self.record_age_seconds(job, step)?;
         (age >= run.remember.seconds()?.into()).then_some(own.next)
     }

@@ -45,8 +45,9 @@
 //! The table knows no waiters or sessions, which exist only on the leader. It sees wall times only
 //! as data in the steps of runs.
 //!
-//! It knows no identities either. So a command carries its identity's *maximum hold*, the longest
-//! time for which that identity may keep a key, renewals included.
+//! It knows an identity only by its name, and not its rights or limits. So a command carries its
+//! identity's *maximum hold*, the longest time for which that identity may keep a key, renewals
+//! included.
 
 mod applicant;
 mod census;

@@ -30,8 +30,9 @@
 //! future, so the next run under a correct clock repairs the job. Until then, listings report the
 //! tick as a failure if it is over a day ahead.
 //!
-//! None of these rules refuses or skips a run. They only decide what operators see. Even a leader
-//! with a wrong clock only raises alerts, and stops no run that is newer than the job's newest.
+//! None of these rules refuses or skips a run. They decide what operators see, which last success
+//! the next runner is given, and which tick the leader's check for a slow clock compares with. A
+//! leader with a wrong clock raises alerts, but stops no run that is newer than the job's newest.
 
 use serde::{Deserialize, Serialize};
 use wire::RunOutcome;
@@ -99,7 +100,8 @@ pub struct Failure {
     pub reason: String,
     /// True if its runner's grant ended without an outcome.
     pub is_interrupted: bool,
-    /// Where the failed run stands. A success clears the failure if it is at least as new.
+    /// Where the failed run stands. Only the success of a run that is at least as new, or of the
+    /// same run, clears the failure.
     position: Position,
     /// True if only a newer run can clear this failure, and a successful retry of the same run
     /// cannot. That is so in two cases: this value also stands for the failure of another backfill,
@@ -280,10 +282,9 @@ impl Order {
 
     /// Stores a failure for a call whose tick is in the future.
     ///
-    /// The failure is placed two minutes after the present, so that only a run with a tick from
-    /// then on clears it. The healthy hosts with the same cron line call at about the same time as
-    /// the faulty one. Their success would otherwise clear the alert before an operator could see
-    /// it.
+    /// The failure is placed two minutes after the present, so that a run with an earlier tick does
+    /// not clear it. The healthy hosts with the same cron line call at about the same time as the
+    /// faulty one. Their success would otherwise clear the alert before an operator could see it.
     pub(super) fn note_tick_ahead(&mut self, step: &OrderedStep) {
         let now = step.details.at.unwrap_or_default();
         let position = Position::At(WallTime(now.0.saturating_add(AHEAD_SECONDS_MAX)));

@@ -57,7 +57,8 @@ impl LockTable {
             .iter()
             .find(|held| held.is_record());
         let record = record.map(|record| record.lock(&run.record));
-        // True if the client has sent this same step before, and missed the reply.
+        // True if this same step has already written the record, so the client has missed the
+        // reply. A plain `Begin` writes no record, and so never counts as a repeat here.
         let is_repeat = record
             .as_ref()
             .is_some_and(|record| wrote(run, run.step, record));

@@ -6,13 +6,14 @@
 //!
 //! # Why the answers are safe
 //!
-//! - **A conversion can keep the token.** An old release of the short grant may still be in flight,
-//!   and must not end the sticky one. The conversion removes the grant's claim. Withdrawals and the
-//!   coordinator's own releases name that claim, so they then end nothing.
+//! - **A conversion can keep the token.** A withdrawal of the short grant, or the coordinator's own
+//!   release of it, may still be in flight, and must not end the sticky one. Both name the grant's
+//!   claim. The conversion removes that claim, so they then end nothing.
 //! - **A name has at most one grant of a key.** Only a conversion gives a name a grant. If the name
 //!   has one by then, that grant is extended, and the short grant is released.
 //! - **A dead waiter holds nothing for long.** The queue hands out only short grants. A conversion
-//!   needs the token, which only a client that was alive to receive the grant knows.
+//!   is a second request, which names the token that the client has received. A client that died in
+//!   the queue never sends it.
 
 use std::sync::Arc;
 
