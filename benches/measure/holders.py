@@ -72,7 +72,7 @@ class Holders:
         for number, (name, command) in enumerate(callers.commands().items()):
             self.libraries[name] = self.start([*command, "hold", f"library-{number}"])
         for number in range(LOCKS):
-            lock = ["lock", "--renew", f"--lease={LEASE_SECONDS}", f"command-{number}"]
+            lock = ["lock", f"--lease={LEASE_SECONDS}", f"command-{number}"]
             self.commands.append(self.start([str(program("ticketing")), *lock, "--", "sh", "-c", "echo; cat"]))
             self.http.append(self.threads.submit(hold_over_http, self.cluster.http_ports, number, self.stop))
             time.sleep(STAGGER_SECONDS)
@@ -89,6 +89,6 @@ class Holders:
         lost = {name: json.loads(one.communicate(timeout=PATIENCE)[0])["lost"] for name, one in self.libraries.items()}
         for command in self.commands:
             command.communicate(timeout=PATIENCE)
-        lost["`lock --renew`"] = sum(command.returncode != 0 for command in self.commands)
+        lost["`lock`"] = sum(command.returncode != 0 for command in self.commands)
         lost["HTTP"] = sum(holder.result() for holder in self.http)
         return lost

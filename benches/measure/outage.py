@@ -126,11 +126,11 @@ def recoveries(new_servers: Callable[[], Servers], request: Request) -> list[str
 
 @contextlib.contextmanager
 def holding(cluster: Cluster, lease: int) -> Iterator[dict[subprocess.Popen[bytes], Path]]:
-    """Runs `lock --renew` on new keys, spread over one period of renewal. Each command ends with its input.
+    """Runs `lock` on new keys, spread over one period of renewal. Each command ends with its input.
 
     Yields each `lock` with its command's folder in /proc, because `lock` outlives the command while it tries to release.
     """
-    lock = [str(program("ticketing")), "lock", "--renew", f"--lease={lease}", f"--addrs={','.join(cluster.addresses)}"]
+    lock = [str(program("ticketing")), "lock", f"--lease={lease}", f"--addrs={','.join(cluster.addresses)}"]
     with contextlib.ExitStack() as stack:
         holders = []
         for _ in range(HOLDERS):
