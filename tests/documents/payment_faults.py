@@ -12,6 +12,7 @@ In between, the nodes' leader is killed, and replicas get TERM at random moments
 
 The job is held in its middle by a lock on one account's row, so no fault depends on the machine's speed.
 On a slow machine a fault can outlast its minute. So each spares one replica, whose calls for the nights since then keep waiting.
+A record of a job that runs every minute lasts five minutes, so no call may wait longer than that.
 """
 
 import contextlib
