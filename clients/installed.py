@@ -279,6 +279,7 @@ def rust_service(project: Project, name: str, key: str, changes: dict[str, str])
                 yield service.stdout
             finally:
                 service.terminate()
+                service.communicate()
         if service.returncode != 0:
             sys.exit(f"the example `{name}` ended with {service.returncode} at TERM")
         # A key that is still held fails this, because no lease has had the time to expire.
