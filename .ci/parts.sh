@@ -76,7 +76,7 @@ server_library() {
         echo "none for $*"
 }
 
-# For the parts that update a cluster: the next version, and the last two releases.
+# For the parts that update a cluster: the next version, the last release, and 0.6.0.
 part_other_versions() {
     run tests/it/next_version/build
     optional "the history of the repository" tests/it/released_version/build
@@ -529,6 +529,9 @@ part_recipes() {
     install go golang-go || true
     install /usr/share/gocode/src/github.com/lib/pq/go.mod golang-github-lib-pq-dev || true
     install /usr/share/gocode/src/github.com/robfig/cron/go.mod golang-github-robfig-cron-dev || true
+    install javac default-jdk-headless || true
+    install node nodejs || true
+    install tsc node-typescript || true
     install /usr/share/zoneinfo/UTC tzdata
     python_tools django django==5.2.20 'psycopg[binary]==3.3.11'
     # Last, because the tests run in its Python.
