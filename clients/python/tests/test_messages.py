@@ -103,7 +103,7 @@ class Losses(unittest.IsolatedAsyncioTestCase):
                 ticket = await client.acquire("a", wait=60, lease=100)
                 await ticket.renew()
                 now.return_value = 101.0
-                with self.assertRaisesRegex(ticketing.LockLost, "the lease expired: pass renew=True for work"):
+                with self.assertRaisesRegex(ticketing.LockLost, "not renewed in time: pass renew=True for work"):
                     await ticket.renew()
 
     async def test_a_pause_does_not_blame_the_cluster_even_after_an_outage_that_has_ended(self) -> None:
@@ -116,7 +116,7 @@ class Losses(unittest.IsolatedAsyncioTestCase):
                 server.is_silent = False
                 await ticket.renew()
                 now.return_value = 101.0
-                with self.assertRaisesRegex(ticketing.LockLost, "the lease expired$"):
+                with self.assertRaisesRegex(ticketing.LockLost, "the lease was not renewed in time$"):
                     await ticket.renew()
 
     async def test_a_renewal_that_is_still_unanswered_blames_the_cluster(self) -> None:
@@ -128,7 +128,7 @@ class Losses(unittest.IsolatedAsyncioTestCase):
                 await until(lambda: "r" in server.ops)
                 await asyncio.sleep(0.3)
                 now.return_value = 101.0
-                with self.assertRaisesRegex(ticketing.LockLost, "the lease expired: no server that leads"):
+                with self.assertRaisesRegex(ticketing.LockLost, "not renewed in time: no server that leads"):
                     await ticket.renew()
                 renewing.cancel()
 
@@ -137,6 +137,29 @@ class Losses(unittest.IsolatedAsyncioTestCase):
             with clock_at(0.0) as now, self.assertRaisesRegex(ticketing.LockLost, "too old to renew"):
                 async with client.lock("a", wait=60, lease=100):
                     now.return_value = 101.0
+
+    async def test_a_cancelled_block_and_a_blocking_one_report_a_loss_in_the_same_words(self) -> None:
+        words = "^the lock was lost before the work was done: the maximum hold was reached$"
+        async with MemoryClient() as client:
+            with self.assertRaisesRegex(ticketing.LockLost, words):
+                async with client.lock("a", max_hold=0.1):
+                    await asyncio.sleep(60)
+        with BlockingMemoryClient() as blocking, self.assertRaisesRegex(ticketing.LockLost, words):
+            blocking.locked("a", max_hold=0.1)(lambda: ticketing.blocking.current_ticket().wait_lost(60))()
+
+
+class Closing(unittest.IsolatedAsyncioTestCase):
+    async def test_a_wait_that_close_ends_does_not_blame_the_network(self) -> None:
+        for retry in (True, False):
+            async with Server(level=4) as server, ticketing.Client([server.address]) as client:
+                await client.wait_ready(60)
+                server.is_silent = True
+                waiting = asyncio.ensure_future(client.acquire("a", wait=60, lease=30, retry=retry))
+                await until(lambda: "a" in server.ops)
+                server.is_silent = False
+                await client.close()
+                with self.assertRaisesRegex(ticketing.Indeterminate, "^the client was closed while the call was wait"):
+                    await waiting
 
 
 class Refusals(unittest.TestCase):
@@ -156,6 +179,19 @@ class Refusals(unittest.TestCase):
         self.assertRaisesRegex(ValueError, "omit the lease and pass renew=True", client.acquire, "a", lease=3600)
         client.acquire("a", renew=True, max_hold=3600).release()
         self.assertEqual(client.locked("a", max_hold=3600)(list)(), [])
+
+    def test_a_long_wait_is_quoted_as_it_was_passed(self) -> None:
+        for wait in (None, 256):
+            words = f"^wait={wait} needs retry=True: .* at most 255 seconds$"
+            self.assertRaisesRegex(ValueError, words, self.client.acquire, "a", lease=30, wait=wait)
+            self.client.acquire("a", lease=30, wait=wait, retry=True).release()
+        self.client.acquire("a", lease=30, wait=255).release()
+
+    def test_a_work_budget_above_the_lease_gets_both_values_and_both_remedies(self) -> None:
+        words = "lease of 30 s .* budget of 45 s: pass a lease that is longer.* work_budget that is shorter"
+        self.assertRaisesRegex(ValueError, words, self.client.acquire, "a", work_budget=45)
+        self.client.acquire("a", work_budget=45, lease=60).release()
+        self.client.acquire("a", work_budget=20).release()
 
     def test_at_without_remember_is_advised_no_number(self) -> None:
         words = r"^\D*two intervals\D*longest backlog\D*keeps a place\D*latest run needs no at$"

@@ -89,7 +89,8 @@ def test_a_call_that_keeps_the_gil_loses_a_short_lease_and_both_remedies_keep_th
     wrapped = changed(readme_text("ticketing lock model"), " model ", " --lease 4 --renew wrapped ")
     short = python(f'{CLIENT}with client.lock("short", lease=3): {KEEP_GIL}')
     remedies = [python(f"{CLIENT}with {longer} as ticket: {KEEP_GIL}; assert not ticket.loss"), shell(wrapped)]
-    assert finish(short, 1)[1].endswith("LockLost: the lock was lost before the work was done: the lease expired\n")
+    lost = "LockLost: the lock was lost before the work was done: the lease was not renewed in time\n"
+    assert finish(short, 1)[1].endswith(lost)
     for process in remedies:
         finish(process)
 

@@ -233,7 +233,8 @@ class Client:
         is written.
 
         If the function has parameters other than ``self``, the key or ``id`` must be a function of them. Otherwise
-        calls with different arguments would be one run. For a single parameter, a function for ``at`` is enough.
+        calls with different arguments would be one run. The exception is a function whose only parameter is the time
+        of its run: if ``at`` is a function of that parameter and there is no ``id``, the key can be a plain string.
 
         A job fails if it returns a generator expression, or a future that fails. A cancelled future raises
         ``RuntimeError``, unless the job has cancelled it and returns it in a collection. Before Python 3.11, wait for

@@ -429,7 +429,7 @@ class Holding:
             ticket._release_in_background()
             if self._is_cancelled and ticket._lapse():
                 if is_interrupted:
-                    raise LockLost(ticket._explain("the lease ended before the work did")) from None
+                    raise ticket._lock_lost() from None
                 return False
             if not is_interrupted:
                 if not isinstance(error, GeneratorExit):

@@ -146,7 +146,9 @@ class Remote:
             except Busy as error:
                 pause = await self._pause_or_raise(error, request, pause)
             except (Indeterminate, UnknownReason) as error:
-                if isinstance(error, Indeterminate) and not request.retry and not self._is_closing:
+                if isinstance(error, Indeterminate) and self._is_closing:
+                    raise Indeterminate("the client was closed while the call was waiting for the lock") from None
+                if isinstance(error, Indeterminate) and not request.retry:
                     raise Indeterminate(f"{error}: pass retry=True to continue after a failover") from None
                 if not request.retry or self._left(request.deadline) <= 0:
                     raise

@@ -136,13 +136,16 @@ def check(
         check_switches(options)
     renew = implies_renewal or options.get("renew", False)
     retry, max_hold = options.get("retry", False), options.get("max_hold")
-    wait_s = _check_wait(math.inf if wait is None else wait, retry)
+    wait_s = _check_wait(wait, retry)
     if not 0 < check_seconds("lease", lease) <= wire.LEASE_SECONDS_MAX:
         advice = (_LEASE_IS_RENEWED if renew else _LEASE_NEEDS_RENEWAL) if lease > 0 else ""
         raise ValueError(f"lease must be 1 to {wire.LEASE_SECONDS_MAX} seconds, not {lease}{advice}")
     lease_s = math.ceil(lease)
     if work_budget is not None and check_seconds("work_budget", work_budget) > lease_s:
-        raise ValueError("the lease does not cover the work budget")
+        raise ValueError(
+            f"the lease of {lease_s} s does not cover the work budget of {work_budget} s: pass a lease that is longer "
+            f"than the budget, up to {wire.LEASE_SECONDS_MAX} s, or a work_budget that is shorter than the lease"
+        )
     if max_hold is not None and not renew:
         raise ValueError("max_hold needs renew=True")
     if max_hold is not None and not check_seconds("max_hold", max_hold) > 0:
@@ -216,10 +219,13 @@ def check_timeout(timeout: float) -> float:
     return timeout
 
 
-def _check_wait(wait: float, retry: bool) -> float:
-    if not 0 <= check_seconds("wait", wait) <= (math.inf if retry else wire.WAIT_SECONDS_MAX):
-        raise ValueError(f"wait must be 0 to {wire.WAIT_SECONDS_MAX} seconds, or more with retry=True, not {wait}")
-    return wait if wait == math.inf else math.ceil(wait)
+def _check_wait(wait: float | None, retry: bool) -> float:
+    seconds = math.inf if wait is None else check_seconds("wait", wait)
+    if not seconds >= 0:
+        raise ValueError(f"wait must be 0 or more seconds, not {wait}")
+    if seconds > wire.WAIT_SECONDS_MAX and not retry:
+        raise ValueError(f"wait={wait} needs retry=True: add that, or wait at most {wire.WAIT_SECONDS_MAX} seconds")
+    return seconds if seconds == math.inf else math.ceil(seconds)
 
 
 def _check_label(label: str) -> bytes:

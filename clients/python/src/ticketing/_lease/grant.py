@@ -36,7 +36,7 @@ class Loss(enum.Enum):
         The leader resigned.
     """
 
-    EXPIRED = "the lease expired"
+    EXPIRED = "the lease was not renewed in time"
     REFUSED = "the server refused to renew the lease"
     MAX_HOLD = "the maximum hold was reached"
     RELEASED = "the lock was given up"
