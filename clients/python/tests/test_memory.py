@@ -162,9 +162,8 @@ class Cases:
             await self.settle(client)
             with self.assertRaisesRegex(ticketing.LockTimeout, "holds the key itself.*behind any writer"):
                 await client.acquire("a", wait=0, shared=True, lease=30)
-            with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.Error):
-                with warning_after(1):
-                    await client.acquire("a", wait=2, shared=True, lease=30)
+            with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.Error), warning_after(1):
+                await client.acquire("a", wait=2, shared=True, lease=30)
             self.assertRegex(log.output[0], "'a', which this client holds itself.*behind any writer")
             writer.cancel()
 
