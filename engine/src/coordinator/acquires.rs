@@ -8,13 +8,13 @@
 //! A *try* is an acquire that is not willing to wait. It is treated as a waiter whose wait has
 //! already expired. If the key has room, the try is proposed like any acquire. Otherwise it stays
 //! queued until a later commit [confirms](super::waiters) that this node still leads. It then times
-//! out if the holders block it, or block the head of the queue. If its turn comes first, it is
-//! still proposed.
+//! out if the holders leave no room for it, or for the head of the queue. If the key becomes free
+//! before then, the try can still be granted.
 //!
-//! The word "limit" has two senses here. An acquire's own limit is the number of holders that it
-//! accepts. The server's limits bound the acquires in flight, the waiters and the active keys. Each
-//! of those three is a *gate*: a counter that refuses new acquires while it is nearly full (see
-//! [`admission`](super::admission)).
+//! The server limits the number of active keys, and of unanswered acquires (see
+//! [`admission`](super::admission)). An acquire counts as *in flight* if one of the next batches
+//! will answer it, even before it is proposed. Any other acquire counts as a *waiter*. Each of the
+//! two kinds has a limit of its own.
 //!
 //! # Retries under one claim
 //!
@@ -28,17 +28,19 @@
 //! | holds the key | goes to the front, and is not blocked by the grant that it will replace |
 //!
 //! These rules only decide the order of the queue. The table decides whether a grant is replaced,
-//! by the attempt number stored in the grant. A retry at the front is called a *replacement*. It
-//! stays there only while there is something to replace: see [`replacements`](super::replacements).
+//! by the attempt number stored in the grant.
+//!
+//! A retry at the front (`Place::Holder`) is called a *replacement*. It stays there only while
+//! there is something to replace: see [`replacements`](super::replacements).
 //!
 //! # Urgent acquires
 //!
 //! An urgent acquire only gets a better position in the queue. It ends no grant, and is subject to
 //! every limit. It stays behind proposed acquires and replacements.
 //!
-//! It also stays behind an acquire that found the key free. Such an acquire was admitted as "in
-//! flight", because the next batches will answer it. If an urgent acquire took the key first, the
-//! other would have to wait without being listed or counted as a waiter.
+//! It also stays behind an acquire that found the key free, and was therefore counted as in flight.
+//! If the urgent acquire took the key first, the other would have to wait without being listed or
+//! counted as a waiter.
 
 use std::sync::Arc;
 
@@ -150,9 +152,9 @@ impl Serving {
         if !is_claimed {
             return Reply::Busy { owner, key };
         }
-        // These four causes arise in ordinary use, when a client retries, cancels, goes silent or
-        // already holds the key by name. They do not count as busy. Every other cause does, even
-        // one that is no limit, such as a missing right or a quarantine.
+        // The metric `claims_busy` leaves out four causes that arise in ordinary use: a client
+        // retries, cancels, goes silent, or already holds the key by name. It counts every other
+        // cause, including a missing right and a quarantine.
         let is_busy = !matches!(
             cause,
             Cause::Repeated | Cause::Superseded | Cause::Silent | Cause::HeldByName
@@ -176,18 +178,20 @@ impl Serving {
         if waiter.flags.is_urgent {
             let allowed = identity.check_right(Right::Urgent);
             allowed.map_err(denied(Right::Urgent))?;
-            // A try may still be queued behind acquires that do not block it. If this urgent
-            // acquire becomes the head of the queue and has to wait for the holders, the try is
-            // stuck behind it, and must time out. That is checked only when a batch is applied, and
-            // an acquire that waits causes no batch. So ask for one.
+            // A try may be queued for this key. If this urgent acquire overtakes it and then has to
+            // wait for the holders, the try is stuck, and must time out. Tries are checked only
+            // when a batch is applied, and an acquire that waits causes no batch. So request a
+            // batch if any acquire with an expired wait is still queued.
             self.stamp_due |= self.waiters.any_expired();
         }
+        // If the grant is meant to become sticky, refuse now if it could not.
         self.check_name(waiter, step.now).map_err(Refusal::Other)?;
         // The log has a little disk space in reserve. Refusing acquires leaves that space to
         // releases and renewals.
         if disk_low {
             return Err(Refusal::Other(Cause::DiskFull));
         }
+        // If this is a retry, take over from the earlier attempt.
         let inherited = self.succeed(waiter, step)?;
         let is_due = self.is_due(waiter);
         // An acquire that can be proposed at once must not be overtaken by an urgent one.
@@ -202,9 +206,11 @@ impl Serving {
             .map_err(denied(Right::Acquire))
     }
 
-    /// Makes `waiter` the successor of an earlier attempt under its claim, if there is one, by the
-    /// table at the top of this file. If the earlier attempt was still queued, refuses that attempt
-    /// and returns the limit that it counted against. Otherwise returns `None`.
+    /// Makes `waiter` the successor of an earlier attempt under its claim, if there is one. The
+    /// three cases are under "Retries under one claim" at the top of this file.
+    ///
+    /// If the earlier attempt was still queued, refuses that attempt, and returns how it was
+    /// counted. Otherwise returns `None`.
     fn succeed(
         &mut self,
         waiter: &mut Waiter,
@@ -245,6 +251,8 @@ impl Serving {
     /// room once the pending releases are applied.
     fn is_due(&self, waiter: &Waiter) -> bool {
         self.keys.get(&waiter.key).is_none_or(|state| {
+            // `waiter` is first if it is a replacement, if the queue is empty, or if it is urgent
+            // and sorts before the present head.
             let passes = |(first, _): &(Place, _)| waiter.flags.is_urgent && waiter.place < *first;
             let is_first =
                 waiter.place == Place::Holder || state.queue.keys().next().is_none_or(passes);
@@ -252,11 +260,14 @@ impl Serving {
         })
     }
 
-    /// Returns the limit that a new acquire counts against, or `None` if a limit refuses it.
+    /// Returns whether a new acquire counts as in flight or as a waiter, or `None` if one of the
+    /// server's limits refuses it.
     fn admit(&self, waiter: &Waiter, is_due: bool, now: u64) -> Option<CountedAs> {
         let state = self.keys.get(&waiter.key);
-        // The limit on active keys applies only if this acquire adds one: its key is new, or it is
-        // a further shared acquire. A retry that replaces a shared grant or attempt adds none.
+        // The limit on active keys applies only if this acquire adds to that count. It does so if
+        // its key is new. It also does if it is *shared* (accepts several holders), and the key
+        // already has a shared grant or acquire. The exception is a retry that only replaces a
+        // shared grant or attempt, which `replaces_permit` detects.
         let needs_place = state.is_none_or(|state| state.needs_place(waiter.limit()));
         if needs_place && !self.keys.are_admitted() && !self.replaces_permit(waiter) {
             return None;
@@ -278,6 +289,7 @@ impl Serving {
     /// Checks that the quota of its identity has room for an acquire that has just arrived.
     fn check_quota(&self, waiter: &Waiter, is_due: bool) -> Result<(), Denial> {
         let identity = &waiter.requester.identity;
+        // A retry that replaces a shared grant or attempt adds no key to the quota.
         let (charge, is_counted) = (Charge::of(waiter), self.replaces_permit(waiter));
         self.quotas
             .check(identity, &waiter.key, charge, is_counted)?;

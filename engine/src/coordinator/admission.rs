@@ -1,10 +1,12 @@
 //! The server's limits on acquires and on active keys. A key is *active* while it has a grant or an
 //! unanswered acquire.
 //!
-//! Every unanswered acquire counts against exactly one of two limits ([`CountedAs`]), so together
-//! they bound the memory that a flood can take. Each overall limit is a [`Gate`], which closes at
-//! 90 % and opens again only below 75 %. A full coordinator thus refuses steadily instead of
-//! flapping.
+//! Every unanswered acquire counts against exactly one of two limits, that on acquires in flight or
+//! that on waiters ([`CountedAs`]). So together they bound the memory that a flood can take. Here
+//! an acquire is *in flight* if one of the next batches will answer it, even before it is proposed.
+//!
+//! Each overall limit is a [`Gate`], which closes at 90 % and opens again only below 75 %. A full
+//! coordinator thus refuses steadily instead of flapping.
 //!
 //! An acquire is counted against every limit that applies when it arrives, and stays counted until
 //! it is answered. We say that it takes a *place* in each.
@@ -123,7 +125,7 @@ impl Admission {
         }
     }
 
-    /// Returns the gate that counts such an acquire.
+    /// Returns the gate for acquires that are counted as `counted_as`.
     pub(super) fn gate(&mut self, counted_as: CountedAs) -> &mut Gate {
         match counted_as {
             CountedAs::InFlight => &mut self.acquires,

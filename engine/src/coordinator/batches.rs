@@ -20,9 +20,8 @@ use crate::feed::LeaderEpoch;
 use crate::lock_table::{Batch, Command};
 
 impl Serving {
-    /// Builds and stamps the next batch. Returns `None` if no batch is needed: there is no command
-    /// to propose, no timed-out waiter needs a commit before its reply, and cluster time need not
-    /// move yet.
+    /// Builds and stamps the next batch. Returns `None` if there is no command to propose, and no
+    /// reason for an empty batch.
     pub(super) fn take_batch(
         &mut self,
         now: u64,
@@ -50,8 +49,8 @@ impl Serving {
                 requests.push(request);
             }
         }
-        // An empty batch is still useful: its commit confirms timeouts, and its stamp expires
-        // leases.
+        // An empty batch has two uses. Its commit proves that this node still leads, which a waiter
+        // needs before it may be answered with a timeout. And its stamp expires leases.
         if commands.is_empty() && !self.waiters.need_batch() && !self.stamp_due {
             return None;
         }
@@ -89,10 +88,11 @@ impl Serving {
             RequestKind::Acquire(chosen) => {
                 self.keys.get_mut(&key)?.acquire_pending = false;
                 let id = self.next_waiter(&key)?;
-                // The waiter is a retry whose claim holds the key, but that grant is ending or too
-                // close to its maximum hold to be replaced (see `replacements`). Turn this request
-                // into a release of the grant. Once the grant has ended, the retry queues like a
-                // new acquire.
+                // The waiter may be a retry that would replace its claim's grant. That is not
+                // allowed if the grant is ending, or if the new lease would keep the key for longer
+                // than the identity may (see `replacements`). In that case, turn this request into
+                // a release of the grant. Once the grant has ended, the retry queues like a new
+                // acquire.
                 if let Some(token) = self.irreplaceable(self.waiters.get(id), self.clock.at(now)) {
                     request.kind = RequestKind::own_release(token, self.waiters.get(id).claim());
                     return self.command(request, ahead, now, sessions);
@@ -125,6 +125,7 @@ impl Serving {
                 is_forced: true,
                 ..
             } if self.level >= Level::Three => Some(Command::Force { key, token: *token }),
+            // Only older releases set `next`. The next waiter follows as a command of its own.
             RequestKind::Release { token, .. } => Some(Command::Release {
                 key,
                 token: *token,

@@ -4,17 +4,17 @@
 //! that stamp. An entry is applied after it was stamped, so cluster time never runs ahead of real
 //! time, and no lease ends early after a failover. Stamps never go back.
 //!
-//! Only a stamp can expire a lease. So while any grant can expire, the leader stamps a batch at the
-//! next deadline. Deadlines that are close together share a stamp, so that a thousand leases that
-//! expire at once don't cause a thousand batches.
+//! Only a stamp can expire a lease. So the leader stamps a batch whenever a deadline is reached.
+//! Deadlines that are close together share a stamp, so that a thousand leases that expire at once
+//! don't cause a thousand batches.
 //!
 //! While a grant can expire, the leader also stamps a batch at least once a second. A restarted
 //! node continues from the last stamp in the log, so the time between that stamp and the restart is
 //! never counted, and every lease lasts that much longer. Frequent stamps keep that gap small.
 //!
 //! Sticky grants may last for days, so one stamp a minute is enough while there are no other
-//! grants. With no stamps at all, a restart after an idle day would make each of them last a day
-//! longer.
+//! grants. With no stamps at all, a restart after an idle day would make each sticky grant last a
+//! day longer.
 //!
 //! # Outages
 //!
@@ -33,12 +33,14 @@
 //! outage, and the runner has about 10 s left afterwards. The same rule covers a paused process and
 //! a stalled disk.
 //!
-//! The time for which the clock stood still is left out for good. Catching up later would shorten
-//! the leases that were granted meanwhile. Holding cluster time back is always safe. The rule
-//! changes only the stamps that the leader makes, so nodes of any release apply them alike.
+//! The time for which the clock stood still is left out for good, because catching up later would
+//! shorten the leases that were granted meanwhile.
+//!
+//! Holding cluster time back is always safe. It also changes only the stamps that the leader makes,
+//! so nodes of any release apply those stamps alike.
 //!
 //! The price is that a dead runner keeps its key for those last seconds, and that all other leases
-//! last longer by the time left out. When no run is in progress, there is no limit.
+//! last longer by the time left out. While no run is in progress, the clock never stops.
 
 use crate::lock_table::Stamp;
 
@@ -70,7 +72,8 @@ pub(super) struct ClusterClock {
     base_at: u64,
     /// The latest stamp: this epoch's, or else the one that it started from.
     last: Stamp,
-    /// Cluster time stops here until the next commit. It is `u64::MAX` if no run is in progress.
+    /// The *limit*: the stamp at which cluster time stops until the next commit. It is `u64::MAX`
+    /// if no run is in progress.
     limit: Stamp,
 }
 
@@ -85,18 +88,16 @@ impl ClusterClock {
         }
     }
 
-    /// Starts the epoch at `now`. `runner_end` is the earliest deadline of any run in progress.
-    ///
-    /// There are two steps. The first limits how much of the time without a leader counts: it may
-    /// not reach into the last [`FINISH_NANOS`] of the runner's lease. The second treats the entry
-    /// that began the epoch as a commit, which lets time advance by another [`COMMIT_STEP_NANOS`].
+    /// Starts the epoch at `now`. `runner_end` is the earliest deadline of any runner's lease.
     pub(super) fn activated(&mut self, now: u64, runner_end: Option<Stamp>) {
+        // The time without a leader counts only up to the last `FINISH_NANOS` of that lease.
         self.limit = limit(self.base, runner_end);
+        // The entry that began the epoch is a commit, so time may advance by `COMMIT_STEP_NANOS`.
         self.committed(now, self.at(now), runner_end);
     }
 
     /// Moves the limit forward, because the batch with the stamp `applied` has committed.
-    /// `runner_end` is the earliest deadline of any run in progress.
+    /// `runner_end` is the earliest deadline of any runner's lease.
     pub(super) fn committed(&mut self, now: u64, applied: Stamp, runner_end: Option<Stamp>) {
         // If the clock is standing at the old limit, discard the time for which it has stood.
         // Otherwise cluster time would jump forward as soon as the limit is raised.

@@ -23,7 +23,8 @@ pub struct SessionId(pub u64);
 pub enum Event {
     /// A connection has completed its handshake.
     Opened(SessionId, Arc<Requester>),
-    /// The identity of a session was changed: its later requests are judged by the new one.
+    /// The identity of a session has changed. Its later requests are checked against the new rights
+    /// and quota.
     IdentityChanged(SessionId, Arc<Requester>),
     /// A session has sent a request.
     Request {
@@ -35,10 +36,11 @@ pub enum Event {
         /// The request.
         request: Envelope<Request>,
     },
-    /// The wall clock, in milliseconds since 1970. The driver must send it before each step of a
-    /// run, because the step's command carries it into the log. It dates the run, and reveals a
-    /// caller whose clock is wrong or whose run is scheduled in the future. It never affects a
-    /// lease.
+    /// The wall clock, in milliseconds since 1970. The driver must send this event before each
+    /// begin or finish of a run, whose command carries the time into the log.
+    ///
+    /// The time dates the run. It also reveals a caller whose clock is wrong, or whose run is
+    /// scheduled in the future. It never affects a lease.
     WallClock(u64),
     /// The driver has computed the reply that an [`Effect::Name`] asked for.
     Named(SessionId, Envelope<Reply>),
@@ -47,8 +49,8 @@ pub enum Event {
     /// If `last` is `Some`, the input was malformed or the session's auth token was withdrawn.
     /// Earlier requests that need no waiting are still answered, and then the error `last` is sent.
     ///
-    /// If `last` is `None`, the client has closed its side. The coordinator releases any grant that
-    /// is still made for it.
+    /// If `last` is `None`, the client has closed its side. If one of its proposed acquires is
+    /// still granted, the coordinator releases that grant.
     InputEnded {
         /// The session.
         session: SessionId,
@@ -58,8 +60,8 @@ pub enum Event {
     /// The client has promised to send signs of life while it waits, and has stopped. Its waiters
     /// are refused, but the session stays open and keeps its grants.
     Silent(SessionId),
-    /// The session has written a [long list](super::is_long_list) of holders, the reply to a watch,
-    /// to its socket. It may now be sent the next one.
+    /// The session has finished writing a [long list](super::is_long_list) of holders, the reply to
+    /// a watch. A session is sent only one such list at a time, and may now get the next.
     ListWritten(SessionId),
     /// The session has closed, and nothing more can be delivered to it.
     Closed(SessionId),

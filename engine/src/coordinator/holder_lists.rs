@@ -39,11 +39,12 @@ impl HolderLists {
             .iter()
             .map(|held| (held.grant.token, held.applicant.label()));
         // The version is a hash of the holders, by which a watch detects a change. Hash the labels
-        // as well as the tokens, because single mode reuses tokens after a restart. The `max` below
-        // avoids 0, which is reserved for a client that has seen no version yet.
+        // as well as the tokens, because single mode reuses tokens after a restart.
         let fields = holders
             .clone()
             .flat_map(|(token, label)| [token.get(), text_hash(label)]);
+        // `chain` mixes one value into the hash, which starts at 1. `max` avoids the version 0,
+        // which is reserved for a client that has seen no version yet.
         let version = Version(fields.fold(1, chain).max(1));
         let slots = grants.iter().filter_map(|held| held.slot).collect();
         let list = Arc::new(Holders::new(version, holders).with_slots(slots));

@@ -1,7 +1,10 @@
-//! The coordinator's part in jobs. It translates the attributes of a begin or a finish into fields
-//! of the lock table's command, and the outcome into attributes of the reply. (*Attributes* are
-//! optional named values that accompany a request or a reply.) It also passes on an operator's
-//! request to *retire* a job, which removes the job's entry.
+//! The coordinator's part in jobs.
+//!
+//! The begin and the finish of a run are its *steps*. A step and its reply can carry *attributes*,
+//! which are optional named values. This module translates a step's attributes into fields of the
+//! lock table's command, and the outcome into attributes of the reply.
+//!
+//! It also passes on an operator's request to *retire* a job, which removes the job's entry.
 //!
 //! The state of jobs is only in the table. The coordinator keeps no copy.
 
@@ -38,13 +41,14 @@ pub(super) fn run_details(options: &Options, unix_ms: u64) -> RunDetails {
                 at: WallTime(at),
                 grace_seconds: options.grace.unwrap_or(GRACE_SECONDS_DEFAULT),
             }),
-            // The client sends attributes, so it could have sent a due time. It has none for this
-            // run, as when the run is started by hand, so the job's due time stays.
+            // The client has sent other attributes, so it has left out the due time on purpose, as
+            // for a run that is started by hand. Keep the job's due time.
             None if options.flags.wants_details => DueChange::Keep,
             // A client that sends no attributes (protocol level 3) cannot advance the due time.
             // Remove the due time, or the job would be reported as overdue although it runs.
             None => DueChange::Remove,
         },
+        // A run is attempted once, unless the caller allows more.
         max_attempts: options.max_attempts.unwrap_or(1),
         outcome: options.outcome,
         retry: options.retry,
@@ -56,6 +60,7 @@ pub(super) fn run_details(options: &Options, unix_ms: u64) -> RunDetails {
 /// record, if there is one. Either may also get a warning about its clock or schedule.
 pub(super) fn run_attributes(outcome: &Outcome, timing: &CallTiming) -> Attributes {
     let mut attributes = Attributes::default();
+    // A step that was refused has nothing to report.
     let Outcome::Changed(Ok(change)) = outcome else {
         return attributes;
     };
@@ -75,7 +80,8 @@ pub(super) fn run_attributes(outcome: &Outcome, timing: &CallTiming) -> Attribut
         attributes = attributes.with(name::OUTCOME, outcome);
     }
     if let Some(warning) = timing.warning(change) {
-        // A warning may quote the id of a run, so it is left out in the same way if it is invalid.
+        // A warning may quote the id of a run, so it may be an invalid value too. The reply then
+        // goes without the warning.
         let _ = attributes.push(name::WARNING, &warning.replace(char::is_control, " "));
     }
     attributes

@@ -1,18 +1,22 @@
 //! The coordinator's state for each key: the *mirror* of its grants, and its queue.
 //!
-//! The mirror is an exact copy of the table's grants as of the latest applied batch. It starts from
-//! the activation, and follows every outcome in log order. It expires leases by the table's own
-//! rule (deadline ≤ now), so even a missed release could not keep a grant in the mirror beyond its
-//! lease.
+//! The mirror is an exact copy of the table's grants as of the latest applied batch. It is filled
+//! when the epoch begins, and follows every outcome in log order. It expires leases by the table's
+//! own rule (deadline ≤ now), so even a missed release could not keep a grant in the mirror beyond
+//! its lease.
 //!
-//! A key has a [`KeyState`] while it has a grant or an unanswered acquire. Each state counts
-//! against the limit on *active keys*, so a key is counted before it is granted. We say that it
-//! takes one *place* in the [`Gate`], the counter that enforces that limit.
+//! # Counting active keys
 //!
-//! A grant or an acquire is *shared* if it accepts more than one holder. Each shared one after a
-//! key's first takes one more place, because each may be a separate grant in the table. So a key
-//! with three readers takes three places, while a key with one writer and ten waiting writers takes
-//! one.
+//! A key is *active*, and has a [`KeyState`], while it has a grant or an unanswered acquire. So a
+//! key counts against the limit on active keys before it is granted. We say that it takes one
+//! *place* in the [`Gate`], the counter that enforces that limit. (The type [`Place`] is something
+//! else: an acquire's position in its queue.)
+//!
+//! An acquire also has a [`Limit`] of its own, the number of holders that it accepts. If that is
+//! more than one, the acquire and its grant are *shared*. A key's first shared grant or acquire
+//! uses the key's place. Each further one takes another place, because each may be a separate grant
+//! in the table. So a key with three readers takes three places, while a key with one writer and
+//! ten waiting writers takes one.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,14 +52,17 @@ pub(super) struct MirroredGrant {
     pub(super) renewed: bool,
     /// `None` for an ordinary grant.
     pub(super) tenure: Option<Arc<Tenure>>,
-    /// The number of unanswered conversions and steps of runs that name this grant. A conversion
-    /// removes the grant's claim, and a finish ends the grant. While there are any such requests,
-    /// the grant is *unsettled*. The coordinator then cannot predict whether a withdrawal or a
-    /// retry under that claim will still find the grant. See [`sticky`](super::sticky).
+    /// The number of unanswered requests that may take this grant from its claim. These are a
+    /// conversion to a sticky grant, which removes the claim, and the begin or finish of a run,
+    /// which may end the grant.
+    ///
+    /// While the number is above 0, the grant is *unsettled*: the coordinator cannot predict
+    /// whether a withdrawal or a retry under the claim will still find the grant. See
+    /// [`sticky`](super::sticky).
     pub(super) unsettled: u32,
-    /// True if it must not be converted to a sticky grant any more, because a client has begun to
-    /// release the key by the holder name that it may have been acquired for. See
-    /// [`names`](super::names).
+    /// True if this grant must not become sticky any more. A client has begun a release by holder
+    /// name, and this grant may have been acquired for that name. A late conversion would undo the
+    /// release. See [`names`](super::names).
     pub(super) is_barred: bool,
 }
 
@@ -113,10 +120,11 @@ impl MirroredGrant {
     pub(super) fn charged_to(&self) -> Option<&str> {
         match &self.granted {
             Some((requester, _)) => requester.identity.charged_name(),
-            // The grant is from an earlier epoch, or is the record of a run. No requester is stored
-            // for it, so it is not known whether the identity has a quota. Count the grant in any
-            // case, unless the log names no identity, or the default one of a server without named
-            // identities.
+            // The grant is from an earlier epoch, or is the record of a run. Without a requester,
+            // it is not known whether the identity has a quota, so count the grant to be safe.
+            //
+            // Two cases cannot have a quota: the log names no identity, or it names the default
+            // identity of a server without named identities.
             None => Some(self.applicant.identity())
                 .filter(|name| self.applicant.is_recorded() && *name != DEFAULT_NAME),
         }
@@ -182,8 +190,11 @@ impl KeyState {
     }
 
     /// Returns true if `waiter` is a retry that cannot be proposed yet, because it is not known
-    /// whether it has a grant to replace. Either its claim's grant is being released or is
-    /// unsettled, or an earlier attempt is still in flight.
+    /// whether there will be a grant to replace. That is so in three cases:
+    ///
+    /// - the release of its claim's grant is proposed;
+    /// - its claim's grant is [unsettled](MirroredGrant::unsettled);
+    /// - an earlier attempt is still in flight.
     fn awaits_outcome(&self, waiter: &Waiter, waiters: &Waiters) -> bool {
         let is_ending =
             |held: &MirroredGrant| held.release == ReleaseProgress::Proposed || held.unsettled > 0;
@@ -242,8 +253,8 @@ impl KeyState {
 
     /// Counts a grant or an acquire that was removed.
     fn leave(&mut self, limit: Limit, gate: &mut Gate) {
-        // Decrement first. `needs_place` then gives the answer that it would give if this one were
-        // added again, so the last shared one returns no place.
+        // Decrement first, so that `needs_place` sees the same count as in `enter`. The key's last
+        // shared grant or acquire thus returns no place, since it uses the key's own.
         self.shared -= u32::from(limit != Limit::EXCLUSIVE);
         if self.needs_place(limit) {
             gate.leave();
@@ -312,8 +323,8 @@ impl Keys {
         state
     }
 
-    /// Removes an acquire from its queue, and returns the key's state. [`tidy`](Self::tidy) the key
-    /// afterwards.
+    /// Removes an acquire from its queue, and returns the key's state. The state stays even if it
+    /// is now empty, so call [`tidy`](Self::tidy) afterwards.
     pub(super) fn dequeue(&mut self, id: WaiterId, waiter: &Waiter) -> &mut KeyState {
         let state = self.states.get_mut(&waiter.key).expect("it is queued");
         state.queue.remove(&(waiter.position(), id));

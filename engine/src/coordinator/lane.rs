@@ -5,15 +5,17 @@
 //! well, a withdrawal is how a client of level 2 or later releases its lock. Without a token, it
 //! cancels an acquire whose result the client does not know.
 //!
-//! No limit on acquires, no quota and no full disk refuses these three requests. A refusal would
-//! cost a holder its lock, or keep a key from being freed. The lane's size bounds them instead. It
-//! has a fixed number of *places*. A session takes a place before it passes a request to the
-//! coordinator, and [`Effect::ReleaseSettled`] returns the place.
+//! These three requests are never refused because of a limit on acquires, a quota or a full disk. A
+//! refusal would cost a holder its lock, or keep a key from being freed.
+//!
+//! The lane's size bounds them instead. The lane has a fixed number of *places*. A session takes a
+//! place before it passes a request to the coordinator, and [`Effect::ReleaseSettled`] returns the
+//! place.
 //!
 //! # A release without the right
 //!
-//! If an identity may not release a key, its release must still *not* be refused at once. The
-//! reason is how a client of level 1 times its lease. While it waits, it sends releases as
+//! A release that its identity may not make must *not* be refused at once. The reason is how a
+//! client of level 1 times its lease. While the client waits for a grant, it sends releases as
 //! *probes*. If a probe is answered before the grant, the client concludes that its lease began
 //! after it sent that probe. An immediate refusal would break that reasoning:
 //!
@@ -149,6 +151,7 @@ impl Serving {
         step.finish_if_done(id);
     }
 
+    /// Queues `request` for the next batch. If it releases a grant, notes that in the mirror.
     fn push(&mut self, request: TableRequest) {
         self.mark_release(&request, ReleaseProgress::Pending);
         self.pending.push_back(request);
@@ -172,10 +175,11 @@ impl Serving {
         let Some(held) = state.and_then(|state| state.grants.iter_mut().find(is_named)) else {
             return false;
         };
-        // A grant is *unsettled* while an unanswered request, such as a conversion to a sticky
-        // grant, may take its claim away. A withdrawal that follows that request would then end
-        // nothing, and a waiter proposed behind it would find the key held. So a withdrawal does
-        // not mark an unsettled grant. A release by token ends the grant either way.
+        // A release by token is sure to end the grant, but a withdrawal needs the grant's claim.
+        // The grant is *unsettled* while an unanswered request, such as a conversion to a sticky
+        // grant, may take that claim away. The withdrawal would then end nothing, and a waiter
+        // proposed behind it would find the key held. So a withdrawal does not mark an unsettled
+        // grant.
         if held.unsettled == 0 || matches!(request.kind, RequestKind::Release { .. }) {
             held.release = held.release.max(progress);
         }

@@ -54,8 +54,8 @@ pub struct CoordinatorMetrics {
     pub renewals_refused: u64,
     /// Grants that ended because their client cancelled its acquire (a withdrawal without a token).
     pub withdrawn: u64,
-    /// Releases by claim or by holder name that ended a grant. A job's grant that a finish releases
-    /// counts too, and so does a short grant that is released instead of becoming sticky.
+    /// Releases by claim or by holder name that ended a grant. This includes a job's grant that the
+    /// finish of a run releases, and a grant that is released instead of becoming sticky.
     pub claims_released: u64,
     /// Releases by claim or by holder name that ended nothing, or that the identity may not make.
     pub claims_not_current: u64,
@@ -63,8 +63,9 @@ pub struct CoordinatorMetrics {
     pub silent: u64,
     /// Grants that were replaced because the client retried the same acquire.
     pub replaced: u64,
-    /// Acquires with a claim that were refused. Four causes do not count: a duplicate attempt, a
-    /// superseded or cancelled one, a silent client, and a holder name that already has the key.
+    /// Acquires with a claim that were refused, whether for a limit, a missing right, a quarantine
+    /// or another cause. Four causes do not count: a duplicate attempt, a superseded or cancelled
+    /// one, a silent client, and a holder name that already has the key.
     pub claims_busy: u64,
     /// Acquires that met a limit while a gate was closed, by gate.
     pub busy: BusyByGate,
@@ -114,7 +115,8 @@ impl CoordinatorMetrics {
         self.waits.observe(now.saturating_sub(arrived));
     }
 
-    /// Counts an acquire that a limit has refused, once for each closed gate.
+    /// Counts an acquire that a limit has refused. It is counted for every gate that is closed,
+    /// whether or not that gate caused the refusal.
     pub(super) fn turned_away(&mut self, closed: ClosedGates) {
         self.busy.acquires += u64::from(closed.acquires);
         self.busy.waiters += u64::from(closed.waiters);
@@ -146,7 +148,8 @@ pub struct CoordinatorGauges {
     pub active_keys: usize,
     /// Keys that have waiters while a grant that never expires holds them.
     pub endless_with_waiters: usize,
-    /// Commands that wait for the next batch.
+    /// Requests that wait for the next batch. A key whose next waiter can be proposed counts as
+    /// one.
     pub pending: usize,
     /// Batches that were proposed and not applied yet.
     pub batches_in_flight: usize,

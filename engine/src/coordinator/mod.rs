@@ -15,10 +15,10 @@
 //! - **No grant, release or timeout comes from the mirror alone.** A leader may have been deposed
 //!   without knowing it. So grants, renewals and releases are answered only from an applied batch.
 //!   A timeout is sent only after the commit of a batch that was proposed after the acquire arrived
-//!   (see `waiters`). A deposed leader cannot commit such a batch. The reply to a watch does come
-//!   straight from the mirror, and is only advisory. So do some refusals of an acquire, which
-//!   promise no lock. One of them reports that the acquire's holder name already has the key. The
-//!   client then sends a request that the table decides (see `sticky`).
+//!   (see `waiters`). A deposed leader cannot commit such a batch.
+//! - **A reply that does come from the mirror promises no lock.** The reply to a watch is only
+//!   advisory. An acquire may be refused from the mirror, for example because its holder name
+//!   already has the key. The client then sends a request that the table decides (see `sticky`).
 //! - **Busy replies and redirects are only about this process.** `B` reports one of its own limits,
 //!   such as the active keys that it has admitted. `M` and `E` promise that none of the session's
 //!   unanswered acquires was proposed here, or will be. The address in `L` and `M` is only a hint,
@@ -68,10 +68,11 @@
 //! | `leader` | the leader's address, as sent to sessions |
 //! | `inspection`, `queue_lengths`, `metrics` | reports for operators |
 //!
-//! The server's *driver* runs the coordinator, and owns three things that are not here: each
-//! session's outbox of replies, the time limit for a session to finish, and the lane's capacity. A
-//! session takes one *place* in the lane for each request that uses it, and
-//! [`Effect::ReleaseSettled`] returns that place.
+//! The server's *driver* runs the coordinator. The driver also owns each session's outbox of
+//! replies, the time limit for closing a session, and the lane's capacity.
+//!
+//! That capacity is a number of *places*. A session takes one place for each request that uses the
+//! lane, and [`Effect::ReleaseSettled`] returns it.
 
 mod acquires;
 mod admission;
@@ -190,8 +191,8 @@ impl Coordinator {
                 sessions: &mut self.sessions,
                 effects,
             };
-            // Only so many bytes of replies to watches may be sent between two ticks. Reset the
-            // count.
+            // Replies to watches are limited to `BURST_BYTES` between two ticks, so that they
+            // cannot delay renewals. A tick starts a new count.
             if let Event::Tick = event {
                 serving.watch_bytes = 0;
             }
@@ -431,7 +432,8 @@ impl Coordinator {
         let serving = self.serving.as_ref();
         if serving.is_some_and(|serving| serving.epoch <= self.revoked) {
             self.end_epoch(effects);
-            // Announce again: while this process still served, the call above named this node.
+            // The first `announce` could name only this node, which still served. Announce again,
+            // now that the new leader can be named.
             self.announce(effects);
         }
     }
@@ -471,11 +473,13 @@ impl Coordinator {
         self.metrics = serving.metrics;
     }
 
+    /// Sends the leader's address to all sessions, if it has changed.
     fn announce(&mut self, effects: &mut Vec<Effect>) {
         let serves = self.is_active();
         self.leader.announce(serves, &self.sessions, effects);
     }
 
+    /// Returns the redirect or the error for a request that this node does not serve.
     fn refusal(&self) -> Reply {
         self.leader.refusal(self.is_active(), self.stopping)
     }
@@ -506,6 +510,7 @@ impl Coordinator {
     ) {
         let is_active = self.is_active();
         let Some(session) = self.sessions.asking(id) else {
+            // The session has closed, or its input has ended. Drop the request.
             return effects.extend(settle(&request.message));
         };
         // A client asks for the server's protocol level with a *hello*. Until it has, it may use
@@ -531,8 +536,9 @@ impl Coordinator {
             _ if matches!(request.message, Request::Ping) => {}
             Some(_) if !session.refused => return self.serve(now, id, arrived, request, effects),
             _ => {
-                // The refusal promises that none of the session's unanswered acquires is granted.
-                // The client may already have sent more, so refuse those too.
+                // This node does not serve, or has refused the session before. A refusal promises
+                // that none of the session's unanswered acquires is granted. The client may already
+                // have sent more requests, so mark the session to refuse those too.
                 session.refused = true;
                 let refusal = self.leader.refusal(is_active, self.stopping);
                 effects.push(Effect::Reply(id, refusal.into()));
@@ -591,7 +597,7 @@ impl Coordinator {
             }
             Request::Stick(stick) => return serving.stick(id, *stick, flags, step),
             Request::Unstick(unstick) => return serving.unstick(id, *unstick, step),
-            // A step that carries a schedule begins nothing. It only asks for the id of the run.
+            // A begin that carries a schedule starts no run. It only asks for the run's id.
             Request::Run(run) => match options.scheduled {
                 Some(call) => return serving.name_run(id, &run, *call, step),
                 None => return serving.run(id, *run, &options, self.unix_ms, step),

@@ -15,23 +15,28 @@
 //!
 //! The lock table simply extends whichever grant the name has. That is enough for a renewal. But a
 //! client that acquires relies on the limit and the lease that it asked for, and requests can
-//! arrive late. So the coordinator handles five cases:
+//! arrive late. So the coordinator handles five cases.
 //!
-//! - *The acquire has a lower limit than the grant.* The names `a` and `b` share a key with
-//!   limit 2. Now `a` acquires it with limit 1. If that succeeded, `a` would believe that it holds
-//!   the key alone. So the acquire is refused with `HeldByName`.
-//! - *The maximum hold would cut the lease short.* A name has held a key for 50 of its 60 minutes,
-//!   and acquires it for 30 more. The table would give it 10, while the client counted on 30. So
-//!   the acquire is refused with `Forbidden`.
-//! - *The cluster is in quarantine.* The name's grant comes from a backup, and the lost cluster may
-//!   have given the key to another client since. So the acquire is refused with `Ended`.
-//! - *A release arrives late.* Meanwhile the name has acquired the key anew, and the release would
-//!   end that new grant. So a client first looks up the token, and releases only that token.
-//! - *A conversion arrives late.* The client has given up on it, has released by name, and has
-//!   found nothing to release. The conversion would now create a lock that no process knows of. So
-//!   a look-up *bars* the name's short grants: their conversion is refused with `Ended`, and a
-//!   client that is still alive starts over. The bar is not replicated, so it is lost in a
-//!   failover.
+//! *The acquire has a lower limit than the grant.* The names `a` and `b` share a key with limit 2.
+//! Now `a` acquires the key with limit 1. If that succeeded, `a` would believe that it holds the
+//! key alone. So the acquire is refused with `HeldByName`.
+//!
+//! *The maximum hold would cut the lease short.* A name has held a key for 50 of its 60 minutes,
+//! and acquires it for 30 more. The table would give it 10 minutes, while the client counted on 30.
+//! So the acquire is refused with `Forbidden`.
+//!
+//! *The cluster is in quarantine.* The name's grant comes from a backup, and the lost cluster may
+//! have given the key to another client since. So the acquire is refused with `Ended`, as if the
+//! name had no grant.
+//!
+//! *A release arrives late.* Meanwhile the name has acquired the key anew, and the release would
+//! end that new grant. So a client first looks up the token, and releases only that token.
+//!
+//! *A conversion arrives late.* The client has given up on the conversion, has released by name,
+//! and has found nothing to release. The conversion would now create a lock that no process knows
+//! of. So a look-up *bars* the name's short grants from becoming sticky. Their conversion is
+//! refused with `Ended`, and a client that is still alive starts over. The bar is not replicated,
+//! so it is lost in a failover.
 //!
 //! # When the checks run
 //!
@@ -67,9 +72,10 @@ impl Serving {
     /// Returns the command to propose for `request`. `stamp` is the cluster time of the batch, and
     /// `ahead` holds the requests that are already in it.
     ///
-    /// The table would extend the name's grant and replace its label, even for an acquire that the
-    /// coordinator then refuses. So such an acquire gets another command. That choice can only be
-    /// made here, where the stamp and all earlier commands are known.
+    /// This is the first check. The table would extend the name's grant and replace its label, even
+    /// for an acquire that the coordinator then refuses. So an acquire that may be refused gets a
+    /// command that extends nothing. The choice has to wait until the batch is built, because only
+    /// then are the stamp and all earlier commands known.
     pub(super) fn sticky_command(
         &mut self,
         request: &StickyRequest,
@@ -146,8 +152,9 @@ impl Serving {
             } else if demand.short == Some(held.grant.token) {
                 held.is_barred
             } else {
-                // A conversion ahead of this command may make this grant the name's. The search for
-                // one is slow, so it comes last.
+                // A conversion ahead of this command may make this grant the name's. `unsettled`
+                // counts the unanswered requests that name the grant, so at 0 there is none. The
+                // search for the conversion is slow, so it comes last.
                 held.unsettled > 0 && objects() && is_being_converted(held)
             }
         })
@@ -169,19 +176,23 @@ impl Serving {
             // knows how to wait.
             return Some(Cause::Ended);
         }
-        // `held` is the short grant that this same call has just acquired, so it has the right
-        // limit. It also covers the lease: the lease is at most the maximum hold, and the client
-        // began to count before the grant was made. The check below must be skipped, because it
-        // counts the lease from now. With a maximum hold of 60 s, it would refuse a lease of 60 s
-        // for a grant that is only milliseconds old.
+        // If `held` is the grant that this request converts, the same call has just acquired it,
+        // with this limit. The lease fits too: it is at most the maximum hold, and the client began
+        // to count it before the grant was made.
+        //
+        // The check below would be wrong here, because it counts the lease from now. With a maximum
+        // hold of 60 s, it would refuse a lease of 60 s for a grant that is only milliseconds old.
         if demand.short == Some(held.grant.token) {
             return None;
         }
+        // The latest time until which an acquire may rely on the grant is the end of its maximum
+        // hold.
         let mut latest_end = hold_end(held.since, identity.hold_seconds_max);
-        // The present deadline may be later than that, if the maximum hold was lowered after the
-        // lease was granted. The grant does last until that deadline, so an acquire may rely on it.
-        // The record of a run is an exception. Records are exempt from the maximum hold, and a
-        // client must not be able to hold a lock longer by acquiring under a record's name.
+        // If the maximum hold was lowered after the lease was granted, the grant's deadline may be
+        // later. The grant does last until that deadline, so an acquire may rely on it.
+        //
+        // The deadline of a run's record does not count. Records are exempt from the maximum hold,
+        // so a client could otherwise exceed that maximum by acquiring under a record's name.
         if !held.sticky().is_some_and(Sticky::is_record) {
             latest_end = latest_end.max(held.grant.deadline);
         }
@@ -213,9 +224,9 @@ impl Serving {
         }
         // The client will send no release after this, so count the failed release here.
         self.metrics.claims_not_current += 1;
-        // This identity has no such grant, but another identity may hold the key under the same
-        // name. In this reply, `HeldByName` means just that, and explains why the release finds
-        // nothing. Reveal it only to a client that may read the key.
+        // Another identity may hold the key under the same name, which would explain why the
+        // release finds nothing. In reply to a look-up, `HeldByName` reports that case, but only to
+        // a client that may read the key. `Ended` means simply that the name has no grant.
         let mut names = self.grants(key).filter_map(MirroredGrant::sticky);
         let has_namesake = names.any(|sticky| sticky.holder == *holder);
         let may_read = request.identity.check(Right::Read, key.as_str()).is_ok();

@@ -1,13 +1,14 @@
-//! Requests that only ask for the name of a run. The client sends a cron schedule and a time, and
-//! gets back the id of the run that the time belongs to, such as `2027-03-28T23:30Z`.
+//! Requests that only ask for the id of a run, which is called *naming* the run. The client sends a
+//! cron schedule and a time, and gets back the id of the run that the time belongs to, such as
+//! `2027-03-28T23:30Z`.
 //!
 //! Evaluating a schedule is slow and reads time zone files. So the coordinator leaves it to the
 //! *driver*, the part of the server that runs the coordinator. It emits [`Effect::Name`], and the
 //! driver answers with an event. The reply depends on no lock, so it needs no commit.
 //!
-//! The request has the form of a run's begin, so its session has taken a place in the lane for it.
-//! The coordinator returns that place at once, so that a queue of slow schedules cannot hold up
-//! renewals.
+//! The request has the form of a run's begin, so its session has taken one of the lane's limited
+//! *places* for it. The coordinator returns that place at once. Otherwise a queue of slow schedules
+//! could fill the lane, and hold up renewals.
 
 use std::sync::Arc;
 
@@ -46,7 +47,7 @@ impl Naming {
 }
 
 impl Serving {
-    /// Handles a step of a run that carries a schedule, and so only asks for the run's name.
+    /// Handles a begin that carries a schedule, and so only asks for the run's id.
     pub(super) fn name_run(&self, id: SessionId, run: &Run, call: ScheduledCall, step: &mut Step) {
         let (owner, key) = (run.owner, run.key.job().clone());
         if !is_allowed(id, Right::Acquire, &key, step) {

@@ -5,15 +5,22 @@
 //! request removes the attributes that it uses from a list, and the request is refused if any is
 //! left over.
 //!
-//! Most attributes belong to the steps of a run. Step 1 is `Begin`, step 2 is `BeginAtMostOnce`,
-//! which already writes the run's record, and step 3 is `Finish`. A run's *tick* is the time for
-//! which it was scheduled. A *peek* is a begin that only asks whether the run has a record. The
-//! tick, the peek and the reason for a failure are the *extras*, which the log can store only from
-//! format version 5.
+//! Most attributes belong to the steps of a run. The messages for clients refer to steps by their
+//! numbers in the protocol:
 //!
-//! The finish of a run is treated more leniently, because refusing it would make the run repeat.
-//! After a success, `reason` and `retry` are ignored. A reason is cleaned up instead of validated,
-//! and is dropped if the log cannot store it yet.
+//! 1. `Begin` starts a run.
+//! 2. `BeginAtMostOnce` starts a run, and writes its record in advance.
+//! 3. `Finish` ends a run.
+//!
+//! Three attributes, the *extras*, need format version 5 of the log:
+//!
+//! - the *tick*, which is the time for which the run was scheduled;
+//! - the *peek*, a flag with which a begin only asks whether the run has a record;
+//! - the *reason* for a failure.
+//!
+//! A finish is checked more leniently than other requests, because refusing it would make the run
+//! repeat. After a success, `reason` and `retry` are ignored. A reason is cleaned up instead of
+//! validated, and is dropped if the log cannot store it yet.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -195,8 +202,8 @@ impl Options {
             options.read(request)?;
         }
         if !takes_extras {
-            // A reason is dropped silently, because refusing a finish would make the run repeat.
-            // Any other extra that is left is refused.
+            // A reason is dropped silently, because refusing a finish would make the run repeat. A
+            // tick or a peek is refused as unknown, as an older server would refuse it.
             options.extras.reason = None;
             if options.extras != *RunExtras::NONE {
                 return Err(AttributeRefusal::new(UNKNOWN_ATTRIBUTE, NOT_SWITCHED));
@@ -251,6 +258,8 @@ impl Options {
                 at: unread.number(AT, 0..=TIME_MAX)?,
             }));
         } else {
+            // A real begin. An attribute that is not read on its branch stays in `unread`, and the
+            // request is then refused.
             self.due = unread.number(DUE, 0..=TIME_MAX)?;
             if self.due.is_some() {
                 self.grace = unread.number(GRACE, 0..=GRACE_SECONDS_MAX)?;

@@ -1,13 +1,14 @@
 //! Handles an applied batch: updates the mirror from its outcomes, and replies to its requests.
 //!
 //! Outcomes are handled in log order, and each is answered at once. So a session gets the table's
-//! replies in the order in which the table decided them. Clients of level 1 rely on that. While
-//! they wait they send *probes*, releases that free nothing, and a probe that is answered before
-//! the grant proves that the lease began after the probe was sent.
+//! replies in the order in which the table decided them.
 //!
-//! An *epoch* below is the current leader epoch. To *promote* a key is to check whether the head of
-//! its queue can now be proposed. The *maximum hold* is the longest time for which an identity may
-//! keep a key, renewals included.
+//! Clients of level 1 rely on that order. While they wait they send *probes*, which are releases
+//! that free nothing. If a probe is answered before the grant, the lease began after the probe was
+//! sent.
+//!
+//! Whenever a key's grants or queue change, the code calls `promote`. That checks whether the head
+//! of the queue can now be proposed.
 
 use std::sync::Arc;
 
@@ -35,8 +36,8 @@ const CLOCK_TOLERANCE: u64 = 1_000;
 /// How an acquire ends.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Answer {
-    /// The token, and the monotonic time at which the batch was stamped. The lease began no
-    /// earlier.
+    /// The token, and the monotonic time at which the batch was stamped. The lease began no earlier
+    /// than that time.
     Granted(Token, u64),
     TimedOut,
     Refused(Cause),
@@ -48,11 +49,13 @@ impl Answer {
     fn of(attempt: Attempt, taken_at: u64) -> Self {
         match attempt {
             Attempt::Granted(grant) => Self::Granted(grant.token, taken_at),
-            // The coordinator proposes an acquire only if the key will have room. But the record of
-            // a run is written without queueing, and may have taken the key first. The acquire's
-            // wait has not expired, so report busy, not a timeout.
+            // This is rare, because an acquire is proposed only if the key will have room. But the
+            // record of a run is written without queueing, and may have taken the key first. A
+            // timeout would be wrong while the acquire's wait has not expired, so report `Limit`,
+            // which means busy.
             Attempt::Held(_) => Self::Refused(Cause::Limit),
             Attempt::Repeated => Self::Refused(Cause::Repeated),
+            // A retry, under a claim that has held the key for as long as its identity may.
             Attempt::HeldTooLong => Self::Refused(Cause::Forbidden),
             Attempt::KeysFull => Self::Refused(Cause::Limit),
             Attempt::Quarantined => Self::Refused(Cause::Quarantine),
@@ -169,8 +172,9 @@ impl Serving {
                     (held.grant.deadline, held.renewed) = (deadline, true);
                 });
                 self.metrics.renewed += 1;
-                // The maximum hold may have capped the deadline, so report the time that is really
-                // left, not the lease that was requested.
+                // An identity may have a maximum time for which it can keep a key, which may have
+                // capped the deadline. So report the time that is really left, not the requested
+                // lease.
                 let (owner, lease_ms) = (renew.owner, milliseconds(deadline.0 - stamp.0));
                 (
                     session,
@@ -220,9 +224,9 @@ impl Serving {
                 }
                 let refusal = request.slow_clock_refusal(&outcome);
                 let refusal = refusal.map(|refusal| refusal.reply(request.owner, &key));
-                // Call `sticky_decided` even if the refusal replaces its reply. On arrival, the
-                // request marked the job's grant as unsettled and charged a key to the quota, and
-                // that call undoes both.
+                // `sticky_decided` must run even if the refusal replaces its reply. On arrival, the
+                // request left a mark on the job's grant and counted a key against the quota, and
+                // `sticky_decided` undoes both.
                 let reply = self.sticky_decided(key, &request, outcome, stamp, step);
                 let reply = refusal.unwrap_or(reply);
                 return self.leave_lane(request.session, reply, step);
@@ -249,8 +253,8 @@ impl Serving {
         self.holders_changed(key);
     }
 
-    /// Removes the grant with this token from the mirror, if it is there, and serves the key's
-    /// queue. Returns the grant.
+    /// Removes the grant with this token from the mirror, and returns it. The key's queue is
+    /// checked for a waiter to propose, even if `token` is `None` or names no grant.
     pub(super) fn end_grant(
         &mut self,
         key: &Key,
@@ -305,8 +309,9 @@ impl Serving {
         }
         if let Attempt::Granted(grant) = attempt {
             let (claim, mut since) = (waiter.claim(), stamp);
-            // The table has replaced any earlier grant of this claim. The new one inherits its
-            // start, so that a retry does not reset the maximum hold.
+            // The table has replaced any earlier grant of this claim. The new grant inherits the
+            // old one's start, so that retries cannot extend the maximum time for which an identity
+            // may keep a key.
             if claim.is_some() {
                 let replaced = self.free(&waiter.key, |held| held.has_claim(claim), step.now);
                 self.metrics.replaced += u64::from(replaced.is_some());
@@ -347,10 +352,10 @@ impl Serving {
             let first = state.unproposed().next().map(|id| self.waiters.get(id));
             let is_blocked =
                 || state.blocks(waiter) || first.is_some_and(|first| state.blocks(first));
-            // A *try* is an acquire without a wait. It has expired on arrival, but must not time
-            // out on a key that is free. So it times out only if the holders leave no room for it,
-            // or for the head of the queue, which it cannot overtake. Otherwise it stays queued.
-            // The acquires ahead of it may yet leave, and then it is proposed.
+            // An ordinary waiter simply times out. A *try*, an acquire without a wait, has expired
+            // on arrival, but must not time out on a key that is free. So a try times out only if
+            // the holders leave no room for it, or for the head of the queue, which it cannot
+            // overtake. Otherwise it stays queued, and may still be proposed.
             if !waiter.is_try() || is_blocked() {
                 self.conclude(id, Answer::TimedOut, step);
             }
@@ -398,6 +403,8 @@ impl Serving {
                     Reply::TimedOut { owner, key }
                 }
                 Answer::Refused(cause) => self.refusal(waiter, cause),
+                // The protocol has no reply for this, so refuse the whole session, like a node that
+                // does not serve.
                 Answer::Exhausted => {
                     self.refuse(id, step);
                     Reply::Error(Reason::NotActive)

@@ -6,18 +6,25 @@
 //! it arrives, not when it is granted. So the quota cannot be exceeded by a burst, or by waiters
 //! that are granted later.
 //!
-//! A *try* is an acquire without a wait. The two counts do not bound tries: a try is no waiter, and
-//! it adds no key if its identity already holds or awaits that key. Yet each try counts against the
-//! server's limit on acquires in flight, until a commit lets it time out. One client could reach
-//! that limit with a flood of tries, and the server would then refuse all identities. So tries have
-//! a limit of their own: [`Quotas::check_try`].
+//! A grant or an acquire is *shared* if it accepts more than one holder. If an identity has several
+//! shared charges for one key, each counts as a key. So three read locks on one key count as three
+//! keys, while any number of exclusive acquires of one key count as one.
 //!
-//! The counts are kept by the identity's name, so they survive a change of its quota. A grant that
-//! an earlier leader made also counts, for the identity that the log names. Otherwise a client
-//! could renew it for ever outside its quota.
+//! The counts are kept by the identity's name, so they survive a change of its quota.
 //!
-//! A grant or an acquire is *shared* if it accepts more than one holder. Each shared one counts as
-//! a key of its own, so three read locks on one key count as three keys.
+//! A grant that an earlier leader made also counts, for the identity that the log names. Otherwise
+//! a client could renew that grant for ever outside its quota.
+//!
+//! # Tries
+//!
+//! A *try* is an acquire without a wait. Neither the quota of keys nor that of waiters bounds
+//! tries. A try is not counted as a waiter, and it adds no key if its identity already holds or
+//! awaits that key.
+//!
+//! But a try on a busy key is answered only after a commit, and until then it counts against the
+//! server's limit on acquires in flight. One client could reach that limit with a flood of tries,
+//! and the server would then refuse all identities. So tries have a limit of their own:
+//! [`Quotas::check_try`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,8 +40,8 @@ use crate::identity::{Denial, Identity};
 /// they have exceeded a limit.
 const TRIES_MIN: usize = 32;
 
-/// Even the largest quota admits no try beyond this. It is a quarter of the server's limit for all
-/// identities together.
+/// Even the largest quota admits no try once the identity has this many acquires in flight. This is
+/// a quarter of the server's limit on acquires in flight.
 const TRIES_MAX: usize = 1024;
 
 /// The part of its quota that an identity uses.
@@ -49,12 +56,15 @@ pub struct QuotaUsage {
 /// A grant or an acquire, as a quota counts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Charge {
-    /// For an acquire, whether it is a waiter or in flight. `None` for a grant.
+    /// `None` for a grant. For an acquire, `InFlight` if one of the next batches will answer it,
+    /// and `Waiter` if it has to wait for its key.
     counted_as: Option<CountedAs>,
+    /// True if it accepts more than one holder.
     is_shared: bool,
 }
 
 impl Charge {
+    /// Returns the charge for an unanswered acquire.
     pub(super) fn of(waiter: &Waiter) -> Self {
         Self {
             counted_as: Some(waiter.counted_as),
@@ -62,6 +72,7 @@ impl Charge {
         }
     }
 
+    /// Returns the charge for a grant that accepts `limit` holders.
     pub(super) fn grant(limit: Limit) -> Self {
         Self {
             counted_as: None,
@@ -88,8 +99,11 @@ struct KeyCharges {
 }
 
 impl KeyCharges {
-    /// Returns true if adding `charge` raises the identity's count of keys. That is so for the
-    /// key's first charge, and for each shared charge after the first shared one.
+    /// Returns true if adding `charge` raises the identity's count of keys.
+    ///
+    /// A key with any charges counts once, or once for each shared charge if it has several. So the
+    /// count rises with the key's first charge, and with each shared charge after the first shared
+    /// one.
     fn grows_with(self, charge: Charge) -> bool {
         self.all == 0 || charge.is_shared && self.shared > 0
     }
@@ -137,12 +151,12 @@ impl Quotas {
 
     /// Checks that `identity` may make one more try on a key that is busy.
     ///
-    /// The try is refused if the identity already has too many acquires in flight. The limit is the
-    /// sum of its quotas for keys and for waiters, but at least [`TRIES_MIN`] and at most
+    /// The try is refused if the identity's acquires in flight have reached a limit. That limit is
+    /// the sum of its quotas for keys and for waiters, but at least [`TRIES_MIN`] and at most
     /// [`TRIES_MAX`]. So a quota of 100 keys and 50 waiters allows 150.
     pub(super) fn check_try(&self, identity: &Identity) -> Result<(), Denial> {
-        // An identity may have a quota in which neither limit is set. It is counted, but not
-        // limited.
+        // A quota that limits neither keys nor waiters only counts the identity's usage. It does
+        // not limit tries either, so `TRIES_MAX` must not apply.
         let Some(quota) = identity.quota.filter(|quota| quota.is_limited()) else {
             return Ok(());
         };

@@ -45,9 +45,9 @@ use super::waiters::{Place, Waiter};
 use crate::lock_table::{Stamp, hold_end};
 
 impl Serving {
-    /// Checks a retry at the front of the queue, just before it would go into a batch with this
-    /// stamp. If it must not replace its claim's grant, returns the token of that grant, which the
-    /// caller then releases.
+    /// If `waiter` is a retry that must not replace its claim's grant, returns the token of that
+    /// grant, which the caller then releases. Call it just before `waiter` would go into a batch
+    /// with this stamp.
     ///
     /// A grant must not be replaced if it expires by this stamp, if a release of it is in flight,
     /// or if the new lease would pass the maximum hold.
@@ -58,9 +58,9 @@ impl Serving {
         let held = self.keys.get(&waiter.key)?.grant_of(waiter)?;
         let hold_end = hold_end(held.since, waiter.requester.identity.hold_seconds_max);
         let is_too_long = stamp.0.saturating_add(waiter.lease.nanos()) > hold_end.0;
-        // The mirror normally marks a grant whose release is in flight. But a release can be
-        // proposed while the acquire itself is still in flight, when the mirror has no grant to
-        // mark. So search the batches in flight.
+        // The mirror's `release` field can miss a release that is in flight. If the release was
+        // proposed while the acquire itself was still in flight, the mirror had no grant to mark.
+        // So search the batches in flight.
         let mut in_flight = self.in_flight.iter().flat_map(|batch| &batch.requests);
         let is_ending = held.grant.deadline <= stamp
             || in_flight.any(|request| request.ends(held) && request.key == waiter.key);
@@ -90,9 +90,12 @@ impl Serving {
         replaced.is_some_and(|(limit, charged)| limit != Limit::EXCLUSIVE && charged == name)
     }
 
-    /// Moves the queued attempt under `claim` from the front to an ordinary place, because the
-    /// grant or attempt that it was to replace is gone. It may now wait for a long time, so it must
-    /// pass the limits again. [`promote`](Self::promote) the key afterwards.
+    /// Moves the retry under `claim` from the front of the queue to an ordinary position, because
+    /// the grant or attempt that it was to replace is gone. The retry may now wait for a long time,
+    /// so it must pass the server's limits and its quota again.
+    ///
+    /// Call [`promote`](Self::promote) afterwards, which checks whether the new head of the queue
+    /// can be proposed.
     pub(super) fn requeue(&mut self, key: &Key, claim: Option<Claim>, step: &mut Step) {
         // Usually there is no retry to move. Retries at the front sort before all other unproposed
         // acquires, so one check of the first shows whether there are any.

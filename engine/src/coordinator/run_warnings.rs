@@ -1,10 +1,11 @@
 //! Warns about a call of `once` that is valid, but probably a mistake. (`once` runs a job once
 //! across all hosts.) The warning goes into the reply to the run's begin.
 //!
-//! Each caller derives the run's id from its own schedule and clock. The run's *tick* is the time
-//! for which it is scheduled. If two callers disagree about the schedule or the time, they name
-//! different runs, and work is silently lost or doubled. The leader detects that and formats the
-//! warning, so that all clients show the same text.
+//! Each caller derives the run's id from its own schedule and clock. If two callers disagree about
+//! the schedule or the time, they name different runs, and work is silently lost or doubled. The
+//! leader detects that and formats the warning, so that all clients show the same text.
+//!
+//! A run's *tick* is the time for which it is scheduled.
 
 use wire::GRACE_SECONDS_DEFAULT;
 
@@ -30,11 +31,13 @@ pub(super) struct CallTiming {
     /// The caller's wall clock, since 1970, if the caller has sent it.
     pub(super) clock: Option<u64>,
     /// How far the caller's clock is ahead of the leader's. `None` unless that exceeds
-    /// [`AHEAD_SECONDS_MAX`].
+    /// [`AHEAD_SECONDS_MAX`] (2 minutes).
     clock_ahead: Option<u64>,
-    /// How far the caller's clock is behind the leader's. `None` unless that is too far.
+    /// How far the caller's clock is behind the leader's. `None` unless that exceeds
+    /// [`AHEAD_SECONDS_MAX`] plus the time for which the caller has held the job's key.
     pub(super) clock_behind: Option<u64>,
-    /// How far the run's tick is ahead of the leader's clock, if that is too far.
+    /// How far the run's tick is ahead of the leader's clock. `None` unless that exceeds
+    /// [`AHEAD_SECONDS_MAX`].
     tick_ahead: Option<u64>,
     /// How long after its tick the call came. `None` unless that exceeds both [`START_SECONDS_MAX`]
     /// and the job's *grace*, the time by which a run may be late.
@@ -57,6 +60,7 @@ impl CallTiming {
         Self {
             clock,
             clock_ahead: clock.and_then(|clock| excess(clock, now, AHEAD_SECONDS_MAX)),
+            // Despite its name, `AHEAD_SECONDS_MAX` is the tolerance in both directions.
             clock_behind: clock.and_then(|clock| excess(now, clock, AHEAD_SECONDS_MAX + held)),
             tick_ahead: tick.and_then(|tick| excess(tick.at.0, now, AHEAD_SECONDS_MAX)),
             // Even if the grace is 0, allow for the few seconds that cron takes to start a call.
@@ -66,8 +70,11 @@ impl CallTiming {
         }
     }
 
-    /// Returns the warning, if any, for the step that caused `change`. A wrong clock takes
-    /// priority, because it would also explain the other symptoms.
+    /// Returns the warning, if any, for the begin that caused `change`.
+    ///
+    /// Only the first warning that applies is returned, in this order: a wrong clock, a tick in the
+    /// future, a different schedule, a late call. A wrong clock comes first because it would also
+    /// explain the other symptoms.
     pub(super) fn warning(&self, change: &Change) -> Option<String> {
         let clock = |seconds, side| {
             format!(
@@ -83,7 +90,8 @@ impl CallTiming {
                 span(seconds)
             )
         };
-        // The job's newest run and this one overlap in time, so their schedules must differ.
+        // The table sets `change.misfit` to the id of the job's newest run if the caller's schedule
+        // cannot have produced that run.
         let misfit = |id| {
             format!(
                 "this call's schedule does not fit the job's newest run, {id}, so runs may be \
@@ -101,7 +109,9 @@ impl CallTiming {
         };
         let is_skipped = change.verdict == Some(Verdict::Skip);
         // A run with a tick in the future is carried out, but does not count as the last success.
-        // Add that to the warning, unless the run is skipped anyway.
+        // Unless the run is skipped, `sequel` says so. It is appended to the two warnings that
+        // explain such a tick: a clock that is ahead, and the tick itself. A clock that is behind
+        // cannot be the cause.
         let sequel = match self.tick_ahead {
             Some(_) if !is_skipped => LAST_SUCCESS_STAYS,
             _ => "",
@@ -112,11 +122,13 @@ impl CallTiming {
         .or_else(|| self.clock_behind.map(|seconds| clock(seconds, "behind")))
         .or_else(|| self.tick_ahead.map(|seconds| tick(seconds) + sequel))
         .or_else(|| change.misfit.as_ref().map(misfit))
+        // A late call that does the run has lost no work, so warn only if it is skipped.
         .or_else(|| self.late.filter(|_| is_skipped).map(late))
     }
 }
 
-/// Formats a duration in one unit, rounded to the nearest.
+/// Formats a duration in one unit, rounded to the nearest. A unit is used only from two of it
+/// upwards, so 90 minutes are not shown as "2 hours".
 pub(super) fn span(seconds: u64) -> String {
     let (unit, name) = match seconds {
         0..120 => (1, "seconds"),

@@ -1,16 +1,15 @@
 //! [`Serving`] holds all the state of one leader epoch. The other modules of the coordinator add
 //! their methods to it.
 //!
-//! A request about a key passes through three stages here. It is *pending* while it waits for a
-//! batch, *in flight* once that batch is proposed, and answered when the outcome arrives. An
-//! acquire first waits in the queue of its key. When the head of that queue can be proposed, the
-//! key gets a *turn*: a pending request that stands for whichever acquire is first when the batch
-//! is built.
+//! A request is first *pending*, while it waits for a batch. It is *in flight* once that batch is
+//! proposed, and is answered when the outcome arrives.
 //!
-//! When the epoch ends, the whole value is dropped. So no waiter, pending request or batch of an
-//! old epoch can be answered or proposed in a later one, or be matched with its outcomes.
+//! An acquire is never pending itself, but waits in the queue of its key. When the head of that
+//! queue can be proposed, the key gets a *turn*. A turn is a pending request that stands for
+//! whichever acquire is first when the batch is built.
 //!
-//! The *maximum hold* is the longest time for which an identity may keep a key, renewals included.
+//! When the epoch ends, the whole `Serving` is dropped. So no waiter, pending request or batch of
+//! an old epoch can be answered or proposed in a later one, or be matched with its outcomes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -82,8 +81,9 @@ pub(super) enum RequestKind {
     Acquire(Option<WaiterId>),
     /// A release by token.
     Release {
-        /// The token that goes into the command: 0, which frees nothing, if the requester lacks the
-        /// right to release.
+        /// The token that goes into the command. Normally it equals `echo`. If the requester lacks
+        /// the right to release, it is 0, which frees nothing. Such a release must still go through
+        /// the log; [`lane`](super::lane) explains why.
         token: Token,
         /// The token that the client sent, which the reply repeats.
         echo: Token,
@@ -97,7 +97,8 @@ pub(super) enum RequestKind {
     Renew {
         session: SessionId,
         renew: Renew,
-        /// The maximum hold of the requester's identity.
+        /// The *maximum hold* of the requester's identity: the longest time for which it may keep a
+        /// key, renewals included.
         hold_seconds_max: Option<u32>,
     },
     /// A client's request to end the grant that has its claim.
@@ -118,7 +119,8 @@ pub(super) enum RequestKind {
 }
 
 impl RequestKind {
-    /// Returns the request with which the coordinator itself releases a grant.
+    /// Returns the request with which the coordinator itself releases a grant. A grant without a
+    /// claim, such as one of protocol level 1, can be named only by its token.
     pub(super) fn own_release(token: Token, claim: Option<Claim>) -> Self {
         match claim {
             Some(claim) => Self::GiveBack { token, claim },
@@ -179,10 +181,11 @@ impl StickyRequest {
         Reply::Refused { owner, cause, key }
     }
 
-    /// Returns the token of the grant that this request may change or end: the short grant of a
-    /// conversion, or the job's grant of a step. The request has marked that grant as
-    /// [unsettled](MirroredGrant::unsettled), and the mark must be removed when its outcome
-    /// arrives.
+    /// Returns the token of the grant that this request may change or end. For a conversion that is
+    /// the short grant, and for a begin or a finish it is the job's grant.
+    ///
+    /// The request has marked that grant as [unsettled](MirroredGrant::unsettled). The mark must be
+    /// removed when the request's outcome arrives.
     pub(super) fn unsettles(&self) -> Option<Token> {
         match &self.command {
             Command::Stick(stick) => stick.short.map(|(token, _)| token),
@@ -194,8 +197,8 @@ impl StickyRequest {
 /// Counts of the grants in the mirror that have a tenure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StickyCounts {
-    /// Sticky grants, records, and grants that reserve room for a record. Each takes one of the
-    /// table's limited places for these.
+    /// Sticky grants, records, and grants that reserve room for a record. The table has one limit
+    /// for the three together, and calls each a *place*.
     pub(super) places: usize,
     /// Sticky grants and records.
     pub(super) grants: usize,
@@ -213,7 +216,7 @@ pub(super) struct BatchInFlight {
     pub(super) taken_at: u64,
     /// The request behind each command, in the same order.
     pub(super) requests: Vec<TableRequest>,
-    /// The id that the next acquire would have got when the batch was built. Every acquire with a
+    /// The first waiter id that was still unused when the batch was built. Every acquire with a
     /// lower id had arrived by then. The batch's commit proves that this node still led after those
     /// acquires arrived, so they may then be answered with a timeout.
     pub(super) next_waiter: WaiterId,
@@ -256,8 +259,8 @@ pub(super) struct Serving {
     pub(super) durable: bool,
     /// The source of this epoch's stamps.
     pub(super) clock: ClusterClock,
-    /// The table grants nothing before this stamp. Only the log entry that begins an epoch can
-    /// begin a quarantine, so this copy stays correct for the whole epoch.
+    /// The end of the quarantine: the table grants nothing before this stamp. Only the log entry
+    /// that begins an epoch can begin a quarantine, so this copy stays correct for the whole epoch.
     pub(super) quarantine_end: Stamp,
     /// The requests that wait for the next batch, oldest first. Each kind of request in it is
     /// bounded:
@@ -269,13 +272,13 @@ pub(super) struct Serving {
     pub(super) pending: VecDeque<TableRequest>,
     /// The batches that were proposed and not applied yet, in log order.
     pub(super) in_flight: VecDeque<BatchInFlight>,
-    /// The number of unanswered requests in the lane, of any kind. Each takes up one of the lane's
-    /// places, which is returned when the request is answered, or when the epoch ends.
+    /// The number of unanswered requests in the lane: not only releases, but also renewals and all
+    /// other kinds. If the epoch ends, the lane gets that much of its capacity back.
     pub(super) releases: usize,
     /// The number of requests to retire a job that have no outcome yet.
     pub(super) retirements: usize,
-    /// True if the next batch must be proposed even if it is empty. Its stamp moves cluster time,
-    /// and its commit lets expired waiters time out.
+    /// True if the next batch must be proposed even if it is empty. An empty batch has two uses:
+    /// its stamp expires leases, and its commit allows waiters to be answered with a timeout.
     pub(super) stamp_due: bool,
     /// The process's metrics, which each epoch takes over from the one before.
     pub(super) metrics: CoordinatorMetrics,
@@ -318,15 +321,16 @@ impl Serving {
         for lock in activation.held {
             serving.hold(&lock.key.clone(), MirroredGrant::of(lock));
         }
-        // The clock must know when the first run in progress would lose its lease, so that the time
-        // without a leader does not use that lease up. So start the clock after the mirror.
+        // The time without a leader must not use up the lease of a client that is doing a run. So
+        // the clock needs the earliest deadline of such a lease, which is known only now that the
+        // mirror is filled.
         let runner_end = serving.keys.first_runner_end();
         serving.clock.activated(now, runner_end);
         serving
     }
 
-    /// Handles the log's switch to a newer format version. The switch arrives in log order, so the
-    /// mirror changes at the same entry as the table.
+    /// Handles the log's switch to a newer format version, which can store the requests of `level`.
+    /// The switch arrives in log order, so the mirror changes at the same entry as the table.
     pub(super) fn raise_level(&mut self, level: Level) {
         self.level = level;
         // Level 4 comes with format version 4, at which the table gives every grant a slot.
@@ -353,15 +357,15 @@ impl Serving {
         if waiter.counted_as == CountedAs::Waiter {
             self.queue_lengths
                 .change(&key, state.queued, state.queued + 1);
-            // If this is the key's first waiter, and a grant that never expires holds the key, the
-            // key now counts in that gauge.
+            // `endless_with_waiters` counts the keys that have both a waiter and a grant that never
+            // expires. Such a key enters that count with its first waiter.
             self.sticky.endless_with_waiters += usize::from(state.endless > 0 && state.queued == 0);
             state.queued += 1;
         }
         self.promote(&key);
     }
 
-    /// Removes an acquire that gets no grant, and serves its queue: the next one may fit now.
+    /// Removes an acquire that gets no grant, and checks whether the next one can now be proposed.
     pub(super) fn remove_waiter(&mut self, id: WaiterId, sessions: &mut Sessions) -> Waiter {
         let waiter = self.unqueue(id, sessions);
         self.promote(&waiter.key);
@@ -384,14 +388,16 @@ impl Serving {
             self.queue_lengths
                 .change(&waiter.key, state.queued, state.queued - 1);
             state.queued -= 1;
-            // If this was the key's last waiter, the key no longer counts in that gauge.
+            // A key with a grant that never expires leaves this count with its last waiter.
             self.sticky.endless_with_waiters -= usize::from(state.endless > 0 && state.queued == 0);
         }
         waiter
     }
 
-    /// Returns the waiter of `key` that a batch taken now should propose, if any. A waiter is
-    /// proposed only when the key will have room for it, so it is proposed only once.
+    /// Returns the head of the queue of `key`, if it can be proposed now. That requires that the
+    /// key will have room for it, so no waiter has to be proposed twice.
+    ///
+    /// This is unrelated to the field [`BatchInFlight::next_waiter`].
     pub(super) fn next_waiter(&self, key: &Key) -> Option<WaiterId> {
         self.keys.get(key)?.next(&self.waiters)
     }
@@ -421,8 +427,8 @@ impl Serving {
         is_due
     }
 
-    /// Returns the monotonic time at which the next stamp is due. `None` if one is due already, or
-    /// if no grant can expire.
+    /// Returns the monotonic time at which the next stamp is due. Returns `None` if `stamp_due` is
+    /// already set, or if no grant can expire because all of them are endless.
     pub(super) fn stamp_due_at(&self) -> Option<u64> {
         if self.stamp_due || self.keys.held_count() == self.sticky.endless {
             return None;

@@ -39,8 +39,8 @@ pub(super) struct Session {
     pub(super) refused: bool,
     /// Its acquires that are not answered.
     pub(super) waiters: BTreeSet<WaiterId>,
-    /// How many of `waiters` have to wait for their key. The others are counted as in flight,
-    /// because one of the next batches will answer them.
+    /// How many of `waiters` have to wait for their key. One of the next batches will answer the
+    /// others.
     pub(super) queued: usize,
     /// How many of `waiters` are proposed.
     pub(super) waiters_proposed: usize,

@@ -7,17 +7,27 @@
 //!
 //! Such a begin is refused if all three of these conditions hold:
 //!
-//! - *The caller's clock is well behind the leader's.* Without this condition, one caller whose
-//!   clock is ahead, or that passes a wrong time, could move the job's newest tick into the future.
-//!   The healthy hosts could then look slow, and be refused.
-//! - *The caller's clock is also before the job's newest tick.* Without this one, a leader whose
-//!   clock is fast would refuse a healthy host that runs an old tick on purpose (a *backfill*).
-//! - *The run has no record.* A run that has one is skipped as usual.
+//! 1. The caller's clock is behind the leader's by more than two minutes, plus the time for which
+//!    the caller has held the job's key.
+//! 2. The caller's clock is before the job's newest tick.
+//! 3. The run has no record. A run that has one is skipped as usual.
+//!
+//! The first condition protects healthy hosts from a caller whose clock is ahead, or that passes a
+//! wrong time. Such a caller can move the job's newest tick into the future, and every healthy host
+//! then meets the second condition.
+//!
+//! The second condition protects them from a leader whose clock is fast, which makes every healthy
+//! host meet the first. A host that runs an old tick on purpose (a *backfill*) would otherwise be
+//! refused.
+//!
+//! # The job's newest run
 //!
 //! A slow host may also name the job's newest run, long after the others have done it. Its clock is
-//! then not before the newest tick, so the second condition takes another form: the run's record
-//! must be old enough to have expired, and the caller's clock must be before the *following* tick.
-//! A record that is missing sooner was removed with `ticketing once --forget`, or the run was
+//! then not before the newest tick. So for the newest run, the second condition is that the
+//! caller's clock is before the *following* tick, and that the run's record is old enough to have
+//! expired.
+//!
+//! If the record is missing sooner, it was removed with `ticketing once --forget`, or the run was
 //! interrupted. In both cases the run may be repeated.
 //!
 //! # How the check is made

@@ -1,4 +1,5 @@
-//! The context that the handlers of one event share. It is unrelated to the steps of a run.
+//! [`Step`] is the context that the handlers of one event share. It is unrelated to the steps of a
+//! run, which are its begin and its finish.
 
 use std::sync::Arc;
 

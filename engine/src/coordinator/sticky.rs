@@ -1,34 +1,50 @@
-//! Requests about sticky grants and runs, and their outcomes.
+//! Handles the requests about sticky grants and runs, and their outcomes.
 //!
-//! These requests use the lane, and the lock table decides them. The mirror must not: a deposed
-//! leader's mirror could show no record for a run that has one. The coordinator checks rights and
-//! quotas, and keeps its queues consistent with the outcomes.
+//! To get a sticky grant, a client acquires an ordinary, *short* grant, and then *converts* it. The
+//! conversion removes the grant's claim.
 //!
-//! To get a sticky grant, a client acquires an ordinary, short grant, and then *converts* it. The
-//! conversion removes the grant's claim. To do a run, a client acquires the job's key and sends a
-//! begin. The begin puts a *reservation* on the job's grant, which keeps room for the run's record.
+//! To do a run, a client acquires the job's key, and sends a begin and later a finish. The begin
+//! puts a *reservation* on the job's grant, which keeps room for the run's record.
 //!
-//! This module handles four cases:
+//! When such a request arrives, the coordinator checks rights and quotas. If it passes, its command
+//! goes through the lane, and the reply waits until that command has been applied. Until then the
+//! mirror may be stale: a deposed leader's mirror could show no record for a run that has one.
 //!
-//! - *A name waits for its own grant.* The name `deploy` holds a key for a week, and another
-//!   process queues for that key under the same name. It would wait for the whole week. So its
-//!   acquire is refused with `held_by_name`, on arrival or as soon as the name gets the key. The
-//!   client then asks to extend the name's grant. The table decides that request, so a stale
-//!   refusal does no harm.
-//! - *A conversion overtakes a withdrawal.* A client sends a conversion, gives up, and withdraws
-//!   its claim. The conversion is applied first and removes the claim, so the withdrawal ends
-//!   nothing. A waiter that was proposed behind the withdrawal would find the key held. So a grant
-//!   is marked as *unsettled* while an unanswered conversion or step of a run names it. No waiter
-//!   is proposed behind a withdrawal of such a grant, and a retry under its claim waits for the
-//!   outcome.
-//! - *A client guesses a token.* Its acquire is still in flight, and it sends a conversion with the
-//!   token that it expects. The mirror has no such grant yet, so the grant cannot be marked as
-//!   unsettled. No honest client does this, because none has been sent that token. So the command
-//!   is proposed without the token, and cannot affect that grant.
-//! - *Records could exceed a quota.* A record is a key of its own, but is written only later. If it
-//!   counted only from then, many runs could pass the quota's check together. So the record's key
-//!   is counted without a gap: first for the step that has arrived, then for the reservation, and
-//!   then for the record itself.
+//! (The parameter `step` is the context of the event that is being handled. It is unrelated to the
+//! steps of a run, which the comments here call the begin and the finish.)
+//!
+//! # A name must not wait for its own grant
+//!
+//! Suppose that the name `deploy` holds a key for a week, and another process queues for that key
+//! under the same name. That process would wait for the whole week.
+//!
+//! So its acquire is refused with `HeldByName`, on arrival or as soon as the name gets the key. The
+//! client then asks to extend the name's grant. That second request goes through the log, so a
+//! stale refusal does no harm.
+//!
+//! # Unsettled grants
+//!
+//! Suppose that a client sends a conversion, gives up, and withdraws its claim. The conversion is
+//! applied first and removes the claim, so the withdrawal ends nothing. If the next waiter had been
+//! proposed right behind the withdrawal, it would find the key held.
+//!
+//! So a grant is marked as *unsettled* while an unanswered conversion, begin or finish names it. No
+//! waiter is proposed behind the withdrawal of an unsettled grant. A retried acquire under the
+//! grant's claim also waits until the grant is settled.
+//!
+//! # Guessed tokens
+//!
+//! A client could guess the token of an acquire that is still in flight, and send a conversion with
+//! that token. The mirror does not have the grant yet, and so cannot mark it as unsettled.
+//!
+//! So a token that the mirror does not know is left out of the command, which then cannot affect
+//! that grant. An honest client loses nothing, because it sends only tokens that it has received.
+//!
+//! # Records and quotas
+//!
+//! A record counts as one key in its identity's quota. If it counted only once it is written, many
+//! runs could pass the quota's check together. So the record's key is counted without a gap: first
+//! for the unanswered request, then for the reservation, and then for the record itself.
 
 use std::sync::Arc;
 
@@ -63,9 +79,9 @@ impl Serving {
             return Ok(());
         };
         match self.grant_of_name(&waiter.key, holder, waiter.applicant.identity()) {
-            // After `HeldByName`, the client would try to extend its name's grant. In a quarantine
-            // that is refused with `Ended`, so the client would queue again, in a tight loop.
-            // `Quarantine` makes it wait instead.
+            // `HeldByName` would cause a tight loop during a quarantine. The client would ask to
+            // extend the name's grant, be refused with `Ended`, and send this acquire again.
+            // `Quarantine` makes the client wait instead.
             Some(_) if self.clock.at(now) < self.quarantine_end => Err(Cause::Quarantine),
             Some(_) => Err(Cause::HeldByName),
             None if self.sticky.places >= PLACES_MAX => Err(Cause::StickyLimit),
@@ -73,9 +89,12 @@ impl Serving {
         }
     }
 
-    /// Handles a request to renew, acquire or look up a name's sticky grant, or to convert a short
-    /// grant. [`names`](super::names) describes the four. They share one message, and its field
-    /// `short` tells them apart.
+    /// Handles a `Stick` message, which carries one of four requests:
+    ///
+    /// - a *renewal* extends the name's sticky grant;
+    /// - an *acquire by name* does the same, but only if that grant satisfies its limit and lease;
+    /// - a *conversion* makes a short grant sticky;
+    /// - a *look-up* returns the token of the name's grant.
     pub(super) fn stick(&mut self, id: SessionId, stick: Stick, flags: Flags, step: &mut Step) {
         let Stick {
             lease,
@@ -85,9 +104,12 @@ impl Serving {
             holder,
             label,
         } = stick;
-        // `limit` is the number of holders that the client accepts, and is `None` for a renewal.
+        // The message's field `short` encodes which request this is. After this match, `short` is
+        // only the token and claim of the grant to convert, and `None` for any other request.
+        // `limit` is the number of holders that the client accepts, and `None` for a renewal.
         let (limit, short) = match StickForm::of(short) {
             // A look-up is the first half of a release by name, so it needs the right to release.
+            // Its command changes nothing, and is proposed only so that the reply follows a commit.
             StickForm::LookUp if is_allowed(id, Right::Release, &key, step) => {
                 return self.submit(
                     id,
@@ -109,9 +131,10 @@ impl Serving {
             }
         };
         let identity = Arc::clone(&requester(id, step).identity);
-        // A renewal without a lease reuses the lease that is stored in the grant. A *long* lease,
-        // one beyond the maximum of ordinary locks, needs the right `sticky`. The identity may have
-        // lost that right since, so check it again.
+        // A *long* lease, one beyond the maximum of ordinary locks, needs the right `sticky`.
+        // `may_hold` checks that for a lease in the request. A renewal without a lease reuses the
+        // lease of the name's grant. `is_long` covers that case, because the identity may have lost
+        // the right since the grant was made.
         let own = self.grant_of_name(&key, &holder, &identity.name);
         let own = own.and_then(MirroredGrant::sticky);
         let is_long = lease.is_none() && own.is_some_and(|own| own.lease.is_long());
@@ -128,8 +151,8 @@ impl Serving {
             short: short.map(|(token, _)| token),
         });
         let command = Command::Stick(Box::new(StickCommand {
-            // Mark the short grant as unsettled. If the mirror does not have it, it has ended or
-            // the client has guessed its token, so leave it out of the command.
+            // `unsettle` marks the short grant, and returns false if the mirror does not have it.
+            // The grant has then ended, or its token was guessed, so the command must not name it.
             short: short.filter(|short| self.unsettle(&key, *short, &identity.name)),
             key,
             holder,
@@ -156,6 +179,7 @@ impl Serving {
         }
         let holder = Box::new((holder, requester(id, step).identity.name.to_string()));
         let command = Command::Unstick { key, token, holder };
+        // No flags are needed, because the reply to a release has no attributes.
         self.submit(id, owner, command, Purpose::Plain, Flags::default(), step);
     }
 
@@ -170,7 +194,10 @@ impl Serving {
     ) {
         let (job, record) = (run.key.job().clone(), run.key.record().clone());
         // Check the rights for the job's key only. The record's key begins with the job's, so any
-        // prefix that covers the job also covers the record. `remember` is the record's lease.
+        // prefix that covers the job also covers the record.
+        //
+        // `remember` is the record's lease. Like the lease of a sticky lock, it needs the right
+        // `sticky` if it exceeds the maximum of ordinary locks.
         if !is_allowed(id, Right::Acquire, &job, step)
             || run.remember.is_long() && !is_allowed(id, Right::Sticky, &job, step)
         {
@@ -178,8 +205,8 @@ impl Serving {
         }
         let requester = requester(id, step);
         let (identity, charge) = (&requester.identity, Charge::grant(Limit::EXCLUSIVE));
-        // An existing record needs no further room, so a full quota does not turn a skip into a
-        // refusal.
+        // If the run already has a record, no key is added, so skip the quota's limit. A caller
+        // with a full quota must still learn that it can skip the run.
         let is_recorded = self
             .grants(&record)
             .filter_map(MirroredGrant::sticky)
@@ -188,12 +215,14 @@ impl Serving {
             step.deny(requester, Right::Acquire, &record, denial);
             return refuse(id, run.owner, Cause::Limit, job, step);
         }
-        // Count the record's key from now until this step's outcome arrives.
+        // Count the record's key from now until this request's outcome arrives.
         self.quotas.add(identity.charged_name(), &record, charge);
+        // Mark the job's grant as unsettled. `is_known` is false if the mirror does not have it.
         let is_known = self.unsettle(&job, (run.token, run.claim), &identity.name);
         let runner = self.grants(&job).find(|held| held.grant.token == run.token);
-        // The nanoseconds for which the caller has held the job's key. It may have read its clock
-        // that long ago, which the check for a slow clock must allow for.
+        // `held` is the time for which the caller has held the job's key, in nanoseconds. The
+        // caller may have read its clock that long ago, so the check for a slow clock allows that
+        // much more. A caller without a grant gets no such allowance.
         let held = runner.map_or(0, |held| {
             self.clock.at(step.now).0.saturating_sub(held.since.0)
         });
@@ -201,27 +230,30 @@ impl Serving {
         let command = Box::new(RunCommand {
             step: run.step,
             job,
-            // If the mirror has no such grant, use a token that matches none.
+            // A token that the mirror does not know may be guessed. Send one that matches no grant.
             token: if is_known { run.token } else { NO_TOKEN },
             claim: run.claim,
             identity: identity.name.to_string(),
             record,
             remember: run.remember,
             label: run.label,
-            // A record is exempt from the identity's maximum hold. That limit applies to the grant
-            // of the job's key, which no step extends.
+            // The *maximum hold*, the longest time for which an identity may keep a key, does not
+            // apply to a record. It does apply to the job's grant, but this command never extends
+            // that grant.
             hold_seconds_max: None,
         });
         let details = || Box::new(run_details(options, unix_ms));
         let (mut extras, mut purpose) = (options.extras.clone(), Purpose::Step(timing));
-        // The caller's clock is slow, so it may be repeating an old run. First propose a *peek*,
-        // which only checks that; see `slow_clock`.
+        // A caller with a slow clock may be about to repeat an old run. So first propose its begin
+        // as a *peek*, which changes nothing and reports whether that is so. The real begin follows
+        // if the peek passes (see `slow_clock`).
         if timing.clock_behind.is_some() {
             (extras.is_peek, purpose) = (true, Purpose::ClockCheck(timing));
         }
-        // Each format version from 3 to 5 has its own command for a step, and the log must be able
-        // to store the one that is chosen. Extras need version 5. That needs no check here, because
-        // `Options::of` refuses or drops them before the switch.
+        // Choose a command that the log can store: `RunWithExtras` needs format version 5,
+        // `RunWith` version 4, and `Run` version 3. The *extras* are the tick, the peek and the
+        // reason for a failure. The first branch needs no check of the version, because a request
+        // that gets here before version 5 has no extras: `Options::of` refuses or drops them.
         let command = if extras != *RunExtras::NONE {
             Command::RunWithExtras(command, details(), Box::new(extras))
         } else if self.level >= Level::Four {
@@ -232,6 +264,7 @@ impl Serving {
         self.submit(id, run.owner, command, purpose, options.flags, step);
     }
 
+    /// Returns the grants of `key` in the mirror.
     pub(super) fn grants(&self, key: &Key) -> impl Iterator<Item = &MirroredGrant> {
         self.keys
             .get(key)
@@ -270,8 +303,11 @@ impl Serving {
         self.enter_lane(session, TableRequest { key, kind }, step);
     }
 
-    /// Updates the mirror from the outcome of a sticky request or a step, and returns the reply.
+    /// Updates the mirror from the outcome of a request of this module, and returns the reply.
     /// `now` is cluster time.
+    ///
+    /// The outcome gives a first reply. For an acquire by name, a conversion or a look-up, the
+    /// updated mirror may then change that reply.
     pub(super) fn sticky_decided(
         &mut self,
         key: Key,
@@ -281,16 +317,16 @@ impl Serving {
         step: &mut Step,
     ) -> Envelope<Reply> {
         let owner = request.owner;
-        // The attributes for the reply, if this is a step of a run and the client can read them.
+        // The attributes for the reply to a begin or a finish, if the client can read them.
         let mut of_run = None;
-        // Undo what the request did on arrival: its mark on the grant, and its charge for the
-        // record.
+        // Undo what the request did on arrival. First remove its mark from the unsettled grant.
         if let Some(held) = request
             .unsettles()
             .and_then(|token| self.keys.grant_mut(&key, token))
         {
             held.unsettled -= 1;
         }
+        // A begin or a finish has also counted the record's key against the quota.
         if let (Some((run, ..)), Purpose::Step(timing) | Purpose::ClockCheck(timing)) =
             (request.command.step(), &request.purpose)
         {
@@ -301,9 +337,11 @@ impl Serving {
             self.quotas
                 .remove(request.identity.charged_name(), &run.record, charge);
         }
+        // `released` is the token of the grant that the command has ended, if any.
         let (reply, released) = match outcome {
-            // This was a conversion that had to be refused, so `sticky_command` has proposed a
-            // withdrawal of the short grant in its place.
+            // The request was a conversion that was not to be carried out, for one of the reasons
+            // in `names`. When the batch was built, `sticky_command` replaced it with a withdrawal
+            // of the short grant. `Ended` makes the client start over.
             Outcome::Withdrawn(token) if matches!(request.purpose, Purpose::Acquire(_)) => {
                 (request.refusal(Cause::Ended), token)
             }
@@ -331,26 +369,32 @@ impl Serving {
                 let cause = match refusal {
                     Refusal::Ended => Cause::Ended,
                     Refusal::StickyLimit => Cause::StickyLimit,
+                    // The record could not be written, for example because its key is held as a
+                    // lock. The protocol has no cause of its own for that, so report busy.
                     Refusal::Blocked => Cause::Limit,
                 };
                 (request.refusal(cause), None)
             }
-            // The command was `no_change`, which was proposed only to get a commit. That is the
-            // case for a look-up, and for an acquire that might have had to be refused. `Ended` is
-            // only a default, on which an acquire starts over. The match on `purpose` below
-            // replaces it for a look-up, and for an acquire that the name's grant really does not
-            // satisfy.
+            // The command was `no_change`, so the table has decided nothing. The request is one of
+            // these:
+            //
+            // - A look-up. The match on `purpose` below always replaces this reply.
+            // - An acquire that was kept from extending the name's grant, because that grant might
+            //   not satisfy it. If the grant indeed does not, the match below supplies the cause.
+            //   Otherwise `Ended` stands, and the client starts over.
             Outcome::NotCurrent { .. } => (request.refusal(Cause::Ended), None),
             outcome => unreachable!("{outcome:?} is no outcome of {request:?}"),
         };
         self.metrics.claims_released += u64::from(released.is_some());
-        // Call `end_grant` even if nothing was released. It also serves the queue, where a retry
-        // may have waited for this outcome.
+        // Call `end_grant` even if nothing was released, because it also checks the key's queue. A
+        // retried acquire may have been waiting there for the grant to be settled.
         self.end_grant(&key, released, step);
-        // The mirror is now exact. An acquire succeeds only if the name's grant satisfies its limit
-        // and lease, whatever the table has answered.
+        // The command has committed and its outcome is in the mirror. So the mirror now equals the
+        // table at that point of the log, and a reply may rest on it.
         let reply = match &request.purpose {
             Purpose::Plain | Purpose::Step(_) | Purpose::ClockCheck(_) => reply,
+            // The table extends whichever grant the name has. Refuse the acquire all the same if
+            // that grant does not satisfy the requested limit and lease.
             Purpose::Acquire(demand) => self
                 .grant_of_name(&key, &demand.holder, &request.identity.name)
                 .and_then(|held| self.objection(held, demand, &request.identity, now))
@@ -363,16 +407,16 @@ impl Serving {
         }
     }
 
-    /// Returns the reply to a `Stick` or a step of a run that the table has carried out.
+    /// Returns the reply to a `Stick`, a begin or a finish that the table has carried out.
     fn reply_to(&self, request: &StickyRequest, change: &Change, now: Stamp) -> Reply {
         if let Command::Stick(_) = request.command {
             let held = change.sticky.as_ref().expect("the name holds the key");
             return self.held_reply(request, held.grant, now);
         }
         let (owner, durable, key) = (request.owner, self.durable, request.command.key().clone());
-        // `reserving` is set if the caller is to do the work. Such a caller must not be told that
-        // the run is recorded, or it would skip the run. That matters for `BeginAtMostOnce`, which
-        // has just written the record itself.
+        // `recorded` tells the caller to skip the run. So hide the record from a caller that is to
+        // do the work, which is when `reserving` is set. Such a caller does have a record after
+        // `BeginAtMostOnce`, because that begin writes the record in advance.
         let record = change
             .sticky
             .as_ref()
@@ -396,8 +440,8 @@ impl Serving {
             self.remove_tenure(&key, before);
             let mut held = before.clone();
             (held.grant, held.applicant, held.tenure) = (lock.grant, lock.applicant, lock.tenure);
-            // A metric counts renewed grants that expire, as a sign that their holders have died.
-            // The expiry of a sticky grant is no such sign, so clear the flag.
+            // `renewed` feeds a metric that counts renewed grants that expire, as a sign that their
+            // holders have died. The expiry of a sticky grant is no such sign, so clear the flag.
             held.renewed &= held.sticky().is_none();
             self.keys.amend(&key, token, |old| old.clone_from(&held));
             self.add_tenure(&key, &held);
@@ -408,7 +452,8 @@ impl Serving {
         } else {
             self.hold(&key, MirroredGrant::of(lock));
         }
-        // The grant is new, or was not sticky before. So it may just have become a name's.
+        // If the grant is new or was not sticky before, a holder name may have just got the key.
+        // Acquires that are queued under that name must then stop waiting.
         if before
             .as_ref()
             .is_none_or(|before| before.sticky().is_none())
@@ -422,11 +467,12 @@ impl Serving {
         }
     }
 
-    /// If the grant `token` has become sticky, refuses the queued acquires with the same holder
-    /// name, which would otherwise wait for their own grant.
+    /// If the grant `token` is sticky, refuses the queued acquires that have its holder name. They
+    /// would otherwise wait for their own grant.
     ///
-    /// `claim` is the claim that the grant had before. A retry under that claim has nothing to
-    /// replace any more, so it loses its position at the front of the queue.
+    /// `claim` is the claim that the grant lost when it became sticky. A retried acquire under that
+    /// claim may stand at the front of the queue, in order to replace the grant. It can no longer
+    /// do so, and is moved to an ordinary position.
     fn refuse_namesakes(&mut self, key: &Key, token: Token, claim: Option<Claim>, step: &mut Step) {
         let state = self.keys.get(key).expect("it is held");
         let Some(held) = state.grant(token).filter(|held| held.sticky().is_some()) else {
@@ -501,8 +547,9 @@ fn may_hold(id: SessionId, key: &Key, lease: Option<StickyLease>, step: &mut Ste
     let Some(Err(denial)) = lease.map(|lease| requester.identity.check_sticky(lease)) else {
         return true;
     };
-    // The log names the right that was at stake. Either the identity lacks the right to long
-    // leases, or the lease exceeds its maximum hold, which counts as a denied acquire.
+    // Choose the right to name in the log. `Denial::Right` means that the lease is long, and the
+    // identity lacks the right `sticky`. Any other denial means that the lease exceeds the
+    // identity's maximum hold, which is logged as a denied acquire.
     let right = if denial == Denial::Right {
         Right::Sticky
     } else {

@@ -49,8 +49,8 @@ pub(super) enum Place {
     /// It is a retry whose claim already holds the key, or has an earlier attempt in flight. It
     /// goes to the front, so that it does not wait for its own grant.
     Holder,
-    /// It is urgent, or it could be proposed as soon as it arrived and so must not be overtaken by
-    /// an urgent one. Among themselves, these are in order of arrival.
+    /// It is urgent, or it found the key free when it arrived. The second kind is here so that no
+    /// urgent acquire overtakes it. Both kinds are sorted together, in order of arrival.
     Ahead(WaiterId),
     /// An ordinary waiter, in order of arrival. A retry keeps the id of the attempt that it
     /// replaced.
@@ -87,12 +87,14 @@ pub(super) struct Waiter {
     pub(super) key: Key,
     pub(super) lease: Lease,
     pub(super) applicant: Arc<Applicant>,
-    /// The name for which its grant is to become sticky. The log does not record it.
+    /// The holder name, if the client intends to make the grant sticky. The log does not record it.
     pub(super) holder: Option<HolderName>,
     pub(super) flags: Flags,
     /// The monotonic time at which its wait expires.
     pub(super) deadline: u64,
-    /// The server's limit that it counts against: acquires in flight, or waiters.
+    /// The server's limit that it counts against. An acquire that one of the next batches will
+    /// answer counts against the limit on acquires in flight, and any other against that on
+    /// waiters.
     pub(super) counted_as: CountedAs,
     /// Its place in the queue until it is proposed.
     pub(super) place: Place,
@@ -134,7 +136,8 @@ pub(super) struct Waiters {
     /// The unproposed waiters whose wait has not expired, by deadline.
     deadlines: BTreeSet<(u64, WaiterId)>,
     /// The unproposed waiters whose wait has expired, but that have not been answered. Most wait
-    /// for their confirmation. A try also stays here while no holder blocks it.
+    /// for their confirmation. A [try](Waiter::is_try) stays here even after that, until it is
+    /// proposed or the key's holders block it.
     over: BTreeSet<WaiterId>,
     /// The id for the next waiter.
     next: WaiterId,

@@ -20,7 +20,8 @@ use super::sessions::WatchId;
 #[derive(Clone, Debug)]
 pub(super) struct OpenWatch {
     pub(super) session: SessionId,
-    /// The name of its identity, if that has a quota.
+    /// The name of the client's identity, under which the watch is counted. `None` if the identity
+    /// has no quota.
     pub(super) charged_to: Option<Arc<str>>,
     pub(super) owner: Owner,
     pub(super) key: Key,
@@ -40,8 +41,10 @@ pub(super) struct Watches {
     deadlines: BTreeSet<(u64, WatchId)>,
     /// The due watches, by session.
     due: BTreeSet<(SessionId, WatchId)>,
-    /// The sessions that wait for a turn. Each has a due watch. A session that was still writing a
-    /// long reply when its turn came is left out, until it has finished and is given a new turn.
+    /// The sessions that wait for a turn. Each has a due watch.
+    ///
+    /// A session with a due watch can be missing here. If it was still writing a long reply when
+    /// its turn came, it gets its next turn only when it has finished.
     turns: BTreeSet<SessionId>,
     /// Turns go round-robin by session id, and continue from this one.
     next_session: u64,
@@ -77,8 +80,8 @@ impl Watches {
 
     /// Makes the watches of `key` due.
     pub(super) fn changed(&mut self, key: &Key) {
-        // `make_due` removes the watch from `by_key`, so each round finds the next one. The first
-        // test only saves copying the key when no watch is waiting.
+        // `make_due` removes the watch from `by_key`, so each round finds the next one. `is_empty`
+        // is only an optimisation, which avoids cloning the key when no watch is waiting.
         while !self.by_key.is_empty()
             && let Some((found, id)) = self.by_key.range((key.clone(), WatchId(0))..).next()
             && found == key

@@ -43,9 +43,9 @@ pub(super) const WATCHES_PER_SESSION_MAX: usize = 1_024;
 /// The maximum number of unanswered watches of all sessions.
 pub(super) const WATCHES_MAX: usize = 16_384;
 
-/// An identity with a quota may add a watch only while it has fewer than this many times the number
-/// that are still free. So it can use three quarters of the capacity that the others leave. Alone,
-/// it stops at 12,288 watches, with 4,096 free.
+/// An identity with a quota may add a watch only while its number of watches is below this factor
+/// times the unused part of [`WATCHES_MAX`]. So it can use three quarters of the capacity that the
+/// others leave. Alone, it stops at 12,288 watches, with 4,096 free.
 const SHARE_OF_FREE: usize = 3;
 
 /// The maximum number of bytes of lists that are built or sent between two ticks. The reply that
@@ -82,14 +82,15 @@ impl Serving {
             deadline: arrived.saturating_add(wait.nanos()),
         };
         let free = WATCHES_MAX - self.watches.len();
-        // An identity without a quota has a count of 0, so it passes whenever a watch is free.
+        // The second test also enforces `WATCHES_MAX`. An identity without a quota has a count of
+        // 0, so it passes unless `free` is 0.
         let has_room = session.watches.len() < WATCHES_PER_SESSION_MAX
             && self.watches.charged_to(watch.charged_to.as_deref()) < free * SHARE_OF_FREE;
         // Comparing versions may build a list of holders. So compare now only if the session is not
-        // writing a long list, and this tick's bytes are not used up. Otherwise store the watch as
-        // due, and compare in the session's turn. A watch that is answered at once is never stored,
-        // so it needs no room.
+        // writing a long list, and `BURST_BYTES` is not used up. Otherwise the watch is stored as
+        // due, and compared in the session's turn.
         let is_checked = !session.writes_list && self.watch_bytes < BURST_BYTES;
+        // A watch that is answered at once is never stored, so it needs no room.
         if is_checked && let Some(holders) = self.news(&watch, step.now) {
             return self.answer_watch(watch, holders, step);
         }
