@@ -32,8 +32,8 @@ pub enum EntryContent {
         /// The proposing build's limit on the grants in the lock table. All nodes must use the same
         /// limit, so only the value in the log's first `Activate` takes effect.
         active_keys_max: u32,
-        /// The token floor that the proposing node was started with. It has no effect if the
-        /// cluster's tokens have already reached it.
+        /// The token above which the cluster must grant, as the proposing node was given it at
+        /// startup. It has no effect if the cluster's tokens have already reached it.
         token_floor: TokenFloor,
     },
     /// From here on the log may have entries in this format version. See
@@ -61,6 +61,7 @@ impl EntryContent {
             1..=5 => FORMAT.decode_body(body)?,
             _ => return Err(FORMAT.unknown(version)),
         };
+        // The shared encoding can hold a command that `version` lacks. `encode` never writes one.
         let is_valid = entry.is_in(version);
         let newer = || FORMAT.damaged("it has a command of a newer version");
         is_valid.then_some(entry).ok_or_else(newer)

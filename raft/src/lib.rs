@@ -73,14 +73,16 @@
 //! Time is replicated through the log too. A lease expires when the table applies an entry whose
 //! *stamp* has reached the lease's deadline. The table never reads a clock.
 //!
-//! Suppose that a lease of 30 s is granted at stamp 100 s, and the leader dies 10 s later without
-//! another entry. The new leader continues from the last stamp in the log, and adds the time that
-//! has passed on its own monotonic clock since it applied that entry. It can only have applied the
-//! entry after the old leader stamped it. So if the election takes 1 s, the new leader's cluster
-//! time is then at most 111 s, and the lease has at least 19 s left. Cluster time can fall behind
-//! real time, which lengthens leases, but it never runs ahead. The client started counting before
-//! stamp 100 s was read, so the client's deadline comes first. This assumes only that clocks run at
-//! about the same rate. [`engine::applier`] has the full argument.
+//! Suppose that a lease of 30 s is granted at stamp 100 s. While a lock is held, the leader stamps
+//! an entry about once a second. It dies just after the entry with stamp 110 s.
+//!
+//! The new leader continues from that last stamp. It adds the time that has passed on its own
+//! monotonic clock since it applied the entry, which was after the old leader stamped it. So if the
+//! election takes 1 s, cluster time is then at most 111 s, and the lease has at least 19 s left.
+//!
+//! Cluster time can fall behind real time, which lengthens leases, but it never runs ahead. The
+//! client started counting before stamp 100 s was read, so the client's deadline comes first. This
+//! assumes only that clocks run at about the same rate. [`engine::applier`] has the full argument.
 //!
 //! # Why a deposed leader grants nothing
 //!
@@ -98,14 +100,15 @@
 //! relying on any clock. Under load it costs nothing, because batches are always in flight.
 //!
 //! The old leader could still give stale answers that need no commit, such as the holders that a
-//! watch reports. It must also let its clients go, so that they can find the new one. So a process
-//! serves only during a *leader epoch* ([`LeaderEpoch`](engine::LeaderEpoch)). An epoch starts when
-//! the process applies an entry that it proposed itself in its current term, because by then it has
-//! applied everything that was committed earlier (paper, section 8). The epoch ends permanently
-//! when:
+//! watch reports. It must also let its clients go, so that they can find the new leader. So a
+//! process serves only during a *leader epoch* ([`LeaderEpoch`](engine::LeaderEpoch)).
 //!
-//! - the leader loses contact with a majority (thesis, 6.2). It notes when it sent the newest
-//!   message that a majority has acknowledged, and stops serving one election timeout after that;
+//! An epoch starts when the process applies an entry that it proposed itself in its current term,
+//! because by then it has applied everything that was committed earlier (paper, section 8). The
+//! epoch ends permanently when:
+//!
+//! - the leader loses contact with a majority (thesis, 6.2). It stops serving one election timeout
+//!   after it sent the newest message that a majority has acknowledged;
 //! - the term ends, a leadership transfer starts, or a proposal fails;
 //! - the process was paused for so long that it cannot show that it still leads. The driver checks
 //!   this each time it wakes, before it handles any request.
@@ -120,10 +123,10 @@
 //! Raft assumes an initial membership that all nodes agree on. Some node has to write it first, and
 //! if two nodes do so independently, there are two clusters that can both grant the same key with
 //! token 1. So the nodes in `CLUSTER_PEERS` first agree on one cluster: all of them must be
-//! reachable, all must promise, and all must confirm. This is Paxos with the full membership as the
-//! quorum. By default it starts only on an operator's `ticketing bootstrap`, because nodes cannot
-//! tell a first start from volumes that failed to mount. `node/bootstrap` has the rules and the
-//! proof.
+//! reachable, and all must take part in both rounds, the promise and the confirmation. This is
+//! Paxos with the full membership as the quorum. By default it starts only on an operator's
+//! `ticketing bootstrap`, because nodes cannot tell a first start from volumes that failed to
+//! mount. `node/bootstrap` has the rules and the proof.
 //!
 //! # How nodes join and leave
 //!

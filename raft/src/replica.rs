@@ -79,6 +79,7 @@ impl Consensus for Replica {
                 ..engine::Status::default()
             });
         }
+        // An error means that the sender is gone, so the status will not change again.
         let changed = self.status.has_changed().unwrap_or(false);
         changed.then(|| translate(&self.status.borrow_and_update(), &self.own))
     }
@@ -101,7 +102,8 @@ impl Consensus for Replica {
 
     fn list(
         &self,
-        // Only single mode needs the driver's time, here and below. A node reads its own clock.
+        // `list`, `jobs` and `summary` ignore the driver's time, which only single mode needs. A
+        // node reads its own clock.
         _now: u64,
         prefix: String,
         count_max: usize,

@@ -11,10 +11,11 @@
 //! replica that skipped the entry would diverge.
 //!
 //! The table lives in memory. After a restart it is rebuilt from the last snapshot and the entries
-//! that follow it, so those must never have a gap. Three rules ensure that. A snapshot is replaced
-//! only by a newer one (`CurrentSnapshot`). A snapshot from the leader is decoded before it is
-//! stored, so an invalid one replaces nothing. And openraft purges entries only once a snapshot
-//! that covers them is on disk.
+//! that follow it, so there must never be a gap between the two. Three rules ensure that:
+//!
+//! - A snapshot is replaced only by a newer one (`CurrentSnapshot`).
+//! - A snapshot from the leader is decoded before it is stored, so an invalid one replaces nothing.
+//! - openraft purges entries only once a snapshot that covers them is on disk.
 //!
 //! # Slow operations
 //!
@@ -160,8 +161,8 @@ impl StateMachine {
         Arc::clone(&self.hashes)
     }
 
-    /// See [`LockTable::list`]. The current cluster time is estimated as the last stamp plus the
-    /// time since this node applied it.
+    /// Lists the locks whose keys start with `prefix`; see [`LockTable::list`]. The current cluster
+    /// time is estimated as the last stamp plus the time since this node applied it.
     pub fn list(&self, prefix: &str, count_max: usize, with_records: bool) -> Listing {
         let now = self.applier.cluster_time(self.clock.now());
         self.applier
@@ -169,7 +170,7 @@ impl StateMachine {
             .list_with(prefix, count_max, now, with_records)
     }
 
-    /// See [`LockTable::jobs`].
+    /// Lists the jobs whose keys start with `prefix`; see [`LockTable::jobs`].
     pub(crate) fn jobs(&self, prefix: &str) -> JobListing {
         let now = self.applier.cluster_time(self.clock.now());
         self.applier.table().jobs(prefix, now)
@@ -185,8 +186,9 @@ impl StateMachine {
         Duration::from_nanos(self.applier.quarantine_left(self.clock.now()))
     }
 
-    /// Restarts the quarantine's countdown from what was left at the last stamp. For example, if
-    /// 60 s were left then, and the cluster has since had no leader for 40 s, 60 s are still left.
+    /// Restarts the quarantine's countdown from what was left at the last stamp, so that the time
+    /// since then does not count. For example, if 60 s were left then, and the cluster has since
+    /// had no leader for 40 s, 60 s are still left.
     pub(crate) fn resume_quarantine(&mut self) {
         self.applier.stand_still_until(self.clock.now());
     }
@@ -274,8 +276,8 @@ impl StateMachine {
     }
 
     /// Returns a message for the coordinator if the node has started to write a newer format
-    /// version. The coordinator derives from it which protocol level to offer. Each version is
-    /// reported once.
+    /// version. Each version is reported once. The version determines which protocol level the
+    /// coordinator offers to clients, hence this method's name.
     fn new_level(&mut self) -> Option<Feed> {
         let version = self.current_snapshot.written_version();
         let is_new = std::mem::replace(&mut self.version_fed, version) < version;
@@ -295,7 +297,8 @@ impl StateMachine {
         self.progress.send_replace(Progress {
             last_applied: self.last_applied,
             table: self.applier.table().summary(),
-            // The first `Activate` entry sets this limit, so it shows whether one was applied.
+            // The table has no limit on its grants until the first `Activate` entry sets one. So
+            // the presence of a limit shows that such an entry was applied.
             was_activated: self.applier.table().active_keys_max().is_some(),
             fault: None,
         });
@@ -382,9 +385,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<TypeConfig, Bytes>>> {
         match self.current_snapshot.load().await {
             // A follower needs the snapshot, but its file is unreadable. An error would stop this
-            // node. So send a snapshot of the table in memory instead, which is at least as new.
-            // The store's periodic check for corruption repairs the file later. At startup nothing
-            // has been applied, and there is no table to fall back on, so the error is returned.
+            // node, so send a snapshot of the table in memory, which is at least as new. The
+            // store's periodic check for corruption repairs the file later.
+            //
+            // The guard excludes startup, when there is no table to fall back on.
             Err(_) if self.last_applied.is_some() => {
                 let image = self.applier.table().image();
                 Ok(Some(SnapshotOf::<TypeConfig, Bytes> {

@@ -63,7 +63,8 @@ pub(crate) trait DiskFile: Debug + Send + Sync {
     fn sync(&self) -> io::Result<()>;
     /// Allocates disk blocks for the first `bytes` bytes, so that later writes there need no free
     /// space. Their content is unchanged. Does nothing if the file system does not support this, or
-    /// is full: XFS needs free space even for bytes that already have their blocks.
+    /// is full. A full disk is no error, because XFS needs free space even for bytes that already
+    /// have their blocks.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
     /// Drops synced bytes from the page cache, so that the next reads come from the disk. Does
     /// nothing where the system cannot do so.
@@ -73,9 +74,9 @@ pub(crate) trait DiskFile: Debug + Send + Sync {
 /// Opens or creates a file, and appends zeros until it has `bytes` bytes. Syncs the directory if it
 /// created the file, and the file if it added zeros.
 ///
-/// It allocates the blocks even if the file is long enough, because the file may have a hole. An
-/// earlier call may have been interrupted by a power cut after the system had written only the last
-/// zeros. A write into that hole would need free space, and would fail on a full disk.
+/// It allocates the blocks even if the file is long enough, because the file may have a hole: a
+/// power cut during an earlier call may have kept the last zeros and lost earlier ones. A write
+/// into that hole would need free space, and would fail on a full disk.
 pub(crate) fn open_preallocated(
     directory: &dyn Directory,
     name: &str,
@@ -167,10 +168,10 @@ impl Directory for OsDirectory {
         use rustix::fs::{Mode, OFlags, open};
         let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::CLOEXEC;
         let file = File::from(open(self.path(name), flags, Mode::empty()).ok()?);
-        // A file system may accept `O_DIRECT`, but require an alignment above `BLOCK_BYTES`. So
-        // read one block, at an offset and into an address that are multiples of `BLOCK_BYTES`. If
-        // that fails, direct writes would fail too. `start` is the distance to the first such
-        // address.
+        // A file system may accept `O_DIRECT`, but require an alignment above `BLOCK_BYTES`. Test
+        // that by reading one block, with the file offset and the memory address both aligned to
+        // `BLOCK_BYTES`. If the read fails, direct writes would fail too. `start` is the index of
+        // the first aligned byte in `memory`.
         let mut memory = vec![0; 2 * BLOCK_BYTES];
         let start = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
         let block = &mut memory[start..][..BLOCK_BYTES];
@@ -221,7 +222,8 @@ impl DiskFile for File {
         use rustix::fs::{FallocateFlags, fallocate};
         use rustix::io::Errno;
         match fallocate(self, FallocateFlags::empty(), 0, bytes) {
-            // These two errors are harmless; see the trait's documentation.
+            // The file system lacks this call, or is full. XFS reports a full disk even if all the
+            // blocks are already allocated.
             Err(Errno::OPNOTSUPP | Errno::NOSPC) => Ok(()),
             done => Ok(done?),
         }

@@ -27,29 +27,34 @@
 //! Small values that rarely change, such as the ids of the node and its cluster, are in the
 //! *metadata*. Snapshots have files of their own.
 //!
-//! The log and the metadata check each other, so that a loss in either is noticed at startup.
-//! Besides the end of the log, the watermark records which version of the metadata was written
-//! last. That reveals metadata that has gone back to an older version. The metadata in turn has a
-//! copy of the vote and the id of its log. That reveals a log that has lost a vote, or that belongs
-//! to another store.
+//! The log and the metadata check each other, so that a loss in either is noticed at startup:
+//!
+//! - The watermark also records which version of the metadata was written last. That reveals
+//!   metadata that has gone back to an older version.
+//! - The metadata has a copy of the vote. That reveals a log that has lost a vote.
+//! - The metadata has the id of its log. That reveals a log that belongs to another store.
 //!
 //! # What a power cut can tear
 //!
 //! A write that has not been synced may reach the disk in part, in any order, and may leave garbage
-//! in every block that it touches. So writes stay out of the blocks that hold the only copy of
-//! acknowledged data:
+//! in every block that it touches. We assume that the damage stays within those blocks, of 4,096
+//! bytes each. So writes stay out of the blocks that hold the only copy of acknowledged data:
 //!
 //! - **The log** can lose all or part of its last write, which was not acknowledged yet. Each write
 //!   is padded to a block boundary, so a torn write cannot harm an earlier one. At startup,
-//!   recovery cuts the torn part off. There is one exception. Earlier releases did not pad their
-//!   writes, so such a log is continued in a new segment. If the disk has no room for one, the last
-//!   block is padded in place, and a power cut during that write can destroy acknowledged records.
+//!   recovery cuts the torn part off. Intact records of the same write may lie beyond the tear, and
+//!   recovery overwrites them with zeros, so that they cannot reappear later.
 //! - **The metadata and the snapshot** each have two files, which are written alternately. A power
 //!   cut can tear only the file that is being replaced, and the other one still has the current
 //!   version.
 //! - **The watermark** has two slots in separate blocks, of which at most one can be torn. It is
 //!   not synced with every append, so after a power cut it may be out of date. It is never ahead of
 //!   the log.
+//!
+//! There is one case in which a write does touch a block with acknowledged records. Earlier
+//! releases did not pad their writes, so their logs end in the middle of a block. Such a log is
+//! normally continued in a new segment. But if the disk has no room for one, the last block is
+//! padded in place, and a power cut during that write can destroy acknowledged records.
 //!
 //! A torn tail is safe to drop, but corrupt records that were acknowledged are not, and the two
 //! look alike. So when recovery reaches bytes that it cannot read, it looks for proof that the log

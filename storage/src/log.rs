@@ -41,9 +41,9 @@
 //!    snapshot of its table in memory, and purges the entry.
 //! 3. The follower gets that snapshot.
 //!
-//! This cannot hide a gap in the leader's own table. If the state machine has not applied the entry
-//! yet, it reads the entry next, and that read stops the node. Any other failed read fails the
-//! store too, because nothing on this node can replace the entry.
+//! This does not let the leader skip an entry itself. If its state machine has not applied the
+//! entry yet, the state machine reads it next, and that read does stop the node. Any other failed
+//! read fails the store too, because nothing on this node can replace the entry.
 //!
 //! **A vote never goes back,** whichever component saves it. The store refuses a vote that is less
 //! than the current one, or that is for another candidate in the same term.
@@ -74,17 +74,20 @@ use submitted::{encode, read_entry};
 
 pub(crate) use submitted::SubmittedLog;
 
-/// The maximum encoded size of the entries in one step of a stream, or in one limited read.
+/// The maximum encoded size of the entries that a stream, or `limited_get_log_entries`, reads at a
+/// time.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Pause after replication could not read an entry. It retries until the entry is purged.
+/// The pause after replication could not read an entry. openraft retries that read until the entry
+/// is purged.
 const FAILED_READ_PAUSE: Duration = Duration::from_millis(100);
 
 /// Raft's log and vote on disk. Clones share the same log.
 pub struct LogStore<C: LogTypes> {
     directory: Arc<DataDirectory>,
     submitted: Arc<Mutex<SubmittedLog<C>>>,
-    /// See [`LogStore::without_known_leader`].
+    /// True if `read_vote` reports the vote as not committed; see
+    /// [`LogStore::without_known_leader`].
     hides_leader: bool,
 }
 
@@ -127,14 +130,14 @@ impl<C: LogTypes> LogStore<C> {
     /// Returns a handle that reports the vote as if its election were still undecided. That is a
     /// valid state: a crash just before the election's result became durable would leave the same.
     ///
-    /// openraft is started with this handle, for two reasons. First, it would conclude from a
-    /// committed vote that the leader may still hold a lease, and would neither vote nor campaign
-    /// for an election timeout. That protects lease-based reads, which this service never makes,
-    /// and would delay every restart of a majority.
+    /// openraft is started with this handle, for two reasons. First, after reading a *committed*
+    /// vote, one whose candidate has won, openraft would neither vote nor campaign for an election
+    /// timeout. The wait protects a leader that serves reads without asking its followers. This
+    /// service never does that, and the wait would delay every restart of a majority.
     ///
-    /// Second, a committed vote for this node itself would make it campaign at once. It would then
-    /// raise its term before its peers had confirmed that its data is not an old copy. Nothing else
-    /// prevents that.
+    /// Second, a committed vote for this node itself would make openraft campaign at once. The node
+    /// would then raise its term before its peers had confirmed that its data is not an old copy.
+    /// Only this handle prevents that.
     pub fn without_known_leader(self) -> Self {
         LogStore {
             hides_leader: true,
@@ -358,12 +361,13 @@ where
             let queue = self.directory.wal.queue();
             let op = queue.submit(request)?;
             log.vote_number = numbered.number;
-            // Marking a vote as committed needs no sync of its own; see the module's documentation.
-            // But once this call returns, openraft assumes that all earlier writes are durable too.
-            // This vote is operation number `op`, so skip the wait only if the `op - 1` operations
-            // before it are durable.
+            // Marking a vote as committed needs no sync of its own, because its term and candidate
+            // are already durable. But once this call returns, openraft assumes that all earlier
+            // writes are durable too. So skip the wait only if they are. This vote is operation
+            // number `op`, so the earlier ones are the first `op - 1`.
             if is_cast && queue.durable() >= op - 1 {
-                // The copy in the metadata already has this term and candidate.
+                // The metadata's copy of the vote needs no update, because it already has this term
+                // and candidate.
                 log.vote = Some(vote.clone());
                 return Ok(());
             }
@@ -378,6 +382,7 @@ where
     }
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<C>>) -> io::Result<()> {
+        // The committed log id only moves forward, so `None` and older ids are ignored.
         let Some(committed) = committed else {
             return Ok(());
         };
@@ -439,6 +444,7 @@ where
         self.submit(Op::Purge {
             index: upto.index,
             id,
+            // Lets the next startup check that the snapshot which replaces these entries exists.
             snapshot: self.directory.snapshot_number(),
             // A placeholder. The writer fills in the oldest segment that is still needed.
             oldest: 0,

@@ -1,8 +1,7 @@
 //! Finds corruption in the files of a running store, and repairs it by rewriting the data.
 //!
-//! Handles: *corruption that goes unnoticed.* A running node reads almost nothing from its disk. So
-//! files can decay on one node after another, and that would show only when all nodes restart
-//! together.
+//! A running node reads almost nothing from its disk. So without this check, files could decay on
+//! one node after another, and the damage would show only when all nodes restart together.
 //!
 //! A repair never has to guess, because the running process has all its state in memory. It writes
 //! that state again through the ordinary writes, each of which survives a power cut at any point.

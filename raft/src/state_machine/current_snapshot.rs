@@ -50,8 +50,8 @@ impl MetaFormat {
 pub(super) struct CurrentSnapshot {
     snapshots: SnapshotStore,
     /// The log id of the current snapshot, once this process has read or written one. Until then it
-    /// is `None`, which lets any build be written. That is safe, because this process cannot build
-    /// a snapshot that is older than the one from which it started.
+    /// is `None`, and any snapshot that this process builds is written. That is safe, because the
+    /// process cannot build a snapshot that is older than the one from which it started.
     newest: Arc<Mutex<Option<LogId>>>,
     metrics: Arc<SnapshotMetrics>,
 }
@@ -149,7 +149,8 @@ impl CurrentSnapshot {
             raised.map_err(io::Error::other)?;
             let mut newest = current.newest();
             // At startup, openraft loads the stored snapshot and passes it to this function too.
-            // Its log id then equals `newest`, and it need not be written again.
+            // Its log id then equals `newest`, and it need not be written again. A `newest` of
+            // `None` proves no such thing, because it can mean that nothing is stored.
             if newest.is_none() || *newest != meta.last_log_id {
                 current.write(&mut newest, &meta, &data)?;
                 current.metrics.received.add_one();

@@ -1,7 +1,7 @@
 //! The AppendEntries request as it is sent and received (Raft paper, section 5.3:
 //! <https://raft.github.io/raft.pdf>).
 //!
-//! Handles:
+//! This module guards against two faults:
 //!
 //! - *Requests of unbounded size.* openraft puts up to several hundred entries into one request. So
 //!   the request is split into parts of about [`PART_BYTES_MAX`], each of which is sent and
@@ -29,7 +29,7 @@ const PART_BYTES_MAX: usize = 64 * 1024;
 /// The estimated size of an entry without its payload, in bytes.
 const ENTRY_BYTES: usize = 64;
 
-/// The estimated size of a membership entry, and of each node in it, in bytes.
+/// A membership entry is estimated at this many bytes, plus as many again for each of its nodes.
 const MEMBER_BYTES: usize = 1024;
 
 /// A part of a request as it is sent. It borrows the entries, but has the same encoding as

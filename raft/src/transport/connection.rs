@@ -70,6 +70,7 @@ impl Connection {
             connection.decoder.read_buffer().extend([first]);
             return Ok(connection);
         }
+        // The dialer has started TLS, so refuse it if this node has TLS off.
         match Box::pin(tls.ok_or(Refusal::TlsOff)?.accept(socket)).await {
             Ok(stream) => Ok(Self::new(PeerStream::Tls(Box::new(stream)))),
             // rustls reports its own errors, such as a refused certificate, as `InvalidData`.
@@ -116,9 +117,9 @@ impl Connection {
             let start = out.len();
             encode(out)?;
             let length = out.len() - start;
-            // Check the length before sealing. Both sides count the sealed frames, and a frame is
-            // valid only at its own number. So if one were sealed but not sent, the peer would
-            // reject all later ones.
+            // Check the length before sealing, because a frame that is sealed must also be sent.
+            // Both sides count the sealed frames, and a frame is valid only at its own number.
+            // After a skipped number, the peer would reject every frame.
             if length > FRAME_BYTES_MAX {
                 let max = FRAME_BYTES_MAX;
                 return Err(FrameTooLong { length, max }.into());
@@ -216,7 +217,7 @@ fn set_options(socket: &TcpStream) -> io::Result<()> {
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE)
         .with_interval(KEEPALIVE);
-    // This also disables Nagle's algorithm, because replies are small and the peer is waiting for
-    // them.
+    // Besides setting the keep-alive, this call disables Nagle's algorithm, because replies are
+    // small and the peer is waiting for them.
     socket.set_options(&keepalive)
 }

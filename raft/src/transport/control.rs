@@ -23,13 +23,15 @@ pub const CONTROL_BYTES_MAX: usize = 64 * 1024;
 /// The decisions that the transport leaves to the node. The transport calls these methods for
 /// incoming connections of every kind.
 pub trait PeerHandler: Send + Sync + 'static {
-    /// Answers a control request. Both are at most [`CONTROL_BYTES_MAX`] long.
+    /// Answers a control request. The request and the reply are each at most [`CONTROL_BYTES_MAX`]
+    /// long.
     fn answer_control(&self, from: PeerIdentity, request: Vec<u8>) -> BoxFuture<'static, Vec<u8>>;
 
     /// Takes over a tunnel that a peer has opened. A follower relays HTTP requests through it.
     fn accept_tunnel(&self, tunnel: Tunnel);
 
-    /// Returns true if this node may vote. A node that has no log yet may not.
+    /// Returns true if this node may vote. A node that has no log yet may not, because it knows of
+    /// no membership in which it is a voter.
     fn admits_vote(&self) -> bool;
 
     /// Returns true if the log has room for `bytes` bytes of entries now.
@@ -66,6 +68,7 @@ pub(super) async fn serve(
 ) -> Result<(), Error> {
     loop {
         let answered = timeout(idle_timeout, serve_next(connection, from, handler)).await;
+        // A timeout is an error, and `false` means that the peer has closed the connection.
         if !answered.unwrap_or(Err(Error::Timeout(idle_timeout)))? {
             return Ok(());
         }

@@ -1,7 +1,7 @@
 //! Opens connections to peers: resolves the name, connects, and runs the handshake. Together these
 //! steps are a *dial*. A *probe* only connects, to find out whether a process is listening.
 //!
-//! Handles:
+//! A dial copes with these faults:
 //!
 //! - *A slow name server.* Resolving the name does not count against the dial's timeout
 //!   ([`Resolver`]).
@@ -43,8 +43,8 @@ const RECONNECT_PERIOD: Duration = Duration::from_millis(100);
 /// Time limit for a whole probe. A host that is up refuses within a round trip.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// How long a dial or a probe waits for a name lookup before it uses the last good addresses. This
-/// leaves a probe more than half of its time.
+/// How long a dial or a probe waits for a name lookup before it uses the last good addresses. That
+/// leaves more than half of [`PROBE_TIMEOUT`] for connecting.
 const LOOKUP_WAIT: Duration = Duration::from_millis(20);
 
 /// The result of probing an address.
@@ -94,7 +94,8 @@ impl Dialer {
 
     /// Resolves the host of `address` (`host:port`). Returns nothing if that fails.
     pub async fn ip_addresses(&self, address: &str) -> Vec<IpAddr> {
-        // Wait for a fresh lookup for half of the time, and then use the last good addresses.
+        // Wait up to half of `DIAL_TIMEOUT` for a fresh lookup, and then use the last good
+        // addresses. The outer timeout is for a name that has none.
         let resolved = self.resolver.resolve(address, DIAL_TIMEOUT / 2);
         let resolved = timeout(DIAL_TIMEOUT, resolved).await;
         let addresses = resolved.ok().and_then(Result::ok).unwrap_or_default();
@@ -104,7 +105,8 @@ impl Dialer {
     /// Waits until the host of `address` (`host:port`) has been looked up once, with or without
     /// success. A silent name server can make that take longer than any request's timeout.
     pub async fn await_lookup(&self, address: &str) {
-        // `resolve` waits in full only for a name that has no known addresses yet.
+        // Despite `ZERO`, `resolve` waits for the lookup if the name has no known addresses yet.
+        // Only that wait matters here, so the result is discarded.
         let _ = self.resolver.resolve(address, Duration::ZERO).await;
     }
 
@@ -172,24 +174,30 @@ impl Dialer {
             let Some(tls) = &tls else {
                 return open(None).await;
             };
-            // Try TLS first. Only the two errors below can lead to a second try without it.
+            // Try TLS first. If TLS is what failed, keep the error and consider a plain connection.
             let error = match open(Some(tls)).await {
-                // Every failure of TLS arrives here as `Lost`. That includes a peer that has TLS
-                // off or has no free slot, and so just closes the connection. It also includes a
-                // rejection of this node's certificate. In TLS 1.3 that shows only at the first
-                // read, because the dialer finishes its handshake before the peer checks it.
+                // `open` returns a failure of TLS as `Lost`, so convert it. There are two common
+                // causes:
+                //
+                // - The peer has closed the connection, because it has TLS off or has too many
+                //   connections.
+                //
+                // - The peer has rejected this node's certificate. In TLS 1.3 the dialer learns
+                //   that only at its first read, after its own TLS handshake has finished.
                 Err(Error::Lost(error)) => Error::Tls(error),
+                // TLS worked, but this node's certificate is for the wrong host. A plain connection
+                // presents no certificate, so it may still be accepted.
                 Err(error @ Error::Refused(Refusal::CertificateName)) => error,
                 ended => return ended,
             };
             if tls.mode == TlsMode::Require {
                 return Err(error);
             }
-            // TLS is optional while a cluster is turning it on or off.
+            // The mode is `Allow`, for a cluster that is turning TLS on or off. Retry without TLS.
             let plain = open(None).await;
-            // Warn if the fallback worked, or if the TLS error will last. Otherwise the peer closed
-            // the first connection and the second try failed too, as happens while the peer
-            // restarts.
+            // Warn if the connection is now without TLS, or if the TLS error will last. Stay silent
+            // if the peer merely closed the first connection and the second failed too, because
+            // that is what a restarting peer looks like.
             if (plain.is_ok() || !error.is_transient())
                 && let Some(dropped) = self.log.admit_text(&format!("{address}: {error}"))
             {
@@ -203,20 +211,25 @@ impl Dialer {
         // Keep track of the peers that refuse this build as too old. A successful dial clears that.
         match &dialled {
             Ok(_) => self.own.set_outdated(address, None),
-            // The peer writes a format version that this build cannot read. The refusal was written
-            // by the peer, so its field `own` holds the peer's versions.
+            // The peer writes a format version that this build cannot read. The peer made this
+            // refusal, so the field `own` holds the peer's versions, not this node's.
             Err(Error::Refused(Refusal::Version { own, .. })) if own.writes > VERSION_MAX => {
                 self.own.set_outdated(address, Some(own.writes));
             }
             Err(_) => {}
         }
-        // Log the failures that may need an operator. A peer that is merely down is not among them.
+        // Log the failures that may need an operator: a refusal, a failed authentication, a
+        // malformed message, or an error of TLS. Leave out those that are normal while a node
+        // starts or stops (`is_transient`). `admit_text` suppresses repeats of the same line, and
+        // `dropped` counts the suppressed lines.
         if let Err(
             error @ (Error::Refused(_) | Error::Untrusted(_) | Error::Malformed(_) | Error::Tls(_)),
         ) = &dialled
             && !error.is_transient()
             && let Some(dropped) = self.log.admit_text(&format!("{address}: {error}"))
         {
+            // A different node id at the address is normal while a node with a new disk replaces a
+            // member, so that case is no warning.
             if error.is_other_node() {
                 tracing::info!(address, %error, dropped, "another node has a member's address");
             } else {
@@ -312,6 +325,7 @@ async fn probe(resolver: &Resolver, address: &str) -> ProbeResult {
     let Ok(addresses) = resolver.resolve(address, LOOKUP_WAIT).await else {
         return ProbeResult::Unknown;
     };
+    // This initial value is returned only if there is no address to try.
     let mut seen = ProbeResult::Unknown;
     for socket_address in addresses {
         match connect_to(socket_address).await {

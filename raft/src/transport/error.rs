@@ -78,16 +78,16 @@ impl Error {
     /// Returns true for errors that are normal while a node starts or stops, and so are not worth a
     /// warning.
     ///
-    /// `OldCopy` is among them, although it sounds serious. A node that really runs on an old copy
-    /// of its data finds out through control requests, and logs that itself. And a healthy node can
-    /// be refused once by mistake, if it advances its incarnation in the middle of a handshake.
+    /// `OldCopy` is among them, although it sounds serious. A healthy node can be refused that way
+    /// once, if its incarnation advances in the middle of a handshake. A node that really runs on
+    /// an old copy of its data finds out through control requests, and logs that itself.
     pub(super) fn is_transient(&self) -> bool {
         match self {
             Self::Refused(Refusal::NotReady | Refusal::NoCluster | Refusal::OldCopy { .. }) => true,
             // `InvalidData` is an error of TLS itself, such as a bad certificate, which will last.
-            // Any other kind means that the connection was just closed. Either the peer is
-            // stopping, or it has refused this node, for example because it has TLS off or no free
-            // slot. The peer logs such a refusal itself.
+            // Any other kind means that the peer just closed the connection. It may be stopping. If
+            // instead it refused this node, for example because it has TLS off or has too many
+            // connections, it logs the refusal itself.
             Self::Tls(error) => error.kind() != io::ErrorKind::InvalidData,
             _ => false,
         }
@@ -167,9 +167,9 @@ pub enum Refusal {
     /// The dialer begins with TLS, and the acceptor has none.
     #[error("the peer dials with TLS, and --peer-tls is off here")]
     TlsOff,
-    /// The dialer's certificate is for the wrong host. A member's certificate must be for its own
-    /// host. Any other node's must be for a host that the acceptor knows or that an operator
-    /// admitted.
+    /// The dialer's certificate is for the wrong host. If the dialer is a member, the certificate
+    /// must be for that member's host. Otherwise it must be for a host that the acceptor knows, or
+    /// that an operator admitted.
     #[error(
         "the dialer's certificate is not for its host in the membership, or it is at a new host \
          that `ticketing members admit` has not admitted"

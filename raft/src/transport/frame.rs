@@ -1,6 +1,7 @@
 //! Encodes and decodes length-prefixed frames, without any I/O.
 //!
-//! A frame is a `u32` length (big endian) and that many bytes. Handles:
+//! A frame is a `u32` length (big endian) and that many bytes. The decoder guards against these
+//! faults:
 //!
 //! - *A wrong length.* The length is first checked against the maximum, so `0xFFFF_FFFF` closes the
 //!   connection. Even a valid length allocates nothing by itself: the buffer grows only as bytes
@@ -18,7 +19,7 @@ pub(super) const HANDSHAKE_FRAME_BYTES_MAX: usize = 1024;
 
 /// The maximum length of a frame from an authenticated peer, in bytes. The coordinator keeps each
 /// log entry far smaller, and a request with many entries is divided into several frames
-/// ([`append_entries`](super::messages::append_entries)).
+/// ([`append_entries`](super::append_entries)).
 pub(super) const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Free space for one read, in bytes.
@@ -80,9 +81,10 @@ impl FrameDecoder {
     /// Returns the buffer for the next read to append to. It has free space for about one read; a
     /// full buffer doubles, so its size stays proportional to the bytes received.
     pub(super) fn read_buffer(&mut self) -> &mut BytesMut {
-        // During the handshake the maximum is small, and this reserves only a quarter of it. So a
-        // flood of unauthenticated connections uses little memory.
+        // After the handshake this is `READ_BYTES`. Before, it is only about a quarter of the small
+        // maximum frame length. So a flood of unauthenticated connections uses little memory.
         let wanted = READ_BYTES.min(self.frame_bytes_max / 4 + LENGTH_BYTES);
+        // Half of `wanted` is still enough for a read, so do not reserve after every small frame.
         if self.buffer.capacity() - self.buffer.len() < wanted / 2 {
             self.buffer.reserve(wanted);
         }

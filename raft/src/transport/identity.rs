@@ -25,13 +25,14 @@ pub struct Identity {
     /// The newest known incarnation of each node, including this one. This is a copy of what is
     /// stored on disk.
     incarnations: Mutex<Arc<KnownIncarnations>>,
-    /// See [`takes_part`](Self::takes_part).
+    /// True if this node may take part in Raft; see [`takes_part`](Self::takes_part).
     takes_part: watch::Sender<bool>,
     /// The format version that this node writes.
     written: WrittenVersion,
     /// The highest format version that each peer has announced that it can read.
     announced: Announced,
-    /// See [`outdated`](Self::outdated).
+    /// The addresses of the peers that refuse this build as too old, with the format version that
+    /// each writes.
     outdated: watch::Sender<BTreeMap<String, u8>>,
 }
 
@@ -67,7 +68,7 @@ impl Identity {
             cluster_id: cluster_id.map_or_else(OnceLock::new, OnceLock::from),
             credentials,
             incarnations: Mutex::new(Arc::new(KnownIncarnations::new(node_id))),
-            // True unless `starting` is called.
+            // `starting` clears this, for a node whose peers have yet to confirm its data.
             takes_part: watch::Sender::new(true),
             written: WrittenVersion::default(),
             announced: Announced::default(),
@@ -115,8 +116,8 @@ impl Identity {
     }
 
     /// Replaces the incarnations that this node knows. The caller must have stored them on disk
-    /// first, because handshakes announce them, and a crash must not take this node back behind
-    /// what its peers have seen.
+    /// first, because handshakes announce this node's incarnation. If a crash undid one that peers
+    /// had seen, they would take this node for an old copy.
     pub(crate) fn set_incarnations(&self, incarnations: KnownIncarnations) {
         let mut current = self
             .incarnations
@@ -133,7 +134,7 @@ impl Identity {
         *self.takes_part.borrow()
     }
 
-    /// Waits until this node takes part.
+    /// Waits until this node may take part in Raft.
     pub(crate) async fn taking_part(&self) {
         let mut takes_part = self.takes_part.subscribe();
         let waited = takes_part.wait_for(|takes_part| *takes_part).await;

@@ -1,7 +1,7 @@
 //! The messages of authenticated peers: one byte for the kind, then the content.
 //!
-//! Handles: *a peer that is broken or lies.* Decoding is bounded by the frame's length. Everything
-//! that openraft assumes is checked before a message reaches it, such as that entries are in order
+//! A peer may be broken, or may lie. So decoding is bounded by the frame's length. Everything that
+//! openraft assumes is checked before a message reaches it, such as that entries are in order
 //! ([`append_entries`](super::append_entries)).
 //!
 //! Every Raft request carries a *vote*: a term, a node id, and the flag `committed`, which means

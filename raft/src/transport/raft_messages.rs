@@ -60,18 +60,18 @@ impl From<VoteRequest<TypeConfig>> for Candidacy {
 }
 
 impl Candidacy {
-    /// Converts this to openraft's request. `own_vote` is the current vote of this node, the voter.
-    /// For a pre-vote, pass `None`.
+    /// Converts this to openraft's request, on the node that is asked to vote. `own_vote` is that
+    /// node's current vote. For a pre-vote, pass `None`.
     ///
     /// After each message from its leader, a voter refuses to vote for a time, called the leader's
-    /// *lease*. openraft ignores the lease only if that same leader asked for the election, and it
-    /// expects the request to name that leader. Our message has only the flag `is_transfer`, so the
-    /// voter works out the rest.
+    /// *lease*. openraft makes an exception if that same leader asked for the election, and it
+    /// expects the request to name that leader. Our message has only the flag `is_transfer`, so
+    /// this function works out who the leader was.
     ///
     /// Suppose that the candidate asks for term 8. A successor campaigns in the term right after
     /// that of the leader that chose it, so the leader of term 7 asked for the election. Each term
-    /// has only one leader. So if `own_vote` is for the elected leader of term 7, it names the
-    /// right one.
+    /// has only one leader. So if `own_vote` is for the elected leader of term 7, that vote names
+    /// the leader that asked.
     pub(super) fn into_request(self, own_vote: Option<Vote>) -> VoteRequest<TypeConfig> {
         let term_before = self.vote.leader_id.term.checked_sub(1);
         let has_asked = |leader: &Vote| {

@@ -1,12 +1,12 @@
 //! Resolves the names of peers, and remembers their last good addresses.
 //!
-//! Handles:
+//! The resolver copes with these faults:
 //!
 //! - *An address that changes.* Every use of a name starts a lookup, and uses the result if it
 //!   arrives quickly. A later result serves the next use.
 //! - *A slow or silent name server.* The system's resolver waits 5 s before it tries the next
 //!   server, which is longer than a dial or an election may take. So a lookup runs in a task of its
-//!   own, and callers use the last good addresses meanwhile, and also after it has failed.
+//!   own, and callers use the last good addresses while it runs, and also if it fails.
 //! - *Lookups that pile up.* Each blocks a thread of the pool that also writes snapshots, and
 //!   cannot be cancelled. So a name has one lookup at a time.
 //!
@@ -99,9 +99,9 @@ impl Resolver {
         }
         let name = self.name(address);
         let (mut started, mut finished) = (Instant::now(), 0);
-        // Under the channel's lock, join the lookup in flight or start one. Note when that lookup
-        // `started`, and how many had `finished` before it. Return false, because subscribers wait
-        // only for the end of a lookup, and need not be woken when one starts.
+        // Join the lookup in flight, or start one. `send_if_modified` serves as the lock for that.
+        // The closure notes when the lookup `started`, and how many had `finished` before it. It
+        // returns false so as to wake no subscribers, which wait only for the end of a lookup.
         name.send_if_modified(|state| {
             finished = state.finished;
             started = *state.in_flight_since.get_or_insert_with(|| {
@@ -170,7 +170,8 @@ impl NameState {
             Ok(_) => "the name has no address".to_owned(),
             Err(error) => error.to_string(),
         };
-        // Log only the first of a series of failures.
+        // Log only the first of a series of failures. Without known addresses there is no need,
+        // because the caller then gets the error.
         if self.error.is_none() && !self.addresses.is_empty() {
             tracing::info!(
                 address,

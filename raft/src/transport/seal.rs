@@ -2,8 +2,9 @@
 //!
 //! It protects against an attacker *on the path* who does not know the cluster secret:
 //!
-//! - *Altered or forged frames.* The tag (ChaCha20-Poly1305, [RFC 8439]) is valid only for the
-//!   content that the peer sealed. A frame with an invalid tag ends the connection.
+//! - *Altered or forged frames.* Each frame ends in an authentication *tag* (ChaCha20-Poly1305,
+//!   [RFC 8439]), which is valid only for the content that the peer sealed. A frame with an invalid
+//!   tag ends the connection.
 //! - *Repeated, dropped or reordered frames.* Each direction counts its frames, and uses the count
 //!   as the nonce. So a frame is valid only at its own position.
 //! - *Frames from another connection, or reflected to their sender.* The keys are derived from both
@@ -43,8 +44,11 @@ impl Seal {
         }
     }
 
-    /// Encrypts `out[start..]` in place, and appends its tag. Each call advances the frame counter,
-    /// so the frame must then be sent.
+    /// Seals the frame in `out[start..]`: encrypts it in place, and appends its tag. The name is
+    /// the opposite of [`open`](Self::open), and has nothing to do with closing the connection.
+    ///
+    /// Each call advances the frame counter, so the caller must send the frame. Otherwise the peer
+    /// would reject all later ones.
     pub(super) fn close(&mut self, out: &mut Vec<u8>, start: usize) -> Result<(), Error> {
         let nonce = self.sending.next_nonce()?;
         let frame = &mut out[start..];
@@ -52,6 +56,8 @@ impl Seal {
             .sending
             .key
             .seal_in_place_separate_tag(nonce, Aad::empty(), frame);
+        // The cipher refuses only an oversized input, and the caller has checked the length. So
+        // this case has no error variant of its own.
         let tag = sealed.map_err(|_| Error::Malformed("a frame that can't be sealed"))?;
         out.extend_from_slice(tag.as_ref());
         Ok(())

@@ -3,7 +3,9 @@
 //! A snapshot is announced with its size, and then sent in chunks. Each chunk is acknowledged
 //! before the next is sent, so at most one is in the socket buffers. On a slow link the transfer
 //! therefore shares the bandwidth with heartbeats, instead of delaying them. The last chunk is
-//! acknowledged once the snapshot is installed. Handles:
+//! acknowledged once the snapshot is installed.
+//!
+//! The transfer guards against these faults:
 //!
 //! - *A corrupt, lost or duplicated chunk.* Each chunk has a checksum of everything up to its end.
 //! - *A wrong size.* The size is checked against the maximum, memory grows only as data arrives,
@@ -40,8 +42,8 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the receiver to install the snapshot: it writes and syncs all of it.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum number of snapshots that a node receives at one time. The second is for a new
-/// leader, while the old leader's transfer has not timed out yet.
+/// The maximum number of snapshots that a node receives at one time. It is 2 so that a new leader
+/// can send one while the old leader's transfer has not timed out yet.
 const RECEIVED_AT_ONCE_MAX: usize = 2;
 
 /// The snapshots that this node is receiving, on all connections.
@@ -146,6 +148,7 @@ where
             // Count this installation until the guard is dropped. It always gets a permit, because
             // there are as many as for receiving.
             let _installing = reception.installs.try_acquire();
+            // An error means that Raft has stopped, which is reported as a denial below.
             let installed = raft.install_full_snapshot(begin.vote, snapshot).await.ok();
             // The same vote in the reply means that this node accepted the sender as its leader. A
             // simulation then checks that the snapshot is really durable.

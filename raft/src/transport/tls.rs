@@ -2,7 +2,7 @@
 //! the cluster secret runs inside it. The *dialer* is the node that opens a connection, and the
 //! *acceptor* is the other.
 //!
-//! It adds protection that the cluster secret alone does not give, against:
+//! TLS protects against four things that the cluster secret alone does not:
 //!
 //! - *A stolen or guessed secret.* A node also needs a certificate of the cluster's authority.
 //!   Recorded traffic does not help to guess the secret, and cannot be decrypted with it.
@@ -95,7 +95,7 @@ impl PeerTls {
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(dialers)
             .with_single_cert(chain, key)?;
-        // Tickets serve only to resume sessions.
+        // TLS session tickets serve only to resume sessions, so send none.
         server.send_tls13_tickets = 0;
         Ok(Self {
             mode,

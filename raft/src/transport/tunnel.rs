@@ -2,13 +2,13 @@
 //!
 //! The transport authenticates a tunnel and sets up its encryption, and then hands it to its
 //! *owner*, the HTTP relay of the `server` crate. Messages are read, written and encrypted on the
-//! owner's thread, and share no socket with Raft. So no amount of them can delay a heartbeat.
-//! Tunnels exist from format version 2 on.
+//! owner's thread, and share no socket with Raft. So no amount of relayed traffic can delay a
+//! heartbeat. Tunnels exist from format version 2 on.
 //!
-//! Handles: *a peer that disappears without closing the connection.* Each end sends an empty frame
-//! every [`KEEPALIVE_PERIOD`], and gives up after [`SILENT_PERIODS_MAX`] periods without receiving
-//! any frame. It counts periods instead of measuring time, so a process that was paused does not
-//! blame its peer.
+//! A peer may disappear without closing the connection. So each end sends an empty frame, a
+//! *keep-alive*, every [`KEEPALIVE_PERIOD`], and gives up after [`SILENT_PERIODS_MAX`] periods
+//! without receiving any frame. It counts periods instead of measuring time, so a process that was
+//! paused does not blame its peer.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -24,10 +24,12 @@ use super::error::Error;
 
 const KEEPALIVE_PERIOD: Duration = Duration::from_millis(500);
 
-/// Six periods make three seconds. When a tunnel closes, the leader drops the waiters that came
-/// through it, so this matches the time after which any other silent waiter is dropped. A peer of
-/// an older release sends a keep-alive only once a second, and can still pause for a second without
-/// losing the tunnel.
+/// The number of keep-alive periods without a frame after which a tunnel gives up. Six make three
+/// seconds.
+///
+/// When a tunnel closes, the leader drops the waiters that came through it. It drops any other
+/// silent waiter after the same time. An older release sends a keep-alive only once a second, and
+/// such a peer can still pause for a second without losing the tunnel.
 const SILENT_PERIODS_MAX: u32 = 6;
 
 /// With more unwritten bytes than this, a tunnel [has no room](Tunnel::has_room).
@@ -112,6 +114,8 @@ impl Tunnel {
             self.silent_periods = 0;
             return Poll::Ready(Ok((!frame.is_empty()).then_some(frame)));
         }
+        // Only an error matters. If the socket is full, the task is woken when it can write the
+        // rest.
         let _flushed = self.connection.poll_flush(cx)?;
         // If the write has made room, return, so that the owner can queue more.
         match !had_room && self.has_room() {

@@ -68,8 +68,9 @@ impl<C: LogTypes> SubmittedLog<C> {
         let range = recovered
             .entries
             .map(|entries| (entries.first, entries.next));
-        // If there are live entries, read the last one, because only the entry itself has its log
-        // id. The filter ensures that `next - 1` is at least `first`, and the loop runs once.
+        // The WAL knows only indices, so read the last live entry, if there is one, to get its log
+        // id. That entry has the index `next - 1`, and `locate` returns exactly one location for
+        // it. The filter makes the `max` redundant.
         if let Some((first, next)) = range.filter(|(first, next)| first < next) {
             let index = (next - 1).max(first);
             for location in wal.locate(index, next, usize::MAX)? {
@@ -77,9 +78,9 @@ impl<C: LogTypes> SubmittedLog<C> {
             }
         }
         let committed = recovered.committed.as_ref().map(decode_id).transpose()?;
-        // The committed log id is written after the entries that it covers, so they must all be
-        // there.
-        // `next` is the index after the committed entry, and `end` the one after the last entry.
+        // The committed log id is written after the entries that it covers, so a log that ends
+        // before it has lost entries. `next` is the index after the committed entry, and `end` is
+        // the index after the last entry.
         let (next, end) = (committed.next_index(), last.next_index());
         if next > end {
             let what = format!("committed log entries {end} to {} are missing", next - 1);
@@ -109,7 +110,8 @@ impl<C: LogTypes> SubmittedLog<C> {
         let mut kept = Vec::new();
         for entry in entries {
             let index = entry.index();
-            // The largest index is refused too, because the index after it would overflow.
+            // Refuse an entry that does not follow the previous one. `u64::MAX` leaves no hole, but
+            // gets the same error, because `index + 1` would overflow.
             if next.is_some_and(|next| next != index) || index == u64::MAX {
                 return Err(Error::Refused(format!("entry {index} would leave a hole")));
             }
@@ -164,7 +166,8 @@ impl<C: LogTypes> SubmittedLog<C> {
         // ends at the last purged entry, even if the caller named an earlier one: a truncation
         // cannot undo a purge.
         self.last = if next > first { last } else { self.purged };
-        // A log that is now empty and was never purged may start again at any index; see `range`.
+        // Keep a range if entries remain, or if a purge has fixed the index at which the log
+        // continues. Otherwise it becomes `None`, and the next entry may have any index.
         let range = (first, next.max(first));
         self.range = Some(range).filter(|_| next > first || self.purged.is_some());
     }
@@ -172,6 +175,7 @@ impl<C: LogTypes> SubmittedLog<C> {
     /// Drops the entries up to `upto`.
     pub(super) fn purge(&mut self, upto: LogIdOf<C>) {
         let index = upto.index;
+        // The log then starts after `index`. If the purge covers every entry, the range is empty.
         let next = self.range.map_or(index + 1, |(_, next)| next);
         while let Some(cached) = self
             .cache
@@ -251,8 +255,11 @@ pub(super) fn encode(value: &impl HasFormat, bytes_max: usize) -> Result<Vec<u8>
     Ok(bytes)
 }
 
-/// Decodes a value that the WAL has returned. `what` names it in the error. The WAL has verified
-/// the bytes, so a failure means that they are of another type, not that they are corrupt.
+/// Decodes a value that the WAL has returned. `what` names it in the error.
+///
+/// The WAL has verified the record's hash, so the bytes are not corrupt. If they do not decode, the
+/// log was written with other Rust types than it is being read with. That is a mistake in the
+/// program, so the error is `Refused`.
 fn decode<T: HasFormat>(bytes: &[u8], what: &str) -> Result<T, Error> {
     codec::decode(bytes, bytes.len())
         .map(|Formatted(value)| value)
@@ -266,6 +273,7 @@ pub(super) fn read_entry<C: LogTypes>(
 ) -> Result<C::Entry, Error> {
     let entry: C::Entry = decode(&location.read(index)?, "log entry")?;
     if entry.index() != index {
+        // The record's hash was valid, so this too is a mistake in the program, not corruption.
         let found = entry.index();
         return Err(Error::Refused(format!("entry {found} at index {index}")));
     }

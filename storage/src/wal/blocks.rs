@@ -5,9 +5,9 @@
 //! accounts for it at its true size. It is still followed by a sync, which empties the device's
 //! cache.
 //!
-//! Handles: *a file system that opens a file for direct writes but then rejects them,* as mergerfs
-//! does. The write is repeated through the page cache, as are all later writes to that segment.
-//! That is safe, because nothing in its blocks has been acknowledged yet.
+//! Some file systems, such as mergerfs, open a file for direct writes but then reject them. A
+//! rejected write is repeated through the page cache, as are all later writes to that segment. That
+//! is safe, because nothing in its blocks has been acknowledged yet.
 
 use std::io;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl BlockWriter {
             self.memory = Vec::new();
         }
         match written {
-            // The file system rejects direct writes (`EINVAL`); see the module's documentation.
+            // The file system rejects direct writes (`EINVAL`), so use the page cache from now on.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 tracing::debug!(%error, "direct write refused; using the page cache");
                 self.file = Arc::clone(&self.buffered);

@@ -6,10 +6,11 @@
 //! nodes would fail within milliseconds, and none could restart, because starting needs to write
 //! too.
 //!
-//! So the log owns [`SPARE_SEGMENTS`] more files than it needs, each allocated, written once, and
-//! as large as a segment. A new segment is one of these files under a new name, and each purge
-//! returns files to the reserve. The log therefore needs space from the file system only to refill
-//! the reserve. If that fails, the node purges its log early.
+//! So the log owns [`SPARE_SEGMENTS`] more files than it needs. Each is as large as a segment, and
+//! has been written in full, so that its disk blocks are allocated. A new segment is one of these
+//! files under a new name, and each purge returns files to the reserve. The log therefore needs
+//! space from the file system only to refill the reserve. If that fails, the node purges its log
+//! early.
 //!
 //! A purge can free more files than the reserve needs. The log keeps those too, up to
 //! [`SPARE_PLACES`] spare files in all. A new file has to be filled with zeros before it can be a
@@ -24,7 +25,7 @@
 //! writer's queue.
 //!
 //! So entries wait before they reach Raft, until [`DiskReserve::has_room`] reports that they fit
-//! into the files that the log owns. Some small records cannot wait there: votes, purges, and the
+//! into the files that the log owns. Some small records bypass that check: votes, purges, and the
 //! entries that Raft creates itself. To leave room for those, the check does not count the free
 //! part of the segment that is being written.
 //!
@@ -137,7 +138,8 @@ impl DiskReserve {
         self.segment_bytes
     }
 
-    /// Records the result of the latest attempt to create a file, and logs when that changes.
+    /// Records the result of the latest attempt to create a spare file. Logs the first failure, and
+    /// the first success after it.
     pub(crate) fn note_attempt(&self, error: Option<&Error>) {
         let was_stuck = self.stuck.swap(error.is_some(), Ordering::Relaxed);
         match error {

@@ -81,9 +81,9 @@ pub(crate) struct Index {
     /// The index of the first entry in `positions`. Normally that is the first live entry.
     ///
     /// During recovery it can be higher. Suppose that recovery starts at segment 5, whose head says
-    /// that entries 100 to 199 are live. They were in earlier segments, so their positions are
-    /// unknown, and `known` is 200. A later record purges or truncates them, which is why those
-    /// segments were no longer needed.
+    /// that entries 100 to 199 are live. Those entries were in earlier segments, which recovery
+    /// does not read. So their positions are unknown, and `known` is 200. In an intact log a later
+    /// record purges or truncates them, or recovery would have started at an earlier segment.
     known: u64,
 }
 
@@ -139,8 +139,8 @@ impl Index {
                 snapshot,
                 oldest,
             } => {
-                // A repeated purge drops no entries, but it can still free segments, by raising
-                // `oldest` below.
+                // Drop entries only if this purge goes beyond the last one. A repeated purge can
+                // still free segments, by raising `oldest` below.
                 if self
                     .state
                     .purged
@@ -196,6 +196,7 @@ impl Index {
     /// becomes empty, and continues at `index + 1`.
     fn purge(&mut self, index: u64) {
         let first = index.saturating_add(1);
+        // A log without a range is treated as an empty one that starts after the purge.
         let before = self
             .state
             .entries
@@ -235,8 +236,8 @@ impl Index {
             .copied()
     }
 
-    /// Returns the bytes of log between the beginnings of two live entries, in segments of
-    /// `segment_bytes`.
+    /// Returns the number of bytes from the start of entry `from` to the start of entry `to`, if
+    /// both are live. It assumes that every segment has `segment_bytes` bytes.
     pub(crate) fn distance(&self, from: u64, to: u64, segment_bytes: u32) -> Option<u64> {
         let offset = |index| Some(self.position(index)?.log_offset(segment_bytes));
         Some(offset(to)?.saturating_sub(offset(from)?))
@@ -247,8 +248,8 @@ impl Index {
     pub(crate) fn entry_before(&self, upto: u64, bytes: u64, segment_bytes: u32) -> Option<u64> {
         let end = self.position(upto)?.log_offset(segment_bytes);
         let is_far = |position: &Position| position.log_offset(segment_bytes) + bytes <= end;
-        // Positions are in ascending order, so the first `far` entries are far enough back. The
-        // result is the last of them.
+        // Positions are in ascending order, so those that lie at least `bytes` before `end` come
+        // first. `far` is their number, and the result is the last of them.
         let far = self.positions.partition_point(is_far) as u64;
         Some(self.known + far.checked_sub(1)?)
     }

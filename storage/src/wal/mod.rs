@@ -223,7 +223,8 @@ impl Wal {
         segment::entry_bytes_max(self.segment_bytes, self.directory.block_bytes())
     }
 
-    /// Returns the watermark. The metadata shares that file, and records there how new it must be.
+    /// Returns the watermark's file. The metadata uses it too, to record which of its versions was
+    /// written last.
     pub(crate) fn watermark(&self) -> Arc<Mutex<WatermarkFile>> {
         Arc::clone(&self.watermark)
     }
@@ -266,9 +267,9 @@ impl Wal {
         if number == durable.segment {
             return loaded.check_reaches(durable.offset, 0);
         }
-        // An older segment must have every record up to the one with which the next segment starts.
-        // If the next head is unreadable, require nothing (0). That segment is then corrupt itself,
-        // and its repair drops this one too.
+        // An older segment must have every record before the next segment's head. If that head is
+        // unreadable, the 0 requires no record at all. The next segment is then corrupt itself, and
+        // repairing it drops this older one too.
         let next = Beginning::read(directory, number + 1)
             .ok()
             .and_then(|next| next.head);
@@ -321,6 +322,7 @@ impl Wal {
         // The distance ends where the last entry starts, so add that entry's length.
         let distance = live.index.distance(first, last, self.segment_bytes);
         let position = live.index.position(last);
+        // Both entries are live, so neither default is used.
         distance.unwrap_or(0) + position.map_or(0, |position| position.bytes.into())
     }
 
@@ -345,6 +347,8 @@ impl Wal {
             let position = live.index.position(index);
             let segment = position.and_then(|position| live.segments.get(&position.segment));
             let (Some(position), Some(segment)) = (position, segment) else {
+                // The caller asked for an entry that is not live, which is a mistake in the
+                // program.
                 return Err(Error::Refused(format!("entry {index} is not in the log")));
             };
             bytes += position.bytes as usize;

@@ -1,22 +1,22 @@
 //! Pads each write to the end of its block, so that the next write starts in a new block.
 //!
-//! Handles: *an interrupted write that leaves garbage in every block that it touches.* If such a
-//! block held acknowledged records, they would be lost, possibly on all nodes at once.
+//! An interrupted write can leave garbage in every block that it touches. Without padding, such a
+//! block could hold acknowledged records. They would be lost, possibly on all nodes at once.
 //!
 //! Padding consists of records, because recovery expects records without gaps. There are two kinds.
 //!
 //! **A filler** is a single [record](super::record) that takes the rest of the block. It is used
 //! from format version 3 on, if the gap is long enough for it.
 //!
-//! **Padding records** are used in the earlier versions, because their releases know no filler, and
-//! in every version for a gap that is too short for a filler. Each is a truncation far beyond the
-//! last entry, so it changes nothing. They have a fixed length of 40 bytes, so the last one rarely
-//! ends exactly at the block boundary. Suppose that 96 bytes of a block are left:
+//! **Padding records** are used before format version 3, because releases of those versions cannot
+//! read a filler. They are also used for a gap that is too short for a filler. Each is a truncation
+//! far beyond the last entry, so it changes nothing. They have a fixed length of 40 bytes, so the
+//! last one rarely ends exactly at the block boundary. Suppose that 96 bytes of a block are left:
 //!
 //! 1. The write ends with two whole padding records, and the first 16 bytes of a third. That third
 //!    record is called *cut*.
-//! 2. For now, the log ends before the cut record. Nothing claims that it is durable: neither the
-//!    watermark nor the `synced` field of any record.
+//! 2. For now, the log ends before the cut record. Recovery finds no claim that the cut record is
+//!    durable, either in the watermark file or in the `synced` field of a record.
 //! 3. The next write starts in the next block, with the other 24 bytes. If a power cut tears that
 //!    write, the log still ends before the cut record, and nothing acknowledged is lost.
 //!

@@ -69,8 +69,8 @@ pub(crate) struct WriteQueue {
     /// Wakes the callers that are waiting for room in the queue.
     drained: Notify,
     failure: Failure,
-    /// Is told how many bytes are still to be written, so that it can tell whether more would fit
-    /// on the disk.
+    /// The queue reports its unwritten bytes to the reserve, which works out from them whether more
+    /// entries would fit on the disk.
     reserve: Arc<DiskReserve>,
     /// The number of submitted operations that are durable.
     durable: AtomicU64,
@@ -138,7 +138,7 @@ impl WriteQueue {
         self.lock().committed = Some(id);
     }
 
-    /// Waits until the queue is within its bound.
+    /// Waits until the queue holds at most [`QUEUE_BYTES_MAX`] bytes.
     pub(crate) async fn wait_for_room(&self) {
         loop {
             let drained = self.drained.notified();
@@ -192,9 +192,9 @@ impl WriteQueue {
             batch.push(request);
         }
         pending.bytes -= taken;
-        // Hold the id back while requests remain, because the entry that it names may be among
-        // them. If the id reached the disk first and the node crashed, recovery would conclude that
-        // a committed entry had been lost.
+        // Hold the committed log id back while requests remain, because the entry that it names may
+        // be among them. If the id reached the disk first and the node crashed, recovery would
+        // conclude that a committed entry had been lost.
         let committed = match pending.requests.is_empty() {
             true => pending.committed.take(),
             false => None,

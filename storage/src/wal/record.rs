@@ -227,6 +227,7 @@ pub(crate) fn write_head(out: &mut Vec<u8>, version: u8, sequence: u64, payload:
         // The head contains the segment's salt, so it is hashed with a fixed key instead.
         salt: Salt::HEAD,
         sequence,
+        // A head is at offset 0, so nothing in its segment precedes it.
         synced: 0,
         version,
     };
@@ -292,7 +293,8 @@ impl Record<'_> {
         self.kind == KIND_PURGE
     }
 
-    /// Returns the operation, or `None` if the payload is invalid.
+    /// Returns the operation, or `None` if the payload is invalid. Fails if this build does not
+    /// know the record's format version.
     pub(crate) fn op(&self) -> Result<Option<Op>, UnknownVersion> {
         match self.version {
             1..=5 => Ok(Op::read_payload(self.kind, self.payload)),
@@ -304,8 +306,9 @@ impl Record<'_> {
 /// Reads the record at the start of `bytes`, if it is intact and belongs to the segment with this
 /// salt.
 pub(crate) fn read<'a>(bytes: &'a [u8], salt: &Salt) -> Option<Record<'a>> {
-    // `sequence` compares the first bytes of the salt. Doing that first keeps recovery from hashing
-    // megabytes for each stretch of client data that merely looks like a header.
+    // `sequence` also checks that the header has the first bytes of this salt. Doing that first
+    // keeps recovery from hashing megabytes for each stretch of client data that merely looks like
+    // a header.
     let sequence = sequence(bytes, salt)?;
     let header = bytes.first_chunk::<HEADER_BYTES>()?;
     let length = u32::from_le_bytes(*header[20..].first_chunk()?) as usize;

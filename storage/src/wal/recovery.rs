@@ -8,16 +8,17 @@
 //! that are not a record. Either the rest was never acknowledged, because a crash interrupted the
 //! write, or it has been lost. Dropping acknowledged records would let this node vote twice, or
 //! forget what it promised a leader. Refusing to open after every crash would make the log useless.
-//! So recovery cuts the log only where nothing proves that more of it was durable. There are three
-//! kinds of proof:
+//! So recovery cuts the log only where nothing proves that more of it was durable.
+//!
+//! There are three kinds of proof:
 //!
 //! 1. The [watermark](super::watermark), a small file that records how far the log has been synced.
 //!    After a process crash it covers everything that was acknowledged. It is not synced with each
 //!    append, so after a power cut it may cover less.
 //! 2. An intact record beyond the point where reading stopped. Each record's field `synced` says
-//!    how far the segment was durable when the record was written. If that offset is past the
-//!    point, durable records are missing. So every write is proven by the next one, and only the
-//!    last is not.
+//!    how far the segment was durable when the record was written. If that offset is beyond where
+//!    reading stopped, durable records are missing. So each write proves that the one before it was
+//!    durable. Only the last write has no such proof.
 //! 3. The head of a later segment, which is written only once everything before it is durable.
 //!
 //! One case cannot be detected. The disk corrupts the last synced write, and a power cut also loses
@@ -71,8 +72,8 @@ pub(crate) struct RecoveredLog {
     pub(crate) offset: u32,
     /// The next record's number.
     pub(crate) sequence: u64,
-    /// True if the log ends in the middle of a block, without padding. The writer must deal with
-    /// that before it appends.
+    /// True if the log ends in the middle of a block, without padding. Before it appends, the
+    /// writer must move to a new segment or pad that block.
     pub(crate) is_unpadded: bool,
     /// The watermark, already moved to `offset` if the log is padded.
     pub(crate) watermark: WatermarkFile,
@@ -95,7 +96,7 @@ pub(crate) fn create(
     // Name the file only once it has its head. Otherwise the garbage of an interrupted write would
     // make the log look used.
     let temporary = "first.tmp";
-    // The callback could cancel the creation by returning false.
+    // `create_file` returns `None` only if the callback cancels it, and this callback never does.
     let first = segment::create_file(directory, temporary, segment_bytes, |_| Ok(true))?;
     let first = first.expect("the callback never stops it");
     let first = Segment::unused(1, segment_bytes, first).map_err(failed)?;
@@ -143,6 +144,7 @@ pub(crate) fn is_used(directory: &dyn Directory) -> Result<bool, Error> {
             let file = directory
                 .open(&name)
                 .map_err(|e| Error::io("open", &directory.path(&name), e))?;
+            // `padding::fill` needs a segment that is at least as long as its head.
             let (bytes, salt) = (head.bytes.max(*length as u32), head.salt);
             let end = End {
                 offset: *length as u32,
@@ -181,9 +183,9 @@ pub(crate) fn open(
     remove_temporary_files(directory)?;
     let numbers = list_segments(directory)?;
     let (newest, unused) = load_newest(directory, store_id, &numbers, &watermark)?;
-    // Check the end of the newest segment first, because its records determine which older segments
-    // are needed. `strays` is the number of bytes from that end to the end of the last stray
-    // record.
+    // Check that no durable records are missing from the end of the newest segment. Do that first,
+    // because its purges determine which older segments are needed. `strays` is the number of bytes
+    // from the end of the log to the end of the last stray record, or 0.
     let strays = newest.check_end(watermark.watermark())?;
     let oldest = newest.oldest_needed()?;
     let last = newest.segment.number;
@@ -282,7 +284,8 @@ fn load_newest(
         }
         unused.push(number);
     }
-    // No segment has a head. Every log has at least segment 1.
+    // No segment has a head. Report the watermark's segment as missing, or segment 1, which every
+    // log starts with. The 0 says that there is no newest segment.
     Err(missing(directory, acknowledged.max(1), 0))
 }
 
@@ -368,9 +371,9 @@ fn finish(
     file.write_at(start as u64, &zeros)
         .and_then(|()| file.sync())
         .and_then(|()| directory.sync())
-        // The watermark has two slots, and an update must leave one of them intact. If the last
-        // process was killed, the newer slot may exist only in the page cache, and the other may be
-        // garbage. So make the newer one durable before updating.
+        // Sync the watermark before updating it. Its file has two slots, and one must stay intact
+        // during an update. If the last process was killed, the newer slot may exist only in the
+        // page cache, and the other may be garbage.
         .and_then(|()| watermark.sync())
         .and_then(|()| {
             watermark.update(|watermark| {

@@ -35,7 +35,8 @@
 //!   knows. But no client's bytes ever lie at the start of a file. The log first writes zeros
 //!   there, and syncs them before the file is named as a segment. After that it writes only heads
 //!   there. A head contains its segment's number, so an old head cannot pass for a new one. A torn
-//!   head is as harmless as any other torn record, because the new salt is in its start.
+//!   head is as harmless as any other torn record, because its hash covers the new salt, which no
+//!   client knows.
 //! - *In the length fields of forged headers.* Hashing as many bytes as each header claims could
 //!   delay startup by hours. So every header contains the first bytes of the salt in the clear, and
 //!   recovery compares those first.

@@ -156,8 +156,8 @@ pub(crate) fn entry_bytes_max(segment_bytes: u32, block_bytes: usize) -> usize {
 }
 
 /// Returns the maximum offset of a segment's first operation. The head is padded to whole blocks.
-/// The last padding record may not fit, and its rest then starts the next block. That rest is at
-/// most [`HEADER_BYTES`] long.
+/// The last padding record may cross the block boundary, and the first operation then follows the
+/// part that lies in the next block. That part is at most [`HEADER_BYTES`] long.
 pub(crate) fn padded_head_bytes_max(block_bytes: usize) -> usize {
     HEAD_BYTES_MAX.next_multiple_of(block_bytes) + HEADER_BYTES
 }

@@ -28,13 +28,13 @@ const FILL_PERIOD: Duration = Duration::from_secs(2);
 /// Time between two attempts to recycle a purged segment that is still being read.
 const READ_PERIOD: Duration = Duration::from_millis(20);
 
-/// The handle of the thread.
+/// The writer's handle on the background thread.
 #[derive(Debug)]
 pub(crate) struct SegmentPool {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
-    /// The spare files in a simulation. It has no background thread, so files are prepared and
-    /// recycled when the writer asks.
+    /// The spare files, in a simulation only; otherwise the background thread owns them. A
+    /// simulation has no such thread, so files are prepared and recycled when the writer asks.
     spares: Option<Mutex<SpareFiles>>,
 }
 
@@ -224,7 +224,7 @@ impl Shared {
     ///
     /// 1. Recycle a released segment.
     /// 2. Prepare the segment that the writer wants.
-    /// 3. Sleep until the next check, if that is not due yet.
+    /// 3. Sleep until `next_check`, the time at which 4 and 5 are due.
     /// 4. Retry the released segments that were still being read.
     /// 5. Create a file that the reserve is missing.
     ///
@@ -236,10 +236,12 @@ impl Shared {
         let mut requests = self.lock();
         while !requests.closed {
             let has_spare = spares.iter().any(Option::is_some);
-            // Recycle only once the next segment has been prepared. Preparing takes a spare file,
-            // which frees a place for a recycled one. In the other order, a file might be deleted
-            // as one spare too many, and a full disk may have no room to replace it. The exception
-            // is a wanted segment for which there is no spare: recycling provides one.
+            // Normally, prepare the next segment before recycling. Preparing uses up a spare file,
+            // so there is then room for one more spare. In the other order, a released file might
+            // be deleted as one spare too many, and a full disk may have no room to replace it.
+            //
+            // But if a segment is wanted and there is no spare, recycle first, because that
+            // provides one. So `is_next_made` means "recycling may go ahead".
             let is_next_made =
                 requests.ready.is_some() || (requests.wanted.is_some() && !has_spare);
             if is_next_made && let Some(segment) = requests.released.pop_front() {
@@ -315,7 +317,8 @@ impl Shared {
     /// Makes one file for the reserve if one is missing and the disk has room. Returns true if it
     /// did.
     fn fill_reserve(&self, spares: &mut SpareFiles) -> bool {
-        // If the file system cannot tell how much room it has, the next write shows it.
+        // If the file system cannot report its free space, assume that there is enough. On a full
+        // disk, creating the file then fails.
         let free = self.directory.free_bytes().unwrap_or(u64::MAX);
         self.reserve.set_disk_free_bytes(free);
         let is_short = spares.iter().flatten().count() < SPARE_SEGMENTS;
@@ -332,6 +335,8 @@ impl Shared {
             segment::create_file(&*self.directory, &name, self.segment_bytes, self.go_on())
         };
         self.reserve.note_attempt(made.as_ref().err());
+        // `note_attempt` has recorded any error. The file is then still missing, for a later
+        // attempt.
         spares[place] = made.unwrap_or_default();
         spares[place].is_some()
     }
@@ -376,6 +381,7 @@ impl Shared {
     /// finds the file and tries again.
     fn recycle(&self, segment: Segment, spares: &mut SpareFiles) {
         let name = segment::name(segment.number);
+        // `place` is the first free index among the spare files, and becomes the file's name.
         let place = spares.iter().position(Option::is_none);
         // Check the file's real length, which corruption may have changed.
         let fits = segment.file.length().ok() == Some(self.segment_bytes.into());

@@ -3,10 +3,12 @@
 //!
 //! After a crash, the log may end in damaged records. If they were never synced, recovery can drop
 //! them. If they were acknowledged, the log is corrupt. The two look the same, so recovery needs to
-//! know how far the log had been synced. Each record's field `synced` proves that for the writes
-//! before it, but only this file can prove it for the last write. The writer updates the file after
-//! each sync, and *before* it acknowledges anything. So after a process crash, the watermark covers
-//! everything that was acknowledged.
+//! know how far the log had been synced. Each record states, in its field `synced`, how far the log
+//! was durable when it was written. But no record follows the last write, so only this file can
+//! show that the last write was synced.
+//!
+//! The writer updates the file after each sync, and *before* it acknowledges anything. So after a
+//! process crash, the watermark covers everything that was acknowledged.
 //!
 //! The file is not synced on each update, because that would double the cost of an append. So after
 //! a power cut it may be stale. It is never ahead of the log, because it only ever describes bytes
@@ -19,8 +21,8 @@
 //!   if it had never been created.
 //!
 //! The file has two checksummed slots, in different disk blocks. A power cut may leave garbage in
-//! any block that has unsynced writes. So updates stay in one slot until a sync has covered the
-//! last of them, and only then move to the other slot. One slot is therefore always intact.
+//! any block that has unsynced writes. So all updates between two syncs go to the same slot, and
+//! leave the other, durable one alone. One slot is therefore always intact.
 //!
 //! A slot has no format version. Its encoding belongs to the layout version of the data directory,
 //! and every startup rewrites it.
@@ -173,7 +175,7 @@ fn read_slot(slot: &[u8; SLOT_BYTES]) -> Option<(u64, Watermark)> {
     };
     let checksum = u32::from_le_bytes(*slot[32..].first_chunk()?);
     let count = number(0)?;
-    // Every written slot has a count above 0.
+    // A count of 0 is invalid, because the first write already has the count 2.
     if checksum != crc32fast::hash(&slot[..32]) || count == 0 {
         return None;
     }

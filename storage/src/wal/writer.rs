@@ -42,7 +42,7 @@ use crate::error::Error;
 /// Metrics of an open log.
 #[derive(Debug, Default)]
 pub struct LogMetrics {
-    /// Time to write and sync a batch of the queue.
+    /// The whole time for one batch, including encoding and any move to a new segment.
     pub appends: DurationHistogram,
     /// Time that the disk took for the write and the sync.
     pub syncs: DurationHistogram,
@@ -102,7 +102,8 @@ impl Writer {
         }
     }
 
-    /// Does one turn of the log's threads, in a simulation. Returns false if a write failed.
+    /// Stands in for the log's threads in a simulation: refills the disk reserve by one file, and
+    /// writes one batch. Returns false if a write failed.
     pub(crate) fn step(&mut self) -> bool {
         self.pool.step();
         !self.queue.has_requests() || self.write_batch()
@@ -153,6 +154,7 @@ impl Writer {
             let segment = self.pool.take(self.segment.number + 1)?;
             self.begin(segment)?;
         }
+        // Encode the cut padding record again. `flush` writes only its missing part.
         if self.ends_in_cut_record() {
             padding::write_record(&mut self.buffer, &self.segment, self.sequence);
             self.sequence += 1;
@@ -181,6 +183,7 @@ impl Writer {
         let offset = self.synced + self.buffer.len() as u32;
         live.index
             .apply(&op, self.segment.number, offset)
+            // An operation that cannot follow the previous ones is a mistake in the program.
             .map_err(Error::Refused)?;
         let header = RecordHeader {
             salt: self.segment.salt,

@@ -26,22 +26,28 @@
 //!
 //! # What ends an epoch
 //!
-//! - *The leader is cut off, and does not know it.* It cannot grant, because a grant needs a
-//!   commit, but it must not reply from its stale state either. So an epoch ends when no quorum has
-//!   acknowledged any message that was sent within the last election timeout.
-//! - *Leadership is lost and regained between two of the monitor's checks.* Another node may have
-//!   led meanwhile, and changed the table. The higher term reveals this. An epoch belongs to one
-//!   term, its batches are proposed for that term, and Raft refuses them in any other.
-//! - *The process was paused* (SIGSTOP, an overloaded machine). When it resumes, requests may be
-//!   handled before the monitor runs. So each of the monitor's checks is valid only until a
-//!   deadline, which the driver tests before it handles requests ([`LeadershipRecord::expire`]).
-//! - *A proposal fails,* so its outcome is unknown. The coordinator would wait for that outcome
-//!   forever. Ending the epoch makes it give up the requests in flight.
-//! - *Leadership is being transferred.* Normally a follower refuses to vote while it hears from its
-//!   leader. During a transfer it votes at once, so another node may lead at any moment, and Raft
-//!   refuses all further proposals. So before the node requests a transfer, it *gives up* the term
-//!   ([`LeadershipRecord::give_up`]): it ends its epoch, and starts no other in that term. It does
-//!   the same if Raft refuses a proposal because of a transfer, whichever node requested that.
+//! *The leader is cut off, and does not know it.* It cannot grant, because a grant needs a commit,
+//! but it must not reply from its stale state either. So an epoch ends when no quorum has
+//! acknowledged any message that was sent within the last election timeout.
+//!
+//! *Leadership is lost and regained between two of the monitor's checks.* Another node may have led
+//! meanwhile, and changed the table. The higher term reveals this. An epoch belongs to one term,
+//! its batches are proposed for that term, and Raft refuses them in any other.
+//!
+//! *The process was paused* (SIGSTOP, an overloaded machine). When it resumes, requests may be
+//! handled before the monitor runs. So each of the monitor's checks is valid only until a deadline.
+//! The server's driver task tests that deadline before it handles requests
+//! ([`LeadershipRecord::expire`]).
+//!
+//! *A proposal fails,* so its outcome is unknown. The coordinator would wait for that outcome
+//! forever. Ending the epoch makes it give up the requests in flight.
+//!
+//! *Leadership is being transferred.* Normally a follower refuses to vote while it hears from its
+//! leader. During a transfer it votes at once, so another node may lead at any moment, and Raft
+//! refuses all further proposals. So before the node requests a transfer, it *gives up* the term
+//! ([`LeadershipRecord::give_up`]): it ends its epoch, and starts no other in that term. It does
+//! the same if Raft refuses a proposal because of a transfer, whichever node requested the
+//! transfer.
 //!
 //! # Why batches of different epochs cannot be confused
 //!
@@ -154,6 +160,7 @@ pub(crate) fn spawn(
     tasks.spawn("lost quorum", lost_quorum.run());
     let context = Arc::clone(context);
     tasks.spawn("elections", async move {
+        // `first_election` covers the start of this process, and `leaderless` the time after it.
         first_election::run(&context).await;
         leaderless::run(&context, heartbeat).await;
     });

@@ -6,9 +6,11 @@
 //!
 //! Raft responds to each proposal when it has been applied or lost. Only the failures matter here,
 //! because the state machine sends the outcomes of applied batches to the coordinator itself. A
-//! failure ends the proposal's epoch, so that the coordinator stops waiting for an outcome. During
-//! a leadership transfer Raft refuses all proposals, so a new epoch would fail too. That failure
-//! therefore *gives up* the term: no further epoch starts in it.
+//! failure ends, or *revokes*, the proposal's epoch, so that the coordinator stops waiting for an
+//! outcome.
+//!
+//! During a leadership transfer Raft refuses all proposals, so a new epoch would fail too. A
+//! refusal for that reason therefore *gives up* the term: no further epoch starts in it.
 //!
 //! A proposal waits here while the log has no room for it ([`DiskReserve::has_room`]). To the
 //! coordinator, that looks like a slow disk.
@@ -106,6 +108,7 @@ impl ProposalEnd {
                 reason: ForwardReason::LeadershipTransfer,
                 ..
             }))) => Self::LeadTransferred,
+            // Any other error, or a dropped responder, leaves the entry's fate unknown.
             _ => Self::Lost,
         }
     }
@@ -144,8 +147,8 @@ impl Proposals {
         // Encode on the caller's thread, to keep that work off Raft's thread.
         let payload = EntryContent::Batch(batch).encode(self.written.get());
         // The driver's limit on the commands in a batch keeps even the largest below this size, so
-        // this is a bug. The batch cannot be proposed, and the coordinator must not wait for it, so
-        // end the epoch.
+        // a larger batch is a bug. Such a batch cannot be proposed, and the coordinator must not
+        // wait for it, so end the epoch.
         if payload.0.len() > BATCH_BYTES_MAX {
             tracing::error!(
                 bytes = payload.0.len(),
@@ -223,8 +226,8 @@ impl Proposer {
         }
     }
 
-    /// Hands one entry to Raft. Returns its term and a future for its result, or `None` if it was
-    /// refused.
+    /// Hands one entry to Raft. Returns its term and a future for its result. Returns `None` if its
+    /// epoch has ended, or if Raft did not accept the call.
     async fn hand_over(
         &self,
         raft: &RaftHandle,
@@ -254,8 +257,8 @@ impl Proposer {
             }
             ProposalEnd::LeadTransferred => {
                 self.metrics.lost.add_one();
-                // `give_up` returns a guard that would allow epochs again when it is dropped.
-                // `keep` prevents that.
+                // `give_up` returns a guard, and dropping it would allow new epochs in this term.
+                // `keep` leaves the term given up for good.
                 self.leadership.give_up(term).keep();
             }
         }

@@ -65,12 +65,13 @@ struct Inner {
     current: Option<TermEpoch>,
     /// The time at which the current epoch expires, unless a newer view extends it.
     leads_until: u64,
-    /// The newest term that was given up for a leadership transfer. No epoch begins in this term or
-    /// an earlier one.
+    /// The newest term in which this node has *given up* serving, to transfer leadership, or 0 for
+    /// none. No epoch begins in this term or an earlier one.
     given_up: u64,
     /// True once the node is stopping. No epoch begins after that.
     stopping: bool,
-    /// No epoch begins while this is true; see [`LeadershipRecord::hold`].
+    /// True while a restored or recovered cluster checks for a rival. No epoch begins meanwhile;
+    /// see [`LeadershipRecord::hold`].
     is_held: bool,
     /// The term in which this node leads, and when it learned that.
     led: Option<(u64, TokioInstant)>,
@@ -103,12 +104,14 @@ impl LeadershipRecord {
         self.lock().current.map(|current| current.epoch)
     }
 
-    /// Applies a new view. It ends the current epoch if the view requires that, starts a new one if
-    /// possible, and publishes the result. Returns the epoch that has started, if any.
+    /// Applies a new view, and publishes the resulting status. Ends the current epoch if this node
+    /// may no longer serve in that epoch's term. Starts a new epoch if the node may serve and has
+    /// none, and returns that epoch.
     pub(crate) fn observe(&self, view: &ClusterView) -> Option<TermEpoch> {
         let mut inner = self.lock();
         inner.observe_leader(view);
         inner.caught_up = view.caught_up;
+        // Without a deadline, 0 stands for a time that has already passed.
         inner.leads_until = view.leads_until.unwrap_or(0);
         let may_serve = view.leading
             && view.leads_until.is_some()
@@ -153,7 +156,7 @@ impl LeadershipRecord {
         self.lock().history.changes()
     }
 
-    /// Returns for how long this node has led in its present term.
+    /// Returns for how long this node has led in its present term, or zero if it does not lead.
     pub(crate) fn led_for(&self) -> Duration {
         let led = self.lock().led;
         led.map_or(Duration::ZERO, |(_, since)| since.elapsed())
@@ -293,12 +296,13 @@ pub(crate) struct GivenUpTerm<'a> {
 }
 
 impl GivenUpTerm<'_> {
-    /// Leaves the term given up, because Raft has been asked for the transfer, and then accepts no
-    /// more proposals in the term.
+    /// Leaves the term given up for good. Call this once Raft has been asked for the transfer,
+    /// because Raft then accepts no more proposals in the term.
     ///
-    /// Guards do not nest. If two transfers overlap, dropping the earlier guard restores its old
-    /// value even though the later one was kept. An epoch can then begin, but it never serves: Raft
-    /// refuses its `Activate` entry, and that refusal gives up the term again.
+    /// Guards do not nest. If two transfers overlap, dropping the earlier guard restores `given_up`
+    /// to its value before both, even if the later guard was kept. That is harmless. An epoch can
+    /// then begin, but Raft refuses the `Activate` entry with which it would start to serve, and
+    /// the refusal gives up the term again.
     pub(crate) fn keep(mut self) {
         self.before = None;
     }

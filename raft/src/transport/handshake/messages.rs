@@ -101,9 +101,9 @@ pub(super) struct Challenge {
 }
 
 impl Challenge {
-    /// Answers a `Hello`, or refuses it if there is no common version. Every other reason to refuse
-    /// would reveal something about this node, so those checks wait until the dialer has proved
-    /// that it knows the secret.
+    /// Answers a `Hello`, or refuses it if one node writes a format version that the other cannot
+    /// read. Every other reason to refuse would reveal something about this node, so those checks
+    /// wait until the dialer has proved that it knows the secret.
     pub(super) fn answer(own: &Identity, hello: &Hello, nonce: Nonce) -> Result<Self, Refusal> {
         let versions = own.versions();
         let version = versions.common(hello.versions).ok_or(Refusal::Version {
@@ -120,9 +120,13 @@ impl Challenge {
     }
 }
 
-/// The acceptor's reply to each of the dialer's two messages. `T` is the [`Challenge`] after the
-/// `Hello`, and the acceptor's own proof after the dialer's proof. The encoding of `Refused` is the
-/// same in all versions.
+/// The acceptor's reply to a message from the dialer. There are two in a handshake:
+///
+/// - In the reply to the `Hello`, `T` is the [`Challenge`].
+/// - In the reply to the dialer's proof, `T` is the acceptor's own proof.
+///
+/// The encoding of `Refused` is the same in all format versions, so that any build can read why it
+/// was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum AcceptorAnswer<T> {
     Refused(Refusal),

@@ -9,28 +9,35 @@
 //!                                             <- Proof(HMAC "acceptor", both)        or Refused
 //! ```
 //!
-//! Each proof includes the incarnation of its sender's data. It is an HMAC-SHA-256 under
-//! `CLUSTER_SECRET` over the sender's role, that incarnation, and the whole `Hello` and
-//! `Challenge`. (This is the protocol SKID3 with more fields: *Handbook of Applied Cryptography*,
-//! section 10.3.2, <https://cacr.uwaterloo.ca/hac/>.) Handles:
+//! A proof is an HMAC-SHA-256 under `CLUSTER_SECRET`. It covers the sender's role, the incarnation
+//! of the sender's data, and the whole `Hello` and `Challenge`. The incarnation is sent along with
+//! it. This is the protocol SKID3 with more fields (*Handbook of Applied Cryptography*, section
+//! 10.3.2, <https://cacr.uwaterloo.ca/hac/>).
 //!
-//! - *A peer without the secret.* Neither side continues until the other has proved that it knows
-//!   the secret. The acceptor proves last, so a port scanner learns two random ids and nothing that
-//!   depends on the secret.
-//! - *Replay.* Each side contributes a fresh 256-bit nonce, so a recorded proof is valid in no
-//!   other handshake.
-//! - *Reflection.* The role is part of the proof, so a proof that is sent back to its author is not
-//!   valid.
-//! - *Another node at an old address.* Suppose that a follower loses its disk, and restarts empty.
-//!   If the leader took it for the same node, it would count entries that no longer exist there.
-//!   But the node has a new id. A dialer that expects a particular node names its id, and any other
-//!   node refuses.
-//! - *An old copy of a node's data,* which has forgotten votes and entries. A node refuses a peer
-//!   if it knows of a newer incarnation of that peer, whether from the peer itself or from another
-//!   node; see [`incarnation`](crate::incarnation).
-//! - *Another cluster.* Cluster ids are compared in every handshake. A node that has no cluster id
-//!   yet may only send and answer control requests, which are the requests outside of Raft. It
-//!   learns its cluster id through them.
+//! The handshake guards against the following faults.
+//!
+//! *A peer without the secret.* Neither side continues until the other has proved that it knows the
+//! secret. The acceptor proves last, so a port scanner learns two random ids and nothing that
+//! depends on the secret.
+//!
+//! *Replay.* Each side contributes a fresh 256-bit nonce, so a recorded proof is valid in no other
+//! handshake.
+//!
+//! *Reflection.* The role is part of the proof, so a proof that is sent back to its author is not
+//! valid.
+//!
+//! *Another node at an old address.* Suppose that a follower loses its disk, and restarts empty. A
+//! leader that took it for the same node would count entries that no longer exist there. But the
+//! restarted node has a new id. A dialer that expects a particular node names its id, and any other
+//! node refuses.
+//!
+//! *An old copy of a node's data,* which has forgotten votes and entries. A node refuses a peer if
+//! it knows of a newer incarnation of that peer, whether from the peer itself or from another node;
+//! see [`incarnation`](crate::incarnation).
+//!
+//! *Another cluster.* Cluster ids are compared in every handshake. A node that has no cluster id
+//! yet may only send and answer control requests, which are the requests outside of Raft. It learns
+//! its cluster id through them.
 //!
 //! # Versions
 //!
@@ -105,8 +112,9 @@ pub(crate) async fn dial(
     kind: ConnectionKind,
     expected_node_id: Option<u64>,
 ) -> Result<(), Error> {
-    // With TLS, mix in a value that is unique to this TLS session, its *exporter*. A man in the
-    // middle has two different sessions, and so cannot pass a proof from one to the other.
+    // With TLS, mix the secret with the *exporter*, a value that is unique to this TLS session. A
+    // man in the middle has two different sessions, and so cannot pass a proof from one to the
+    // other.
     let secret = &proof::bind(secret, connection.stream().exporter());
     let hello = Hello::new(own, kind, expected_node_id, Nonce::random()?);
     send(connection, &hello).await?;
@@ -210,7 +218,8 @@ fn check_ids(hello: &Hello, challenge: &Challenge) -> Result<(), Refusal> {
     match (hello.cluster_id, challenge.cluster_id) {
         (Some(dialer), Some(acceptor)) if dialer != acceptor => Err(Refusal::OtherCluster),
         (Some(_), Some(_)) => Ok(()),
-        // At least one of the two belongs to no cluster yet.
+        // At least one of the two nodes belongs to no cluster yet. It needs control requests to
+        // join one, and may use nothing else.
         _ if hello.kind == ConnectionKind::Control => Ok(()),
         _ => Err(Refusal::NoCluster),
     }

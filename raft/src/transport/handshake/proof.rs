@@ -83,9 +83,9 @@ impl Proof {
             .is_ok()
     }
 
-    /// Refuses node `node_id`, which made this proof, if this node knows a newer incarnation of it.
-    /// That node is then running on an old copy of its data. Control connections are still allowed,
-    /// because the node needs them to find that out.
+    /// Refuses the peer `node_id`, which made this proof, if this node knows a newer incarnation of
+    /// it. The peer is then running on an old copy of its data. Its control connections are still
+    /// allowed, because it needs them to find that out.
     pub(super) fn check_incarnation(
         &self,
         own: &Identity,
@@ -142,6 +142,7 @@ fn mac(
     challenge: &Challenge,
     incarnation: Incarnation,
 ) -> Hmac<Sha256> {
+    // The trailing spaces give both labels the same length.
     let label: &[u8; 24] = match role {
         Role::Dialer => b"ticketing peer: dialer  ",
         Role::Acceptor => b"ticketing peer: acceptor",

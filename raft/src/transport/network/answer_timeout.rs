@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Maximum time for the next answer of a node whose disk is slow. After it, the disk or the
-/// connection is considered to hang. An append or a vote may wait for two syncs: the one in
-/// progress, and its own.
+/// The maximum wait for the next reply of a node whose disk is slow. After this time, the disk or
+/// the connection is considered to hang. The limit has to cover two syncs, because an append or a
+/// vote may wait for the sync in progress, and then for its own.
 pub(crate) const SLOW_ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// Minimum time for the answer to a request with entries.
@@ -50,8 +50,8 @@ impl AnswerTimeout {
         Self { silent, max }
     }
 
-    /// Returns the deadline for a reply that has been awaited from the time `since`. `heard` is the
-    /// time of the follower's latest acknowledgement on any connection.
+    /// Returns the deadline for a reply, if the wait for it began at `since`. `heard` is the time
+    /// of the follower's latest acknowledgement on any connection.
     pub(super) fn deadline(self, since: Instant, heard: Option<Instant>) -> Instant {
         let alive = heard.map_or(since, |heard| heard.max(since));
         (alive + self.silent).min(since + self.max)

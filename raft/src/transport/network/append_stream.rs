@@ -4,22 +4,26 @@
 //!
 //! The stream has no task of its own, and is polled by openraft's replication task. Each poll
 //! encodes all available requests, writes them together, and returns the next reply if one has
-//! arrived. Handles:
+//! arrived.
 //!
-//! - *A peer that stops replying.* Each reply must arrive within a timeout after the previous one,
-//!   or after its request. Otherwise the stream ends with an error. A connection for entries is
-//!   then closed, because TCP may not retransmit on it until long after a partition has healed. A
-//!   connection for heartbeats is closed only after a few timeouts in a row (see
-//!   [`PooledConnection`]).
-//! - *A connection that closes*, inside a frame or between two. That is always an error, so that
-//!   openraft does not assume that unanswered requests were delivered.
-//! - *A follower that has lost entries that it acknowledged.* That is an error too; see
-//!   [`ReplicationProgress`].
-//! - *A follower that needs entries that are about to be purged.* Sending them would delay the
-//!   purge, and let the log grow. So the stream ends with an error, and the follower gets a
-//!   snapshot.
-//! - *A stream that lingers.* The stream ends as soon as its input has ended and its last reply has
-//!   been returned, so it delays neither heartbeats nor a change of leader.
+//! The stream copes with the following faults.
+//!
+//! *A peer that stops replying.* If a reply is overdue ([`AnswerTimeout`]), the stream ends with an
+//! error. A connection for entries is then closed, because TCP may not retransmit on it until long
+//! after a partition has healed. A connection for heartbeats is closed only after a few timeouts in
+//! a row (see [`PooledConnection`]).
+//!
+//! *A connection that closes*, inside a frame or between two. That is always an error, so that
+//! openraft does not assume that unanswered requests were delivered.
+//!
+//! *A follower that has lost entries that it acknowledged.* That is an error too; see
+//! [`ReplicationProgress`].
+//!
+//! *A follower that needs entries that are about to be purged.* Sending them would delay the purge,
+//! and let the log grow. So the stream ends with an error, and the follower gets a snapshot.
+//!
+//! *A stream that lingers.* The stream ends as soon as its input has ended and its last reply has
+//! been returned, so it delays neither heartbeats nor a change of leader.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -109,11 +113,11 @@ where
         }
     }
 
-    /// Sets whether the stream replicates entries. Only such a stream can delay a purge, so only it
-    /// is ended when the follower lags too far.
+    /// Sets whether the stream replicates entries. Only such a stream can delay a purge, so only
+    /// such a stream is ended when the follower needs entries that are due to be purged.
     ///
-    /// The requests themselves do not show this. While the next entry is corrupt, a replicating
-    /// stream sends requests without entries, which look like heartbeats.
+    /// The stream cannot tell this from its requests. If the leader cannot read the next entry from
+    /// its disk, a replicating stream sends requests without entries, which look like heartbeats.
     pub(super) fn reading_log(mut self, reads_log: bool) -> Self {
         self.reads_log = reads_log;
         self
@@ -140,9 +144,9 @@ where
                         return Err(Error::Quiet);
                     }
                     let first = request.prev_log_id.next_index();
-                    // `is_sent` is false if the entry `first` is due to be purged. openraft cannot
-                    // purge entries that a stream is sending. Ending the stream lets it purge them,
-                    // and send a snapshot instead.
+                    // `is_sent` means "may still be sent", and is false if the entry `first` is due
+                    // to be purged. openraft cannot purge entries that a stream is sending. So end
+                    // the stream, and openraft purges them and sends a snapshot instead.
                     if self.reads_log && !self.progress.is_sent(first) {
                         return Err(Error::LagsBehindLog);
                     }
@@ -239,6 +243,7 @@ where
             AppendAnswer::Conflict => {
                 let prev = request
                     .prev
+                    // A request without `prev` starts the log, so it cannot conflict.
                     .ok_or(Error::Malformed("a conflict before the first entry"))?;
                 // The follower lacks `prev`. openraft accepts a hint about where the two logs
                 // agree, but our reply has no field for one. So openraft finds that point by
@@ -290,8 +295,9 @@ where
                     this.metrics.calls_failed.add_one();
                 }
                 let is_kept = match error {
-                    // Keep a heartbeat connection. It is closed once too many heartbeats in a row
-                    // are late.
+                    // Close a connection for entries, but keep one for heartbeats. The latter is
+                    // closed later if `PooledConnection::is_usable` finds too many replies
+                    // outstanding.
                     Error::Timeout(_) => !this.reads_log,
                     // This node ended the stream itself, and nothing is wrong with the connection.
                     Error::LagsBehindLog | Error::Quiet => true,

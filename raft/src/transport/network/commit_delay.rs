@@ -1,8 +1,9 @@
 //! Drops append requests that carry only the commit index, if another request follows soon.
 //!
 //! openraft sends two requests for each batch: one with its entry, and one to announce that it is
-//! committed. The second costs a follower half as much as the first, and no client waits for it. So
-//! it is held back for [`COMMIT_DELAY`], and dropped if another request comes in that time.
+//! committed. The announcement costs a follower half as much as the entry, and no client waits for
+//! it. So the announcement is held back for [`COMMIT_DELAY`], and dropped if another request comes
+//! in that time.
 //!
 //! # Why it is safe
 //!

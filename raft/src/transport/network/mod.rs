@@ -2,22 +2,29 @@
 //!
 //! openraft asks [`PeerNetwork`] for a [`PeerClient`] for each of its tasks, such as the
 //! replication to one follower. A client sends append requests as an
-//! [`AppendStream`](append_stream::AppendStream), which has many of them in flight. Handles:
+//! [`AppendStream`](append_stream::AppendStream), which has many of them in flight.
 //!
-//! - *A peer that is down, or a different node at its address.* A failed dial is reported as
-//!   `Unreachable`, so openraft backs off. It waits 20 to 100 ms, far less than its default of up
-//!   to a second.
-//! - *A large transfer that would delay a heartbeat.* Heartbeats, replication and snapshots each
-//!   have their own connection.
-//! - *A slow disk that looks like a dead peer.* A heartbeat does not wait for the disk, and times
-//!   out after the limit that openraft passes (`soft_ttl`). An append gets more time while
-//!   heartbeats show that the peer is alive ([`answer_timeout`]). A vote request gets
-//!   [`SLOW_ANSWER_MAX`], because a late vote still counts for as long as the election lasts.
-//! - *A lagging follower that keeps the log from being purged,* because openraft is still sending
-//!   it those entries. [`PeerNetwork::stop_sending_up_to`] ends such streams.
-//! - *A leader that has lost its quorum, but still reaches some followers.* Each heartbeat renews a
-//!   follower's *lease* on its leader, during which it refuses to vote. So this leader could keep
-//!   the others from electing one that can serve. [`PeerNetwork::keep_quiet`] pauses its requests.
+//! The network copes with the following faults.
+//!
+//! *A peer that is down, or a different node at its address.* A failed dial is reported as
+//! `Unreachable`, so openraft backs off. The pause is 20 to 100 ms, far less than openraft's
+//! default of up to a second.
+//!
+//! *A large transfer that would delay a heartbeat.* Heartbeats, replication and snapshots each have
+//! their own connection.
+//!
+//! *A slow disk that looks like a dead peer.* A heartbeat does not wait for the disk, and times out
+//! after the limit that openraft passes (`soft_ttl`). An append gets more time while heartbeats
+//! show that the peer is alive ([`answer_timeout`]). A vote request gets [`SLOW_ANSWER_MAX`],
+//! because a late vote still counts for as long as the election lasts.
+//!
+//! *A lagging follower that keeps the log from being purged,* because openraft is still sending it
+//! those entries. [`PeerNetwork::stop_sending_up_to`] ends such streams.
+//!
+//! *A leader that has lost its quorum, but still reaches some followers.* After each heartbeat a
+//! follower refuses to vote for a time, called its *lease*, which has nothing to do with the leases
+//! of locks. So this leader could keep the others from electing one that can serve.
+//! [`PeerNetwork::keep_quiet`] pauses its requests.
 
 mod answer_timeout;
 mod append_stream;
@@ -95,9 +102,9 @@ impl PeerNetwork {
     /// another node at once. Errors are ignored, because the follower's lease soon expires by
     /// itself.
     pub(crate) async fn end_lease(&self, id: u64, peer: &Peer, vote: Vote, limit: Duration) {
-        // openraft has no message for this, but a leadership transfer also ends the lease. Name
-        // this node as its own successor, so that no follower starts a campaign because of the
-        // message.
+        // openraft has no message for this, but a leadership transfer also ends the lease. So send
+        // a transfer that names this node as its own successor, so that no follower starts a
+        // campaign because of the message.
         let request = TransferLeaderRequest::new(vote, vote.leader_id().voted_for, None);
         let mut client = self.client(id, peer, ConnectionKind::Raft);
         let _ = client.transfer_leader(request, RPCOption::new(limit)).await;

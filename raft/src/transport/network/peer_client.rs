@@ -2,7 +2,7 @@
 //!
 //! Each client belongs to one task: the replication to a peer, the heartbeats to it, a snapshot for
 //! it, or the vote request of one election. The client dials when it first needs a connection, and
-//! then keeps it. Handles:
+//! then keeps it. It copes with these faults:
 //!
 //! - *A dial that takes longer than a heartbeat.* A call waits for the dial only until its own
 //!   timeout. The dial continues, and the next call uses its connection. Otherwise no connection
@@ -130,7 +130,8 @@ impl PeerClient {
         })
     }
 
-    /// Waits for a new connection until `deadline`, which is `time_limit` after the call began.
+    /// Waits for a new connection until `deadline`. `time_limit` is the caller's whole timeout, and
+    /// serves only for the error message.
     async fn new_connection(
         &mut self,
         time_limit: Duration,
@@ -201,8 +202,9 @@ impl PeerClient {
             let answer = taken.connection.expect_frame().await?;
             Ok(messages::decode_answer(kind, &answer))
         };
-        // The outer result is the timeout, the next is the connection's I/O, and the innermost is
-        // the peer's reply. `taken` is closed unless a branch stores it in `self`.
+        // Three results are nested here: the timeout, the connection's I/O, and the peer's reply.
+        // The connection in `taken` is closed at the end of this call, unless a branch stores it in
+        // `self`.
         let answer = match timeout_at(deadline, asked).await {
             Ok(Ok(answer)) => {
                 // A denial is a valid reply, so the connection still works.
@@ -213,8 +215,9 @@ impl PeerClient {
             }
             Ok(Err(error)) => Err(error),
             Err(_) => {
-                // The dial may have used up most of the time, so keep a new connection. An old one
-                // that times out is probably dead.
+                // Keep a newly dialled connection, because the dial may have used up most of the
+                // time. Its next user must skip the late reply. An older connection that times out
+                // is probably dead, so close it.
                 if let Some(mut connection) = taken.filter(|_| is_new) {
                     connection.abandoned += 1;
                     self.connection = Some(connection);
@@ -258,6 +261,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
+            // `soft_ttl` is the timeout that openraft suggests for one call.
             let time_limit = option.soft_ttl();
             let connection = self.connect(time_limit).await;
             let connection = connection.map_err(|error| error.to_rpc_error())?;
@@ -290,7 +294,7 @@ impl NetVote<TypeConfig> for PeerClient {
         // In a simulation, check that this node's own vote is durable before it asks for others.
         promises::vote(&rpc.vote);
         let request = Candidacy::from(rpc);
-        // The voter syncs before it answers.
+        // The voter syncs its vote before it replies, so allow for a slow disk.
         let time_limit = option.soft_ttl().max(SLOW_ANSWER_MAX);
         let answer: VoteAnswer = self.ask(MessageKind::Vote, &request, time_limit).await?;
         Ok(answer.into())
@@ -301,6 +305,7 @@ impl NetVote<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        // Unlike a vote, a pre-vote stores nothing, so it needs no extra time for a sync.
         let (request, time_limit) = (Candidacy::from(rpc), option.soft_ttl());
         let answer: VoteAnswer = self.ask(MessageKind::PreVote, &request, time_limit).await?;
         Ok(answer.into())

@@ -1,8 +1,8 @@
 //! The progress of replication: which entries each follower has acknowledged to this leader, and
 //! which ones the leader still sends.
 //!
-//! Handles: *a follower that has lost entries,* for example because its disk was reset to an older
-//! state. openraft assumes that this never happens:
+//! It serves to detect *a follower that has lost entries,* for example because its disk was reset
+//! to an older state. openraft assumes that this never happens:
 //!
 //! 1. The follower has acknowledged entry 100, but its log now ends at 90.
 //! 2. The leader sends entry 101. The follower replies with a *conflict*, because it lacks entry
@@ -11,9 +11,9 @@
 //!    retries thousands of times a second.
 //!
 //! So a conflict at an acknowledged entry is never passed to openraft. The request fails instead,
-//! which makes openraft back off, and the node bars that follower from the cluster (rule 6 in
-//! [`incarnation`](crate::incarnation)). Any other conflict halves the range that openraft
-//! searches, so those cannot repeat forever.
+//! which makes openraft back off. The follower is also reported to the node, which bars it from the
+//! cluster as it would an old copy (rule 6 in [`incarnation`](crate::incarnation)). Any other
+//! conflict halves the range that openraft searches, and so cannot repeat forever.
 //!
 //! A conflict counts as lost entries only if the entry was acknowledged in the same term, and
 //! *before* the request was sent. A healthy follower never reports such a conflict. Within a term
@@ -54,8 +54,9 @@ struct Follower {
     heard: Instant,
 }
 
-/// The newest entry that a follower has acknowledged, in the term of the leader that it was
-/// acknowledged to (`matchIndex` in the Raft paper, figure 2).
+/// The newest entry that a follower has acknowledged (`matchIndex` in the Raft paper, figure 2).
+/// `term` is the term of the leader that got the acknowledgement, not that of the entry. It is
+/// compared first, so an acknowledgement in a later term always wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct MatchIndex {
     term: u64,

@@ -4,13 +4,14 @@
 //!
 //! When a leader's process dies, its operating system closes these connections at once. So this
 //! node can suspect the failure long before its election timer expires. It can also tell a peer
-//! that asks whether it has lost the leader too. A leader has several connections to a node, for
-//! replication and for heartbeats. Only the end of the last one is reported, so replacing a single
-//! connection raises no alarm.
+//! that asks whether it has lost the leader too.
 //!
-//! Both uses are only hints, and safety does not depend on them. A leader behind a cut cable keeps
-//! its streams until the kernel closes them, and a closed stream does not prove that the leader is
-//! gone.
+//! A leader has several connections to a node, for replication and for heartbeats. Only the end of
+//! the last one is reported, so replacing a single connection raises no alarm.
+//!
+//! The state of these streams is only a hint, and safety does not depend on it. A leader behind a
+//! cut cable keeps its streams until the kernel closes them, and a closed stream does not prove
+//! that the leader is gone.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -57,6 +58,7 @@ impl LeaderStreams {
 
     /// Returns true if the leader with this committed vote has an open stream.
     pub(crate) fn has_open(&self, vote: &Vote) -> bool {
+        // An uncommitted vote names a candidate, not a leader.
         vote.committed && self.lock().contains_key(&key(vote))
     }
 

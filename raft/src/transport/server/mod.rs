@@ -1,15 +1,16 @@
 //! The incoming connections: accepts them, runs the handshake, and serves each kind.
 //!
-//! Handles:
+//! The server copes with these events:
 //!
 //! - *Floods of connections.* Each connection occupies one of a limited number of *slots*, and must
 //!   authenticate within [`HANDSHAKE_TIMEOUT`]. When the slots are full, a connection that has not
-//!   authenticated yet can be *evicted*, which means closed to make room, and members' addresses
-//!   have priority ([`admission`](support::admission)). So a flood never closes a peer's
-//!   authenticated connection. Nor can a flood from other addresses keep out a peer's new
-//!   connection, which an election needs. A dialer that gets no slot is disconnected, after a
-//!   `Busy` refusal if it does not use TLS.
-//! - *Running out of file descriptors.* See [`accept`](support::accept).
+//!   authenticated yet can be *evicted*, which means closed to make room. So a flood never closes a
+//!   peer's authenticated connection. Members' addresses have priority
+//!   ([`admission`](support::admission)), so a flood from other addresses cannot keep out a peer's
+//!   new connection either, which an election needs. A dialer that gets no slot is disconnected,
+//!   after a `Busy` refusal if it does not use TLS.
+//! - *Running out of file descriptors.* An error in accepting a connection does not end the server;
+//!   see [`accept`](support::accept).
 //! - *Garbage.* The connection is closed, and at most one line per second is logged.
 //! - *Shutdown.* The listener and all sockets are closed immediately, so that peers notice without
 //!   delay.
@@ -211,6 +212,7 @@ where
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if let Some(accepting) = accepting {
+            // The task's sockets are dropped even if it panicked, so its result does not matter.
             let _ = accepting.await;
         }
     }
@@ -241,6 +243,8 @@ where
                 _ = stopped.changed() => break,
                 (stream, address) = acceptor.accept() => {
                     self.clone().begin(stream, address, &mut connections);
+                    // An evicted connection keeps its file descriptor until its task runs. Yield to
+                    // those tasks if there are many.
                     self.slots.close_evicted().await;
                 }
                 // Remove finished tasks from the set.
@@ -263,6 +267,8 @@ where
             tasks.spawn(boxed(async move {
                 let _permit = permit;
                 self.log_end(address, Err(Error::Refused(Refusal::Busy)));
+                // The refusal is already logged, and the connection closes whether or not it
+                // arrives.
                 let _ = timeout(HANDSHAKE_TIMEOUT, turn_away(stream)).await;
             }));
         }
@@ -298,6 +304,7 @@ where
         let tls = self.own.credentials().current_tls();
         let mut connection = Box::new(Connection::accepted(stream, tls.as_deref()).await?);
         let certificate = connection.stream().certificate().cloned();
+        // TLS here always includes the dialer's certificate, so no certificate means no TLS.
         if certificate.is_none() && tls.is_some_and(|tls| tls.mode == TlsMode::Require) {
             handshake::turn_away(&mut connection, Refusal::TlsRequired).await?;
             return Err(Refusal::TlsRequired.into());
@@ -309,6 +316,7 @@ where
             // be.
             if let Some(certificate) = &certificate {
                 let addresses = self.handler.peer_addresses(node_id);
+                // A node that is still starting does not know the addresses yet.
                 let addresses = addresses.ok_or(Refusal::NotReady)?;
                 if !addresses
                     .iter()
@@ -368,6 +376,7 @@ where
                 let _ = closed.await;
                 Ok(())
             }
+            // Not reached: the handshake refuses these kinds until Raft has started.
             (ConnectionKind::Raft | ConnectionKind::Snapshot, None) => {
                 Err(Error::Refused(Refusal::NotReady))
             }

@@ -3,20 +3,26 @@
 //!
 //! One task serves each connection, with no other task between the socket and Raft. It reads the
 //! requests that have arrived, and passes them to Raft in order. It writes the replies in the same
-//! order, with one write for all that are ready. Handles:
+//! order, with one write for all that are ready.
 //!
-//! - *A vote request to a node that has no log yet.* The request is denied here, and never reaches
-//!   Raft.
-//! - *A peer that sends without reading.* The requests in progress and the unwritten replies are
-//!   both limited, and reading stops at either limit.
-//! - *Entries for which the log has no room,* because the disk is full and the next purge has not
-//!   freed any yet. They are denied, and the leader resends them after a pause. Heartbeats have no
-//!   entries, so they are still answered.
-//! - *A disk that hangs.* openraft replies to heartbeats without waiting for the disk, so that a
-//!   slow disk does not cost the leader its quorum. But with a hung disk, the leader would keep
-//!   counting on a follower that can store nothing. So in that case the replies are held back. Raft
-//!   still receives the heartbeats, so this node does not start an election.
-//! - *A peer that disappears without closing the connection.* The connection has an idle timeout.
+//! The task copes with the following faults.
+//!
+//! *A vote request to a node that has no log yet.* The request is denied here, and never reaches
+//! Raft.
+//!
+//! *A peer that sends without reading.* The requests in progress and the unwritten replies are both
+//! limited, and reading stops at either limit.
+//!
+//! *Entries for which the log has no room,* because the disk is full and the next purge has not
+//! freed space yet. The request is denied, and the leader resends it after a pause. Heartbeats have
+//! no entries, so they are still answered.
+//!
+//! *A disk that hangs.* openraft replies to heartbeats without waiting for the disk, so that a slow
+//! disk does not cost the leader its quorum. But with a hung disk, the leader would keep counting
+//! on a follower that can store nothing. So while the disk hangs, this task holds back the replies
+//! to heartbeats. Raft still receives the heartbeats, so this node does not start an election.
+//!
+//! *A peer that disappears without closing the connection.* The connection has an idle timeout.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -164,7 +170,8 @@ where
         Poll::Pending
     }
 
-    /// Creates the call to Raft for one request. The first poll sends it.
+    /// Decodes one request, and either denies it at once or creates the future that calls Raft.
+    /// Raft gets nothing until that future is polled.
     fn start(&mut self, frame: &Bytes) -> Result<Request, Error> {
         let (kind, content) = messages::split(frame)?;
         let raft = self.raft.clone();
@@ -198,7 +205,8 @@ where
                 }))
             }
             MessageKind::PreVote => {
-                // Only a real vote needs this node's own vote; see the function `vote`.
+                // `into_request` needs this node's own vote only to recognise a leadership transfer
+                // in a real vote request. A pre-vote passes `None`.
                 let request = messages::decode_vote(self.from, &content)?.into_request(None);
                 Ok(Request::in_progress(async move {
                     let answer = raft.pre_vote(request).await;
