@@ -7,25 +7,25 @@
 //!
 //! # Why no lease ends early
 //!
-//! Let real(S) be the real time at which a leader read its clock to make the stamp S. The claim is
-//! that for any stamp S1 and any later stamp S2 of one log, `real(S2) - real(S1) >= S2 - S1`. In
-//! other words, cluster time may stand still, but never runs faster than real time.
+//! Let real(S) be the real time at which a leader read its clock to make the stamp S. We show that
+//! for any stamp S1 and any later stamp S2 of one log, `real(S2) - real(S1) >= S2 - S1`. In other
+//! words, cluster time may stand still, but never runs faster than real time.
 //!
 //! That is all a lease needs. A grant's deadline is a whole lease after the stamp of its batch, and
 //! the client began to count before that stamp was read. So the client's count ends first.
 //!
 //! - *Under one leader,* a stamp is a base plus the monotonic time since the base was taken. The
-//!   clock is read after the batch is complete, and batches are proposed in order, so the claim
-//!   holds. While a run is in progress the leader may leave time out, which only lowers later
-//!   stamps.
+//!   clock is read after the batch is complete, and batches are proposed in order, so the
+//!   inequality holds. While a run is in progress, the leader may stop cluster time during an
+//!   outage, which only lowers later stamps.
 //! - *Across leaders,* the new leader starts from the last stamp S1 ([`Activation::now`]), and adds
-//!   the time since it applied the last entry with that stamp ([`Activation::moved_at`]). It
-//!   applied the entry after it was stamped, so it adds at most the real time since real(S1). After
-//!   a restart or a snapshot, it counts from when *this process* replayed the entry or installed
-//!   the snapshot. That is later still, so leases only get longer. For the same reason, the clock
-//!   is read after the entry has arrived, and again for each entry that repeats the newest stamp:
-//!   two leaders may use the same stamp, one long after the other.
-//! - *The base includes every earlier entry.* It is taken when this process applies its own
+//!   the time since it applied the last entry with that stamp ([`Activation::moved_at`]). It read
+//!   its clock after the entry had arrived, and so after the entry was stamped. So it adds at most
+//!   the real time since real(S1). Two leaders may use the same stamp, one long after the other,
+//!   which is why only the last such entry counts.
+//! - *After a restart or a snapshot,* the count begins when this process replayed the entry or
+//!   installed the snapshot. That too is after the entry was stamped, so leases only get longer.
+//! - *The base includes every earlier entry.* The base is taken when this process applies its own
 //!   `Activate` entry, and every batch of the epoch is proposed after that, in the same term. So
 //!   the leader knows all earlier stamps when it makes a new one, and stamps never decrease along
 //!   the log. If the base were taken sooner, a grant could get an older stamp than an entry before
@@ -104,7 +104,8 @@ impl Applier {
     /// Applies a batch that was proposed in `term` and written in format `version`. Read `now`
     /// after the entry has arrived.
     ///
-    /// Returns the outcomes, and the batch's epoch if this process's coordinator should get them.
+    /// Returns the outcomes. If the batch belongs to a leader epoch of this process, also returns
+    /// that epoch, whose coordinator should get the outcomes.
     pub fn apply(
         &mut self,
         now: u64,
@@ -113,9 +114,10 @@ impl Applier {
         batch: &Batch,
     ) -> (Applied, Option<LeaderEpoch>) {
         let applied = self.table.apply_in(version, batch);
-        // Restart the count even if the stamp equals the previous one. A later leader may have used
-        // that stamp again, and counting from its first use would run ahead of that leader's
-        // grants.
+        // The stamps differ only if the table has ignored the batch's stamp, as too old or too
+        // large. Otherwise cluster time counts from this entry, even if it repeats the previous
+        // stamp. A later leader may have used that stamp again, and counting from the first use
+        // would expire that leader's grants early.
         if batch.stamp == self.table.now() {
             self.moved_at = now;
         }
@@ -124,7 +126,7 @@ impl Applier {
         (applied, own.map(|(_, epoch)| epoch))
     }
 
-    /// See [`LockTable::switch_to`].
+    /// Applies the log's switch to a format version; see [`LockTable::switch_to`].
     pub fn switch_to(&mut self, version: u8) {
         self.table.switch_to(version);
     }
@@ -132,9 +134,8 @@ impl Applier {
     /// Applies a token floor that has arrived by `now`; see [`LockTable::raise`].
     pub fn raise(&mut self, now: u64, floor: TokenFloor) {
         if self.table.raise(floor) {
-            // The quarantine counts from the table's last stamp, which may be old. Restart the
-            // count, or the time that has already passed since that stamp would shorten the
-            // quarantine.
+            // The quarantine counts from the table's last stamp, which may be old. Leave out the
+            // time since that stamp, or it would shorten the quarantine.
             self.stand_still_until(now);
         }
     }

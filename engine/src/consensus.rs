@@ -43,14 +43,15 @@ pub trait Consensus: Send + 'static {
         with_records: bool,
     ) -> impl Future<Output = Option<Listing>> + Send + 'static;
 
-    /// Lists the jobs whose keys begin with `prefix`. `None` when consensus has stopped.
+    /// Lists the jobs whose keys begin with `prefix`. Returns `None` when consensus has stopped.
     fn jobs(
         &self,
         now: u64,
         prefix: String,
     ) -> impl Future<Output = Option<JobListing>> + Send + 'static;
 
-    /// Counts the sticky grants and records. `None` when consensus has stopped.
+    /// Reports which clients fill the table with sticky grants, records and jobs. Returns `None`
+    /// when consensus has stopped.
     fn census(&self) -> impl Future<Output = Option<Census>> + Send + 'static;
 
     /// Returns the lock table's counters and hash at `now`.

@@ -45,7 +45,8 @@ pub enum Feed {
 
 /// Returns the highest protocol level whose requests a log of this format version can store.
 pub fn level_of(format_version: u8) -> Level {
-    // These constants are the format versions 2, 3 and 4. Later versions add no protocol level.
+    // `CLAIMS`, `STICKY` and `JOBS` are the format versions 2, 3 and 4. Later versions add no
+    // protocol level.
     match format_version {
         ..CLAIMS => Level::One,
         CLAIMS => Level::Two,
@@ -63,10 +64,12 @@ pub struct Activation {
     pub origin: u64,
     /// Cluster time of the table.
     pub now: Stamp,
-    /// This process's monotonic clock, in nanoseconds, when it applied the last entry with the
-    /// stamp `now`. The new leader's stamps are at most `now` plus the time since this moment. The
-    /// entry was stamped before it was applied, so those stamps never run ahead of real time, and
-    /// no lease ends early.
+    /// The moment at which this process applied the last entry with the stamp `now`, in nanoseconds
+    /// of its monotonic clock.
+    ///
+    /// The new leader's stamps are at most `now` plus the time since this moment. The entry was
+    /// stamped before it was applied, so those stamps never run ahead of real time, and no lease
+    /// ends early.
     pub moved_at: u64,
     /// The stamp before which nothing is granted.
     pub quarantine_end: Stamp,
@@ -95,7 +98,7 @@ pub enum Leadership {
     /// This process follows and knows no leader.
     #[default]
     Unknown,
-    /// Another node leads: its client address, byte for byte as configured.
+    /// Another node leads. This is its address for clients, byte for byte as configured.
     Other(String),
     /// This process leads, though it may not be serving. Single mode always reports this.
     Own,

@@ -32,7 +32,7 @@ impl<T> Few<T> {
         };
     }
 
-    /// Removes the first element that matches `is_named`, and shrinks a list that is mostly empty.
+    /// Removes and returns the first element for which `is_named` returns true.
     pub(crate) fn remove(&mut self, is_named: impl Fn(&T) -> bool) -> Option<T> {
         let index = self.iter().position(is_named)?;
         let mut all = match std::mem::take(self) {
@@ -40,6 +40,7 @@ impl<T> Few<T> {
             Self::Other(all) => all,
         };
         let removed = all.remove(index);
+        // Free the memory of a list that was once much longer.
         if all.len() < all.capacity() / 4 {
             all.shrink_to_fit();
         }

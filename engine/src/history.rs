@@ -18,10 +18,11 @@ pub use crate::lock_table::{End, Ending};
 pub struct Waited {
     /// The lock's name.
     pub key: Key,
-    /// The time from its arrival to its reply, in nanoseconds.
+    /// The time from the arrival of this attempt to its reply, in nanoseconds.
     pub nanos: u64,
-    /// As `nanos`, but from the arrival of the call's first queued attempt. Each earlier attempt
-    /// has already been reported with a `Waited` of its own.
+    /// The time that the whole call has waited, in nanoseconds. A call that is retried has several
+    /// attempts, and this counts from the arrival of the first one that queued. Each earlier
+    /// attempt has already been reported with a `Waited` of its own.
     pub call_nanos: u64,
     /// The token of its grant. `None` if it got none, because it timed out, was withdrawn or
     /// refused, or was superseded by a retry.
@@ -54,9 +55,9 @@ pub struct AppliedBatch<'a> {
     pub had_runner: bool,
     /// The batch.
     pub batch: &'a Batch,
-    /// Its outcomes, and the leases that expired before its first command.
+    /// The batch's outcomes, and the leases that expired before its first command.
     pub applied: &'a Applied,
-    /// The grants that its commands ended, in order.
+    /// The grants that the batch's commands ended, in order.
     pub endings: &'a [Ending],
 }
 
@@ -85,6 +86,8 @@ impl AppliedBatch<'_> {
             }
             (Command::Stick(stick), Outcome::Changed(Ok(change))) => {
                 let Lock { grant, since, .. } = change.sticky.as_ref()?;
+                // A sticky grant was capped if its deadline is exactly the end of the maximum hold.
+                // The `?` passes over an identity that has no maximum.
                 let end = hold_end(*since, Some(stick.hold_seconds_max?));
                 (grant.deadline == end).then_some((grant.token, end))
             }

@@ -65,7 +65,7 @@ pub struct Identity {
     pub prefixes: Vec<String>,
     /// The kinds of request that it may make.
     pub rights: Vec<Right>,
-    /// Its limits. Without a quota, its keys and waiters are not counted at all.
+    /// Its quota. Without one, its keys and waiters are not counted at all.
     pub quota: Option<Quota>,
     /// Its maximum hold, in seconds. `None` if it may renew a lock for ever.
     pub hold_seconds_max: Option<u32>,
@@ -119,7 +119,8 @@ impl Identity {
         is_allowed.then_some(()).ok_or(Denial::Hold)
     }
 
-    /// Checks the lease of a sticky lock. As in an acquire, one that is too long is refused, not
+    /// Checks the lease of a sticky lock. A lease that is longer than any ordinary one needs
+    /// [`Right::Sticky`]. As in an acquire, a lease above the maximum hold is refused, not
     /// shortened.
     pub(crate) fn check_sticky(&self, lease: StickyLease) -> Result<(), Denial> {
         if lease.is_long() {
@@ -141,7 +142,8 @@ pub enum Denial {
     Prefix,
     /// It has reached its quota of keys.
     Keys,
-    /// It has reached its quota of waiters, or its limit on acquires without a wait.
+    /// It has reached its quota of waiters. This reason is also given if it has too many acquires
+    /// without a wait in flight, since that limit has no setting of its own.
     Waiters,
     /// The lease is longer than its maximum hold.
     Hold,
@@ -169,7 +171,8 @@ impl Denial {
     }
 }
 
-/// The client of a session. Its waiters and grants share this record, and may outlive the session.
+/// The client of a session. The session's waiters and grants share this value, and may outlive the
+/// session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requester {
     /// The identity as which the client has authenticated.

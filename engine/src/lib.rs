@@ -90,8 +90,8 @@
 //!
 //! A stamp is a count of nanoseconds, unrelated to any wall clock. A new leader first applies all
 //! earlier entries. It then continues from the last stamp in the log, and adds the time that has
-//! passed on its *own* monotonic clock since it *applied* that stamp. If several entries carry that
-//! stamp, it counts from the last of them.
+//! passed on its *own* monotonic clock since it *applied* that stamp. Two leaders can use the same
+//! stamp, one long after the other, so the new leader counts from the last entry that carries it.
 //!
 //! Suppose that a lease of 30 s is granted at stamp 100 s, and the leader dies. A follower has
 //! applied that entry 2 s after it was stamped, and becomes the leader 5 s later. Its stamps begin
@@ -103,23 +103,26 @@
 //! [`applier`] has the full argument.
 //!
 //! The client must stop relying on its lock before the table expires it. So the client counts its
-//! lease from a moment that is no later than the stamp: the moment at which it sent the request. If
-//! the reply reports a time in the queue, the client moves that starting point forward by that
-//! time. For example, it sends an acquire at 0 s, and the reply reports a wait of 20 s. It then
-//! counts a lease of 30 s as ending at 50 s.
+//! lease from a moment that is no later than the stamp: the moment at which it sent the request.
+//!
+//! An acquire may first wait in the queue for a long time, so the reply reports that wait, and the
+//! client adds it to its starting point. The leader measures the wait only up to the stamp, and
+//! subtracts 0.1 % for the drift of clocks. For example, a client sends an acquire at 0 s, and the
+//! reply reports a wait of 20 s. The client then counts a lease of 30 s as ending at 50 s.
 //!
 //! All this assumes that the hosts' clocks run at nearly the same *rate*, as every lease does
 //! ([Gray and Cheriton][leases]). They need not show the same time.
 //!
 //! Two more rules keep leases from getting much too long, or ending at a bad moment:
 //!
-//! - A restarted node continues from the last stamp, so the time between that stamp and the restart
-//!   is never counted, and leases get longer by that much. To keep that gap close to the downtime
-//!   itself, the leader stamps a batch at least once a second while a grant can expire, even an
-//!   empty batch. Once a minute is enough if all grants are sticky, since those are usually long.
+//! - A restarted node continues from the last stamp, so leases get longer by the time between that
+//!   stamp and the restart. On an idle cluster, that could be far more than the downtime. So while
+//!   a grant can expire, the leader stamps a batch at least once a second, even an empty one. Once
+//!   a minute is enough if all grants are sticky, since those are usually long.
 //! - A runner that finishes its work during an outage must still be able to report the result
-//!   afterwards, or the job would run again. So the last 10 s of a runner's lease pass only while
-//!   batches commit. That only holds cluster time back, which is always safe.
+//!   afterwards, or the job would run again. So once a runner has only 10 s of its lease left,
+//!   cluster time advances only while batches commit. That makes all other leases longer too, which
+//!   is safe.
 //!
 //! # Why a deposed leader grants nothing
 //!
@@ -130,16 +133,17 @@
 //! a later term, the old leader cannot commit it. A batch that did commit is in the log of every
 //! later leader, so they all know its grants.
 //!
-//! Even a timeout needs a commit, since a deposed leader may believe that a key is held when its
-//! successor has freed it. The table shows what each kind of reply rests on. The letters are the
-//! names of the replies in the protocol.
+//! Even a timeout depends on a commit, since a deposed leader may believe that a key is held when
+//! its successor has freed it. Any batch that was proposed after the acquire arrived will do. The
+//! table shows what each kind of reply rests on. The letters are the names of the replies in the
+//! protocol.
 //!
 //! | reply | why it is true, even if there is a new leader by now |
 //! |---|---|
 //! | granted, renewed, released, not current | it is the outcome of a committed batch |
 //! | timed out (`T`) | a batch that was proposed after the acquire arrived has committed, so this node still led then |
 //! | busy (`B`) | it only reports that this acquire got no grant, and nothing about who holds the lock |
-//! | moved (`M`), or no leader here (`E`) | none of the session's unanswered acquires was proposed, and none will be |
+//! | moved (`M`), or no leader here (`E`) | it is sent only if none of the session's unanswered acquires has been proposed, and the node never proposes them afterwards |
 //! | no reply, and the connection is closed | an acquire was proposed, and the next leader may still commit it |
 //!
 //! Some replies need no commit, and may be out of date, but none of them promises a lock. A *watch*
@@ -178,21 +182,27 @@
 //! be blocked for days. The caller gets an ordinary, *short* grant, and *converts* it with a second
 //! request.
 //!
-//! A *job* is a key under which work is done once for each *run*, such as tonight's backup. The
-//! caller acquires the job's key and sends two *steps*, a begin and a finish. They leave a *record*
-//! of the run, so that other callers skip it. A record is a sticky grant on a key of its own, which
-//! only a holder of the job's key can write. Between the two steps, a *reservation* on the job's
-//! grant keeps room for the record.
+//! A *job* is a key under which work is done once for each *run*, such as tonight's backup. A
+//! caller acquires the job's key, and sends two *steps*: a begin before the work, and a finish
+//! after it.
 //!
-//! Records expire, so the table also keeps an entry for each job. It has the latest run, the last
-//! success, and the *due time* by which the next run should begin. A scheduled run has a *tick*,
-//! the wall time for which it was scheduled.
+//! The steps leave a *record* of the run, and a later caller that finds the record skips the work.
+//! A record is a sticky grant on a key of its own, which only a holder of the job's key can write.
+//!
+//! The table has room for only so many sticky grants. So a begin puts a *reservation* on the job's
+//! grant, which keeps room for the record until the finish.
+//!
+//! Records expire, so the table also keeps an entry for each job. The entry has the latest run, the
+//! last success, and the *due time* by which the next run should begin.
+//!
+//! If a job runs on a schedule, each run has a *tick*, the wall time for which it was scheduled.
 //!
 //! # Limits
 //!
-//! Everything that a client can cause to grow has a limit. An acquire that meets one is refused as
-//! busy. An acquire is counted from its arrival until its reply, so later acquires cannot take the
-//! room that it was admitted to.
+//! Everything that a client can cause to grow has a limit on the server. (These limits are
+//! unrelated to an acquire's own limit on holders.) An acquire that would exceed one is refused as
+//! busy. An admitted acquire counts against the limits until its reply, so later acquires cannot
+//! take its room.
 //!
 //! There are limits on acquires in flight, on waiters and on *active keys*, which are the keys that
 //! are held or waited for. These three have hysteresis: refusals begin at 90 % and continue until
@@ -212,7 +222,7 @@
 //! | a client is paused for longer than its lease | the key may have a new holder; a store that checks tokens rejects the old one |
 //! | the leader dies | waiters retry at the next leader; grants, tokens and leases are kept |
 //! | the leader is cut off | it cannot commit, so it grants nothing; its epoch ends within an election timeout |
-//! | a batch is lost | the epoch ends: sessions with a proposed acquire are closed, and other requests are refused |
+//! | a batch is lost | the epoch ends: sessions with a proposed acquire are closed, and other requests are refused, although a release or renewal that was proposed may still commit |
 //! | a flood of requests | acquires are refused as busy; releases and renewals continue |
 //!
 //! # What is deliberately missing

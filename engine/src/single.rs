@@ -34,7 +34,9 @@ pub struct SingleNode {
     /// The monotonic time of the last call of [`Consensus::expire`]. The server makes that call
     /// before it stamps a batch, so `propose`, which is given no time, uses this as the present.
     round_at: u64,
+    /// The messages that the caller has not taken yet.
     feed: VecDeque<Feed>,
+    /// The status never changes, so it is returned once, and is `None` afterwards.
     status: Option<Status>,
     history: Option<Arc<dyn Recorder>>,
 }
@@ -92,12 +94,13 @@ impl SingleNode {
 
 impl Consensus for SingleNode {
     fn propose(&mut self, epoch: LeaderEpoch, batch: Batch) {
-        // If this process is paused during a run, the coordinator leaves the pause out of its
-        // stamps, so that the run keeps its lease. Cluster time then falls behind the monotonic
-        // clock. Move `began_at` forward by the same amount, so that listings and the history use
-        // the same time as the table. It never moves back: `round_at` was read a little before the
-        // stamp, so the value computed here is normally a little too early.
+        // Normally cluster time is the monotonic time since `began_at`. But if this process is
+        // paused during a run, the coordinator leaves the pause out of its stamps, so that the run
+        // keeps its lease. Move `began_at` forward by that pause, so that listings and the history
+        // use the same time as the table.
         let began_at = self.round_at.saturating_sub(batch.stamp.0);
+        // Never move it back. `round_at` was read a little before the stamp, so without a pause the
+        // new value is a little too early.
         self.began_at = self.began_at.max(began_at);
         let had_runner = self.table.has_runner();
         let applied = self.table.apply(&batch);

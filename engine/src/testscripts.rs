@@ -43,7 +43,8 @@ pub(crate) fn claim_number(claim: Claim) -> u64 {
 
 /// Returns an applicant of the identity `all`, with the [`claim`] that has this `number`.
 pub(crate) fn applicant(number: u64, attempt: u32, limit: u16, label: &str) -> Arc<Applicant> {
-    // An applicant takes only the limit, claim, attempt and label. The rest are placeholders.
+    // An applicant takes only the limit, claim, attempt and label. The other fields are
+    // placeholders.
     let acquire = ClaimedAcquire {
         wait: Wait(0),
         lease: Lease::from_seconds(1).expect("a lease"),
@@ -68,6 +69,7 @@ pub(crate) fn time(nanos: u64) -> String {
 /// Reads seconds as nanoseconds.
 pub(crate) fn parse_time(text: &str) -> Result<u64, Box<dyn Error>> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+    // Pad the fraction with zeros on the right, to the nine digits of nanoseconds.
     let nanos: u64 = format!("{fraction:0<9}").parse()?;
     Ok(seconds.parse::<u64>()? * SECOND + nanos)
 }

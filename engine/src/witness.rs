@@ -78,8 +78,9 @@ impl Witness {
         self.batches
     }
 
-    /// Returns true if `key` was held at any moment since [`place`](Self::place) returned this
-    /// value. Either the key is held now, or one of its grants has ended in a later batch.
+    /// Returns true if `key` was held at any moment since the log position `place`, which comes
+    /// from [`place`](Self::place). Either the key is held now, or one of its grants has ended in a
+    /// later batch.
     ///
     /// A test uses this to check that an acquire without a wait never times out on a key that was
     /// free all the time.
@@ -91,7 +92,7 @@ impl Witness {
     /// nanoseconds.
     pub(crate) fn observe(&mut self, taken_at: u64, batch: &Batch, applied: &Applied) {
         self.batches += 1;
-        // First the leases that the batch has expired. Despite its name, `has_slot` is an
+        // First check the leases that the batch has expired. Despite its name, `has_slot` is an
         // assertion: it checks the reported slot against the model.
         for lock in &applied.ended {
             self.has_slot(&lock.key, lock.grant.token, lock.slot);
@@ -176,8 +177,8 @@ impl Witness {
                     let believed = self.free(key, is_named).map(|held| held.token);
                     assert_eq!(*ended, believed, "{command:?}");
                 }
-                // A batch whose stamp is beyond the maximum refuses all of these, whatever the
-                // model holds. So there is nothing to check.
+                // A batch whose stamp is beyond the maximum refuses every `Stick` and every step of
+                // a run, whatever the model holds. So there is nothing to check.
                 (
                     Command::Stick(_)
                     | Command::Run(_)
@@ -221,9 +222,12 @@ impl Witness {
         held.map_or_else(|| self.ended[&token], |held| held.end_min)
     }
 
-    /// Notes that a client was told that the grant `token` will not expire before the real time
-    /// `end`. This is for replies that the coordinator builds itself, such as that to a look-up of
-    /// a name's token. The log does not show those, so the test reports them here.
+    /// Notes a promise to a client that the grant `token` will not expire before the real time
+    /// `end`.
+    ///
+    /// The witness sees only the log, which does not show the replies that the coordinator builds
+    /// itself. One of those is the reply to a client that looks up a holder name's token. The test
+    /// reports them here.
     pub(crate) fn promised(&mut self, token: Token, end: u128) {
         let mut grants = self.held.values_mut().flatten();
         if let Some(held) = grants.find(|held| held.token == token) {
@@ -294,7 +298,8 @@ impl Witness {
             // Only a retry can exceed the maximum hold, so its claim must have a grant.
             Attempt::HeldTooLong => assert!(!own.is_empty()),
             Attempt::Held(_) => assert!(!has_room),
-            // The table checks these causes only after it has found room on the key.
+            // The witness does not check that these causes are true. But the table tests for them
+            // only after it has found room on the key, so there must be room.
             Attempt::KeysFull | Attempt::Quarantined | Attempt::TokensExhausted => {
                 assert!(has_room)
             }

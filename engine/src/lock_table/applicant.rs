@@ -17,12 +17,12 @@ pub struct Applicant {
     /// `None` for an acquire of level 1, and for a grant that has become sticky or was restored
     /// from a backup.
     pub claim: Option<Claim>,
-    /// The attempt under that claim.
+    /// The number of this attempt under the claim. A retry has a higher number.
     pub attempt: u32,
     /// The length of the label at the start of `text`.
     label_bytes: u8,
-    /// The label, then the identity's name. A full table has 65,536 of these, so they share one
-    /// allocation.
+    /// The label, followed by the identity's name. The two share one allocation, because a full
+    /// table has 65,536 applicants.
     text: Box<str>,
 }
 
@@ -59,6 +59,7 @@ impl Applicant {
     /// Returns true if the log names this client, and false for the placeholder
     /// [`unrecorded`](Self::unrecorded).
     pub fn is_recorded(&self) -> bool {
+        // These are the placeholder's fields.
         !(self.text.is_empty()
             && self.limit == Limit::EXCLUSIVE
             && self.claim.is_none()
@@ -90,7 +91,8 @@ impl Applicant {
 
     /// Returns true if both the claim and the identity are this applicant's. A request must pass
     /// this check to make the grant sticky, or to run a job under it. The claim alone is not
-    /// enough: a client of another identity that knew it could move the grant into its own quota.
+    /// enough: if a client of another identity learned the claim, it could move the grant into its
+    /// own quota.
     pub(crate) fn is_claimed_by(&self, claim: Claim, identity: &str) -> bool {
         self.claim == Some(claim) && self.identity() == identity
     }

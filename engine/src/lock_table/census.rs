@@ -38,12 +38,13 @@ pub struct JobCrowd {
     pub jobs: usize,
     /// The most common prefix of their keys.
     pub prefix: String,
-    /// The number of those with that prefix.
+    /// The number of these jobs whose keys have `prefix`.
     pub with_prefix: usize,
 }
 
 impl JobCrowd {
     fn of(table: &JobTable) -> Option<Self> {
+        // Report nothing while the jobs that cannot be evicted fill less than 80 % of the table.
         let jobs = Some(table.kept()).filter(|kept| kept * 5 >= JOBS_MAX * 4)?;
         let mut counts = BTreeMap::<&str, usize>::new();
         for job in table.with_prefix("").filter(|job| !job.is_evictable()) {
@@ -106,15 +107,15 @@ impl LockTable {
 }
 
 /// Guesses the prefix that one program's keys share, by cutting off the part that looks like an id.
-/// That is the id of a run after `@`, or anything from the first word that contains a digit. So
-/// `orders@8812` gives `orders@`, and `order-8812@paid` gives `order-`.
+/// The cut comes after an `@`, or before the first word that contains a digit, whichever is
+/// earlier. So `orders@8812` gives `orders@`, and `order-8812@paid` gives `order-`.
 fn stem(key: &str) -> &str {
     let job = key.split_inclusive('@').next().unwrap_or(key);
     match job.split_once(|c: char| c.is_ascii_digit()) {
         // `head` ends before the first digit. Drop its last letters too, since they begin an id
-        // such as `ab12`. If nothing is left, the digit is in the first word, as in `s3-sync`. That
-        // word is a name, not an id, so keep it.
+        // such as `ab12`.
         Some((head, _)) => match head.trim_end_matches(char::is_alphabetic) {
+            // The digit is in the first word, as in `s3-sync`. That is a name, so keep it.
             "" => job,
             stem => stem,
         },
@@ -122,7 +123,8 @@ fn stem(key: &str) -> &str {
     }
 }
 
-/// As [`stem`], but if the key has no id, drops its last part: `digest/alice` gives `digest/`.
+/// As [`stem`], but if that cuts nothing off, drops the part after the last separator:
+/// `digest/alice` gives `digest/`.
 fn job_stem(key: &str) -> &str {
     let stem = stem(key);
     let folder = stem.rfind(['/', ':', '-', '_']).filter(|_| stem == key);

@@ -58,7 +58,8 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Returns the oldest format version that has all its commands.
+    /// Returns the oldest format version that has all the batch's commands. An empty batch needs
+    /// only version 1.
     pub fn version_needed(&self) -> u8 {
         self.commands
             .iter()
@@ -85,8 +86,8 @@ pub enum Command {
         key: Key,
         /// Which grant to end.
         token: Token,
-        /// The next waiter's lease. Only entries from older releases have it. The coordinator
-        /// proposes a handover as a release followed by separate acquires.
+        /// The next waiter's lease. Only entries from older versions of the server have it. The
+        /// coordinator proposes a handover as a release followed by separate acquires.
         next: Option<Lease>,
     },
     /// Grant `key` to `applicant` if it fits beside the holders. If the applicant's claim already
@@ -273,8 +274,8 @@ pub enum Attempt {
     KeysFull,
     /// Holders from an earlier cluster may still be working; see [`TokenFloor`].
     Quarantined,
-    /// The token counter is exhausted, or the batch's stamp is beyond
-    /// [`STAMP_MAX`](super::STAMP_MAX).
+    /// The table has run out of numbers. Either the token counter is exhausted, or the batch's
+    /// stamp is beyond [`STAMP_MAX`](super::STAMP_MAX).
     TokensExhausted,
 }
 
@@ -299,7 +300,8 @@ pub enum Outcome {
     AcquiredAs(Attempt, Arc<Applicant>, Option<Slot>),
     /// The result of a renewal: the grant's deadline afterwards, or `None` if it is not current.
     Renewed(Option<Stamp>),
-    /// The result of a withdrawal or a release by name: the grant that it ended, if any.
+    /// The result of a [`Command::Withdraw`] or a [`Command::Unstick`]: the grant that it ended, if
+    /// any.
     Withdrawn(Option<Token>),
     /// The result of a [`Command::Stick`] or a step of a run. A refusal changes nothing.
     Changed(Result<Box<Change>, Refusal>),
@@ -331,16 +333,18 @@ pub struct Change {
     /// The job's grant, which now reserves room for the run's record. It is set only if the
     /// requester is to do the work.
     pub reserving: Option<Lock>,
-    /// The short grant or the job's grant, if it was released.
+    /// The token of the grant that the command has released, if any. A finish releases the job's
+    /// grant. A `Stick` releases the short grant if the name already had the key.
     pub released: Option<Token>,
-    /// The result of a step of a run. `None` for a finish that was sent again after it took effect,
-    /// and for a peek that finds no record.
+    /// The result of a step of a run. `None` for a `Stick`, for a finish that was sent again after
+    /// it took effect, and for a peek that finds no record.
     pub verdict: Option<Verdict>,
     /// For a begin: the id of the job's newest run, if the caller's schedule cannot have produced
     /// that run. The callers then disagree about the schedule, and get a warning.
     pub misfit: Option<String>,
-    /// For a peek with a tick: a threshold for the caller's clock. If that clock is before this
-    /// time, the caller may be repeating a run whose record has expired.
+    /// For a peek with a tick: the time against which the leader checks the caller's wall clock. If
+    /// that clock is before this time, it may be slow, and the caller may be about to repeat a run
+    /// whose record has expired.
     pub slow_before: Option<WallTime>,
 }
 

@@ -13,12 +13,13 @@ pub enum End {
     Released,
     /// Its lease expired.
     Expired,
-    /// Its lease expired because its identity may not keep a key for longer, so that it could not
-    /// be renewed again.
+    /// Its lease expired, and could not be renewed because the holder had reached its identity's
+    /// maximum hold. The table never reports this cause; the history derives it.
     MaxHold,
     /// An operator released it.
     Forced,
-    /// The caller gave up its acquire, or found that its name held the key already.
+    /// The caller gave up its acquire. This is also the cause for a short grant that was to become
+    /// sticky, but was not needed because its holder name already had the key.
     Withdrawn,
     /// A retry of the same acquire got a new token.
     Replaced,

@@ -1,10 +1,10 @@
 //! An index of grants by deadline, which finds the next lease to expire. An *end* is a grant's
 //! deadline together with its token.
 //!
-//! It uses ordered maps. A min-heap would be slower, because each new short lease would have to
-//! rise past the deadlines of all idle locks. A heap would also keep stale entries after a release
-//! or a renewal, while a map can remove any entry. So the first deadline is always a real one, and
-//! nothing needs a periodic sweep.
+//! The index uses ordered maps, which can remove any entry when its grant is released or renewed.
+//! So the first deadline is always a real one, and nothing needs a periodic sweep. A min-heap would
+//! keep stale entries. It would also be slower, because each new short lease would have to rise
+//! past the deadlines of all idle locks.
 //!
 //! Sticky grants are numerous and stay for days, while ordinary ones come and go. Each kind has its
 //! own tree, so that sticky grants do not slow down ordinary ones.
@@ -33,6 +33,7 @@ impl Ends {
         self.trees[usize::from(has_tenure)].insert((grant.deadline, grant.token), key);
     }
 
+    /// Removes a grant from whichever tree has it, and returns its key.
     pub(crate) fn remove(&mut self, grant: Grant) -> Option<Key> {
         let end = (grant.deadline, grant.token);
         self.trees.iter_mut().find_map(|tree| tree.remove(&end))

@@ -63,8 +63,8 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
             hash = fields.into_iter().map(u64::from).fold(hash, chain);
         }
     }
-    // Slot 0 is hashed like no slot at all. Every exclusive lock has slot 0, so the switch to
-    // format version 4, which adds slots, neither changes its hash nor makes hashing it slower.
+    // Slot 0 is hashed like no slot at all. Every exclusive lock gets slot 0 at the switch to
+    // format version 4, so its hash stays the same, and takes no longer to compute.
     if let Some(slot @ 1..) = held.slot {
         hash = chain(hash, slot.into());
     }
@@ -86,20 +86,22 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
     rest.into_iter().fold(hash, chain)
 }
 
-/// Returns the values of a tenure that are hashed. A reservation has only one, the record's key.
+/// Returns the values of a tenure that are hashed. A reservation has only one, the record's key,
+/// and is padded with zeros.
 fn tenure_fields(tenure: &Tenure) -> [u64; 3] {
     match tenure {
         Tenure::Reserving(record) => [text_hash(record.as_str()), 0, 0],
         Tenure::Sticky(sticky) => [
             text_hash(sticky.holder.as_str()),
             u32::from(sticky.lease).into(),
-            // Of the request that last wrote a record, hash only the step. Its claim is a secret.
+            // `writer` is the claim and the step that last wrote a record. The claim is a secret,
+            // so hash only the step. Steps count from 1, which leaves 0 for no writer.
             sticky.writer.map_or(0, |(_, step)| step as u64),
         ],
     }
 }
 
-/// Hashes a key or a label.
+/// Hashes a text, such as a key or a holder name.
 pub(crate) fn text_hash(text: &str) -> u64 {
     bytes_hash(text.as_bytes())
 }
@@ -113,7 +115,8 @@ pub(super) fn bytes_hash(bytes: &[u8]) -> u64 {
 }
 
 /// Hashes a label or an identity's name. These can be long, so it takes eight bytes at a time. The
-/// result differs from that of [`text_hash`], so the two are not interchangeable.
+/// result differs from that of [`text_hash`], so replacing one with the other would change the
+/// state hash.
 fn long_text_hash(text: &str) -> u64 {
     let (words, rest) = text.as_bytes().as_chunks();
     let last = rest
@@ -125,7 +128,7 @@ fn long_text_hash(text: &str) -> u64 {
     words.chain([last]).fold(text.len() as u64, step)
 }
 
-/// Mixes `value` into `hash`; the order of the values matters.
+/// Mixes `value` into `hash`, with the constants of SplitMix64. The order of the values matters.
 pub(crate) fn chain(hash: u64, value: u64) -> u64 {
     let mut mixed = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ value;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

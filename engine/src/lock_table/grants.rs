@@ -68,6 +68,7 @@ impl Grants {
     pub(super) fn tenured(&self) -> impl Iterator<Item = (&Key, &Held)> {
         self.ends.tenured().filter_map(|(token, key)| {
             let holders = self.of(key);
+            // The index and the lists have the same grants, so the search always succeeds.
             let at = holders.binary_search_by_key(&token, |held| held.grant.token);
             Some((key, &holders[at.ok()?]))
         })
@@ -112,8 +113,9 @@ impl Grants {
         self.runners -= usize::from(held.is_runner());
         let noted = self.ends.remove(held.grant);
         let result = change(held);
-        // Put the index's own copy of the key back, instead of cloning `key`. A clone would keep
-        // the command's allocation alive, which is one more for each renewed grant.
+        // `noted` is the index's own copy of the key. Put that back, instead of a clone of `key`. A
+        // clone shares the allocation of the command's key, so each renewed grant would keep a
+        // second copy of its key in memory.
         let noted = noted.expect("every grant has an end");
         self.ends.insert(held.grant, noted, held.tenure.is_some());
         self.tenures += usize::from(held.tenure.is_some());
@@ -136,7 +138,8 @@ impl Grants {
     }
 
     /// Removes the claim of every grant, so that none can be renewed. This is for grants that a new
-    /// cluster inherits from a lost one, which may have granted their keys again.
+    /// cluster inherits from a lost one. The lost cluster may since have granted their keys to
+    /// other clients.
     pub(super) fn forget_claims(&mut self) {
         let all = self.with_prefix("");
         let all = Vec::from_iter(all.map(|(key, held)| (key.clone(), held.grant.token)));

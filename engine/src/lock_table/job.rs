@@ -5,7 +5,7 @@
 //! run. A run is *interrupted* if its runner's grant ends before it reports an outcome.
 //!
 //! From format version 5, a job has an [`Order`], which tracks its newest run and its failure by
-//! ticks. An older entry has none, and knows only the order of arrival.
+//! ticks. An older entry has none, and treats its latest run as the newest.
 
 use std::sync::Arc;
 
@@ -30,9 +30,8 @@ pub struct Job {
     pub success: Option<Success>,
     /// When its next run should begin. `None` if the job has no schedule.
     pub due: Option<Due>,
-    /// True if the job was failing before its latest run: the run before it failed or was
-    /// interrupted. This keeps the alert on while the next run is in progress. It is used only
-    /// while there is no `order`.
+    /// True if the run before the latest one failed or was interrupted. This keeps the job's alert
+    /// on while the latest run is in progress. It is used only while there is no `order`.
     pub(super) failed_before: bool,
     /// `None` before the switch to format version 5. Snapshots store it separately, so that the
     /// encoding of version 4 stays the same.
@@ -144,7 +143,7 @@ impl ListedJob {
         }
     }
 
-    /// Returns the job's [`Order`] for a new attempt to continue from.
+    /// Returns a copy of the job's [`Order`], for the entry of the new attempt that `step` begins.
     ///
     /// An interruption is not stored when it happens. It shows only as a latest run that has begun,
     /// and whose runner no longer holds the key. The new attempt is about to replace that latest
@@ -172,25 +171,26 @@ impl ListedJob {
         }
     }
 
-    /// Returns the failure to show to operators at the wall time `now`. It adds to
-    /// [`failure`](Self::failure) in two cases that involve a tick in the future.
+    /// Returns the failure to show to operators at the wall time `now`. That is the result of
+    /// [`failure`](Self::failure), except in two cases that involve a tick in the future.
     ///
     /// The result of `failure` can end up in the replicated state, so its rules are fixed. This
     /// method is only for display, so it can change without a new format version.
     pub fn failure_at(&self, now: WallTime) -> Option<Failure> {
         let (latest, order) = (&self.job.latest, self.job.order.as_ref());
         let Some(mut failure) = self.failure() else {
-            // No run has failed. But a run with a tick far in the future may have set the due time,
-            // when the leader's clock was wrong too. The job could then not become overdue, so show
-            // that as a failure.
+            // No run has failed. But if both a caller's clock and the leader's were far ahead, a
+            // run has set a due time in the distant future. The job cannot become overdue until
+            // then, so show that as a failure.
             return order?.tick_far_ahead(now);
         };
-        // The entry has room for only one failure, and "tick in the future" takes priority. If the
+        // The entry stores only one failure, and "tick in the future" displaces any other. If the
         // latest run has also failed for a reason of its own, show both, as in
         // `exit 3; tick in the future`.
         if failure.is_tick_ahead() && self.run_state() == JobState::Failed {
             let own = self.recorded_reason.as_deref();
             let own = own.unwrap_or(RunOutcome::Failed.as_str());
+            // The result names the latest run. If the tick was another run's, name that one too.
             failure.reason = match failure.id == latest.id {
                 true => format!("{own}; {}", failure.reason),
                 false => format!("{own}; {} (run {})", failure.reason, failure.id),
@@ -233,9 +233,10 @@ impl Job {
 
     /// Returns true if a full job table may drop this entry to make room for a new job.
     ///
-    /// A scheduled job is always kept. From format version 5, a job that is failing is kept too,
-    /// and so is one whose latest run has not finished. That run may have been interrupted, which
-    /// the entry alone does not show.
+    /// A scheduled job is always kept. Before format version 5, when there is no `order`, any other
+    /// job may be dropped. From version 5, the job must also have no failure, and its latest run
+    /// must have succeeded. A run that has not finished may have been interrupted, which the entry
+    /// alone does not show.
     pub(super) fn is_evictable(&self) -> bool {
         let is_fine = self.latest.outcome == RunOutcome::Ok && !self.has_failed();
         self.due.is_none() && (is_fine || self.order.is_none())

@@ -8,13 +8,13 @@
 //! uses a new job key for each purchase. A new job then *evicts* the oldest entry of a job that has
 //! no schedule and whose state is `ok`.
 //!
-//! No other entry is evicted, because the job's alert would end silently. Not even a job of the
-//! same identity may evict one: many clusters have only one identity, so the shop could then evict
-//! the nightly backup.
+//! No other entry is evicted, because its job's alert would end silently. That holds even if both
+//! jobs have the same identity. Many clusters have only one identity, so the shop could otherwise
+//! evict the nightly backup.
 //!
-//! If nothing can be evicted, the new job runs without an entry, and so without alerts. If that job
-//! is scheduled or fails, the table stores its key in `without_room`, and operators get a notice.
-//! The notice ends when an operator *retires* a job, which removes that job's entry.
+//! If nothing can be evicted, the new job runs without an entry, and so without alerts. If the new
+//! job is scheduled or has failed, the table stores its key in `without_room`, and operators get a
+//! notice. The notice ends when an operator *retires* a job, which removes that job's entry.
 //!
 //! The rules were looser before format version 5, and still apply to a log from that time. Any job
 //! without a schedule can then be evicted, even a failing one. And the notice also ends as soon as
@@ -105,6 +105,8 @@ impl JobTable {
         // Remove the old entry first, so that a job that has an entry always finds room.
         self.remove(&job.key);
         if self.jobs.len() == JOBS_MAX {
+            // If nothing can be evicted, the job gets no entry. That raises the notice only if the
+            // job needs alerts: it is scheduled, or has failed.
             let Some((_, oldest)) = self.evictable.first().cloned() else {
                 if job.due.is_some() || job.has_failed() {
                     self.without_room = Some(job.key.clone());
@@ -146,8 +148,8 @@ impl JobTable {
     }
 }
 
-/// Hashes a job by its encoding in a snapshot. Claims are secret and the hash is shown to
-/// operators, but that encoding contains no claim.
+/// Hashes a job by its encoding in a snapshot. That encoding contains no secret claim, so the hash
+/// can be shown to operators.
 fn job_hash(job: &Job) -> u64 {
     let mut bytes = support::codec::encode(job).expect("a job is plain data");
     // The job's own encoding skips its `order`, so append that.

@@ -120,30 +120,36 @@ impl LockTable {
         Some(self.job(key)?.order.as_ref()?.misfit(step)?.to_owned())
     }
 
-    /// Returns a threshold for the caller's clock. A caller whose clock is before this time may be
-    /// repeating a run whose record has expired. `None` if there is no such risk. The coordinator's
-    /// module `slow_clock` decides whether to refuse the caller.
+    /// Returns the time against which the leader checks the caller's wall clock. A caller whose
+    /// clock is before this time may be about to repeat a run whose record has expired. Returns
+    /// `None` if there is no such risk. The coordinator's module `slow_clock` decides whether to
+    /// refuse the caller.
     pub(super) fn slow_before(&self, run: &RunCommand, step: &OrderedStep) -> Option<WallTime> {
         let job = self.job(&run.job)?;
         let (own, newest) = (step.tick?, job.order.as_ref()?.newest_tick(step)?);
-        // The job has moved past this run. A healthy host may run an old tick on purpose, but its
-        // clock is then after the newest tick. A clock before that tick is slow.
+        // The caller names a run that is older than the job's newest. A healthy host may do that on
+        // purpose, but its clock is then after the newest tick. A clock before the newest tick is
+        // slow.
         if own.at < newest {
             return Some(newest);
         }
-        // This run is the newest, or newer. It is suspect only if it once had a record, and that
-        // was written so long ago that it has expired (`remember` is the record's lease). A record
-        // that is missing sooner was removed on purpose. The threshold is the following tick,
-        // because a caller whose clock is past that tick has chosen an old run deliberately.
+        // The caller names the newest run, or a newer one. That is suspect only if the run once had
+        // a record, and the record is old enough to have expired. `remember` is the record's lease.
+        // A record that is missing sooner was removed on purpose.
+        //
+        // Compare the clock with the following tick. A caller whose clock is past that tick has
+        // chosen an old run deliberately.
         let age = self.record_age_seconds(job, step)?;
         (age >= run.remember.seconds()?.into()).then_some(own.next)
     }
 
-    /// Returns the time since the step's run was recorded. The entry knows that only for the latest
-    /// run and for the last success.
+    /// Returns the time since the record of the step's run was written. Returns `None` if the entry
+    /// does not show that: it knows only the latest run and the last success.
     fn record_age_seconds(&self, job: &Job, step: &OrderedStep) -> Option<u64> {
         let latest = &job.latest;
         if latest.id == step.id {
+            // A finished run wrote its record at the end. One without a duration counts from its
+            // start.
             let written = (latest.since.0).saturating_add(latest.duration_nanos.unwrap_or(0));
             let age = self.now.0.saturating_sub(written) / 1_000_000_000;
             return latest.is_recorded.then_some(age);
@@ -181,14 +187,15 @@ impl LockTable {
         (latest.attempt, latest.outcome) = (attempt, progress.outcome);
         latest.is_recorded = progress.is_recorded;
         latest.started_at = (latest.started_at).or(self.wall_time(step.details, latest.since));
+        // Before format version 5 there is no order, and `begin` and `end` ignore the position.
         let position = job.order.as_ref().map_or(Position::Arrival, |it| it.latest);
         if progress.outcome == RunOutcome::Started {
             job.begin(position, step);
         } else {
             latest.duration_nanos = Some(self.now.0 - latest.since.0);
-            // A key with a limit above 1 can have two runners at once. If the entry's latest run is
-            // still in progress, it is the other runner's, because this finish has already released
-            // its own grant. Keep that run as the latest, and take only the result from this one.
+            // A key with a limit above 1 can have two runners at once. This finish has already
+            // released its own grant. So if the old entry's latest run is still in progress, it is
+            // another runner's. Keep that run as the latest, and apply only the result of this one.
             if let Some(old) = old.filter(|old| old.running_nanos.is_some()) {
                 job = Job::clone(&old.job);
                 job.failed_before = progress.outcome != RunOutcome::Ok;
@@ -208,16 +215,17 @@ impl LockTable {
         step: &OrderedStep,
         progress: &Progress,
     ) -> Job {
-        // Number the attempt. It follows on from the entry's latest run if that was an attempt at
-        // the same run, and left no record. If it did leave a record, that record must have expired
-        // or been removed since, so the count starts again at 1. (If the record counts the
-        // attempts, `note_run` overrides this number.)
+        // Find the previous attempt, so that this one gets the next number. The entry's latest
+        // attempt counts if it was at the same run, and left no record. If it did leave a record,
+        // the record must have expired or been removed since, so the count starts again at 1. (If
+        // the record counts the attempts, `note_run` overrides this number.)
         let previous = old.map(|old| &old.job.latest);
         let previous = previous.filter(|latest| latest.id == run.id() && !latest.is_recorded);
-        // Usually this step is a begin. A finish gets here only if the entry does not have its
-        // begin. Either the begin came before format version 4, or the entry was removed since, or
-        // another runner's run has become the latest. The start of the runner's grant is then the
-        // best estimate of the run's start.
+        // Usually this step is a begin, and the run starts now. For a finish, the best estimate of
+        // the run's start is the start of the runner's grant.
+        //
+        // A finish gets here only if the entry lacks its begin: the begin came before format
+        // version 4, or the entry was removed since, or another runner's run has become the latest.
         let is_begin = progress.outcome == RunOutcome::Started;
         let latest = JobRun {
             id: run.id().to_owned(),
@@ -250,10 +258,10 @@ impl LockTable {
             identity: run.identity.clone(),
             latest,
             success: old.and_then(|old| old.job.success.clone()),
-            // An old client that cannot send due times sends `Remove`. It never advances the due
-            // time, so the job would be overdue for ever, and its run removes the due time instead.
-            // Only the newest run may do that: a late, older run must not take the job off its
-            // schedule.
+            // `Remove` comes from an old client that cannot send due times. Such a client never
+            // advances the due time, so the job would be overdue for ever. Its run therefore
+            // removes the due time, but only if it is the newest: a late, older run must not take
+            // the job off its schedule.
             due: due.filter(|_| !(is_newest && step.details.due == DueChange::Remove)),
             failed_before: old.is_some_and(ListedJob::is_failing),
             order,
@@ -279,10 +287,12 @@ impl LockTable {
             }
             Some(order) => {
                 // Only a skip of the newest run sets the due time, and only if the caller has
-                // computed that time from the run's tick. A caller that has a schedule but sends no
-                // tick uses its own clock instead. If it repeated Monday's call on Thursday, it
-                // would move the due time to Friday, and hide that the job has been overdue since
-                // Tuesday. If the job has no due time yet, there is nothing to hide.
+                // computed that time from the run's tick.
+                //
+                // A caller that has a schedule but sends no tick computes the time from its own
+                // clock. If it repeated Monday's call on Thursday, it would move the due time to
+                // Friday, and hide that the job has been overdue since Tuesday. Such a caller may
+                // only set a first due time, which hides nothing.
                 order.is_newest(run.id()) && (step.has_due_of_its_tick() || job.due.is_none())
             }
         };
@@ -320,6 +330,7 @@ impl LockTable {
             failed_before: false,
             order: self.first_order(),
         };
+        // This first value remains only before format version 5, when the position is ignored.
         let mut position = Position::Arrival;
         if let Some(order) = &mut job.order {
             // `false`, because a new entry has no due time, so the job is not scheduled yet.
@@ -360,13 +371,15 @@ impl Job {
     /// Notes a begin in the job's order, and sets the due time if the run counts as the newest.
     fn begin(&mut self, position: Position, step: &OrderedStep) {
         let order = self.order.as_mut();
+        // `note_begin` returns true for the newest run. Without an order, every run is the newest.
         if order.is_none_or(|order| order.note_begin(position, step)) {
             self.set_due(step.details.due);
         }
     }
 
-    /// Notes that the step's run ended at the time `at`. With a `reason` it has failed. Otherwise
-    /// it becomes the last success, unless the job's order rules that out, as for an older run.
+    /// Notes that the step's run ended at the time `at`. With a `reason` the run has failed.
+    /// Without one it has succeeded, and becomes the last success, unless the job's order rules
+    /// that out, as it does for an older run.
     fn end(
         &mut self,
         position: Position,
@@ -375,6 +388,8 @@ impl Job {
         step: &OrderedStep,
     ) {
         let order = self.order.as_mut();
+        // `note_end` returns true if the run is now the last success. Without an order, every
+        // successful run is.
         if order.map_or(reason.is_none(), |it| it.note_end(position, reason, step)) {
             let id = step.id.to_owned();
             self.success = Some(Success { id, at });

@@ -16,7 +16,7 @@ use super::command::Held;
 use crate::few::Few;
 use crate::key_map::KeyMap;
 
-/// Free keys are removed in one sweep, after keys have become free this many times.
+/// A sweep runs when `KeyTable::freed` has this many entries.
 const FREED_MAX: usize = 256;
 
 /// The grants, by key.
@@ -88,8 +88,9 @@ impl KeyTable {
                 self.order.remove(&key);
             }
         }
-        // Return memory once the map is mostly empty. Leave room for the free keys that will
-        // collect until the next sweep.
+        // Free memory once less than an eighth of the map is needed. `needed` includes the free
+        // keys that will collect until the next sweep. Keep twice as much, so that the map need not
+        // grow again at once.
         let needed = self.grants.len() + FREED_MAX;
         if needed < self.grants.capacity() / 8 {
             self.grants.shrink_to(2 * needed);

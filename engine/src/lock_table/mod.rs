@@ -31,14 +31,14 @@
 //!   *quarantine*, in which the lost cluster's leases expire. Both are part of the state, so no
 //!   restart or change of leader shortens the quarantine. Grants from a backup lose their claims,
 //!   so that they cannot be renewed: the lost cluster may have given their keys to other clients.
-//! - **The cap on active keys is part of the state.** It is the maximum number of grants, and the
-//!   log sets it once. If it were a constant, two versions of the server could disagree about it,
-//!   and give different outcomes.
+//! - **The cap on grants is part of the state,** and the log sets it once. If it were a constant,
+//!   two versions of the server could disagree about it, and give different outcomes. The code
+//!   calls it the cap on *active keys*, but a shared key counts once for each holder.
 //! - **All nodes start to keep slots and jobs at the same log entry,** the *switch* to format
-//!   version 4. Before the switch, the state and its hash are the same as in builds that know
-//!   neither. After it, every entry maintains both, even an entry that a new leader has still
-//!   written in an older format. The switch to version 5 starts the ordering of a job's runs in the
-//!   same way.
+//!   version 4. Before the switch, the state and its hash are the same as in builds that have
+//!   neither slots nor jobs. After it, the table maintains both for every entry. That includes an
+//!   entry in an older format, which a new leader may still write. The switch to version 5 works in
+//!   the same way, and starts the ordering of a job's runs.
 //!
 //! Further rules are in `slots`, `sticky`, `runs`, `jobs` and `ordering`.
 //!
@@ -199,7 +199,9 @@ impl LockTable {
     /// every build gets the same result. The entry implies the switch to that version.
     pub fn apply_in(&mut self, version: u8, batch: &Batch) -> Applied {
         self.switch_to(version);
-        // A stamp beyond the maximum is ignored, and the batch then counts as not dated.
+        // A stamp beyond `STAMP_MAX` does not move the clock, because adding a lease to it could
+        // overflow. No lease can be counted from such a batch, so with `dated` false the commands
+        // make and extend no grants.
         let dated = batch.stamp <= STAMP_MAX;
         if dated {
             self.now = self.now.max(batch.stamp);
@@ -231,7 +233,8 @@ impl LockTable {
         self.tokens_granted
     }
 
-    /// The number of grants: a shared key counts once for each holder.
+    /// Returns the number of grants, not of distinct keys: a shared key counts once for each
+    /// holder.
     pub fn active_keys(&self) -> usize {
         self.grants.len()
     }
@@ -304,6 +307,7 @@ impl LockTable {
         Summary {
             now: self.now,
             active_keys: self.active_keys(),
+            // Despite its name, this field counts records and reservations too.
             sticky_grants: self.grants.tenures(),
             records: self.grants.records(),
             tokens_granted: self.tokens_granted,
@@ -351,7 +355,8 @@ impl LockTable {
             }
             Command::Release { key, token, next } => {
                 let ended = self.end(key, End::Released, |held| held.grant.token == *token);
-                // Older releases put the next waiter's acquire into the release itself.
+                // Only entries from older versions of the server have `next`. They put the next
+                // waiter's acquire into this command.
                 let next = next
                     .map(|lease| self.attempt(key, lease, &Applicant::unrecorded(), None, dated));
                 match ended {
@@ -412,6 +417,8 @@ impl LockTable {
             | Command::RunWithExtras(..)
                 if !dated =>
             {
+                // These commands could set a deadline, so they must be refused. There is no refusal
+                // for a bad stamp, so they get the one for a grant that is not current.
                 Outcome::Changed(Err(Refusal::Ended))
             }
             Command::Stick(stick) => Outcome::Changed(self.stick(stick, version).map(Box::new)),
@@ -425,8 +432,9 @@ impl LockTable {
         }
     }
 
-    /// Grants `key` to `applicant` if it fits beside the holders, the table has room, and a token
-    /// is left. A refusal changes nothing, so a grant that was to be replaced stays.
+    /// Applies an acquire. Grants `key` to `applicant` if it fits beside the holders, the table has
+    /// room, and a token is left. A refusal changes nothing, so a grant that was to be replaced
+    /// stays.
     fn attempt(
         &mut self,
         key: &Key,
@@ -439,8 +447,8 @@ impl LockTable {
         let is_own = |held: &Held| claim.is_some() && held.claim() == claim;
         let holders = self.grants.of(key);
         let replaced = holders.iter().find(|held| is_own(held));
-        // A delayed request must not replace the grant of a later attempt, and retries must not
-        // keep a key beyond the maximum hold.
+        // A delayed request must not replace the grant of a later attempt. And a holder that has
+        // reached its maximum hold must not get a new lease by retrying.
         if let Some(replaced) = replaced {
             if applicant.attempt <= replaced.applicant.attempt {
                 return Attempt::Repeated;
@@ -451,6 +459,7 @@ impl LockTable {
         }
         let others = holders.iter().filter(|held| !is_own(held));
         if !fits(applicant.limit, others.clone().map(Held::limit)) {
+            // An acquire always fits on a free key, so there is a holder. Report the oldest.
             return Attempt::Held(holders[0].grant);
         }
         if self.now < self.quarantine_end {
@@ -461,6 +470,8 @@ impl LockTable {
         if self.active_keys_max.is_none_or(|max| kept >= max as usize) {
             return Attempt::KeysFull;
         }
+        // A batch that is not `dated` has no outcome of its own. It is reported like an exhausted
+        // counter: in both cases the table has run out of numbers.
         let Some(token) = self.tokens_granted.checked_add(1).filter(|_| dated) else {
             return Attempt::TokensExhausted;
         };
@@ -476,6 +487,9 @@ impl LockTable {
         }
         let grant = Grant {
             token: Token::new(token),
+            // Unlike a renewal, an acquire is never cut to the maximum hold, because its client
+            // counts on the whole lease. The leader does not propose one whose lease would pass
+            // that maximum.
             deadline: self.end_of(lease),
         };
         let held = Held {

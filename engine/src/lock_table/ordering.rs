@@ -26,8 +26,8 @@
 //!    to next year, and the job could not be overdue until then.
 //!
 //! Rule 5 does not help if the leader's clock was as wrong as the caller's. The future tick is then
-//! stored as the newest. But a stored tick is ignored as soon as a leader sees that it is in the
-//! future, so the next run under a correct clock repairs the job. Until then, listings report the
+//! stored as the newest. But a leader with a correct clock ignores a stored tick that is in the
+//! future, so the next run under such a leader repairs the job. Until then, listings report the
 //! tick as a failure if it is over a day ahead.
 //!
 //! None of these rules refuses or skips a run. They decide what operators see, which last success
@@ -104,8 +104,8 @@ pub struct Failure {
     /// same run, clears the failure.
     position: Position,
     /// True if only a newer run can clear this failure, and a successful retry of the same run
-    /// cannot. That is so in two cases: this value also stands for the failure of another backfill,
-    /// or it stands for a tick in the future.
+    /// cannot. It is set for a tick in the future. It is also set if two different backfills have
+    /// failed, because the one stored failure then stands for both.
     needs_newer_run: bool,
 }
 
@@ -151,21 +151,24 @@ pub(super) struct OrderedStep<'a> {
 }
 
 impl OrderedStep<'_> {
-    /// Returns true unless the step's due time may have come from the caller's clock instead of the
-    /// run's tick. That is the case for a caller that has a schedule but sends no tick. Such a
-    /// caller is recognised by its run's id, which has the form of a time.
+    /// Returns false if the step's due time may come from the caller's clock instead of the run's
+    /// tick.
+    ///
+    /// That is the case for a caller that has a schedule but sends no tick. Such a caller is
+    /// recognised by its run's id, which has the form of a time.
     pub(super) fn has_due_of_its_tick(&self) -> bool {
         self.tick.is_some() || tick_in_id(self.id).is_none()
     }
 
-    /// Returns true if `tick` is too far ahead of the leader's clock. A step of format version 3
-    /// does not carry that clock, so nothing is ahead for it.
+    /// Returns true if `tick` is more than [`AHEAD_SECONDS_MAX`] ahead of the leader's clock. A
+    /// step of format version 3 does not carry that clock, so the result for it is false.
     fn is_ahead(&self, tick: WallTime) -> bool {
         let now = self.details.at;
         now.is_some_and(|now| tick.0.saturating_sub(now.0) > AHEAD_SECONDS_MAX)
     }
 
     /// Returns true if a run at `position` counts as at least as new as the stored tick `other`.
+    /// `other` is `None` if no tick is stored.
     ///
     /// If the stored tick is in the future, every run with a normal tick counts as newer. That is
     /// how a job recovers after a wrong clock has stored such a tick.
@@ -197,7 +200,7 @@ impl Order {
     };
 
     /// Returns the order of a job at the switch to format version 5. Its latest run, `id`, counts
-    /// as the newest. The ticks are those of that run and of the last success.
+    /// as the newest. `tick` is that run's tick, and `success_tick` is that of the last success.
     pub(super) fn at_switch(
         id: &str,
         [tick, success_tick]: [Option<WallTime>; 2],
@@ -219,8 +222,8 @@ impl Order {
     /// Notes that the latest run, `id`, was interrupted. The step is about to replace it.
     pub(super) fn note_interruption(&mut self, id: &str, step: &OrderedStep) {
         // A run with a tick in the future was already stored as a failure when it began. Storing it
-        // again would place the failure two minutes after the present, so that the run that is now
-        // beginning could not clear it.
+        // again would date that failure `AHEAD_SECONDS_MAX` after the present (see
+        // `note_tick_ahead`). The run that is now beginning would then be too old to clear it.
         if self.latest != Position::Ahead {
             self.note_failure(Failure::interruption(id).at(self.latest), step);
         }
@@ -282,10 +285,13 @@ impl Order {
 
     /// Stores a failure for a call whose tick is in the future.
     ///
-    /// The failure is placed two minutes after the present, so that a run with an earlier tick does
-    /// not clear it. The healthy hosts with the same cron line call at about the same time as the
-    /// faulty one. Their success would otherwise clear the alert before an operator could see it.
+    /// The failure gets a tick that is [`AHEAD_SECONDS_MAX`] after the present, so that only a run
+    /// with that tick or a later one clears it. Healthy hosts with the same schedule call at about
+    /// the same time as the faulty one. Their success would otherwise clear the alert before an
+    /// operator could see it.
     pub(super) fn note_tick_ahead(&mut self, step: &OrderedStep) {
+        // Only a step with the leader's time can find a tick ahead. The default is for a finish of
+        // format version 3 whose begin found that.
         let now = step.details.at.unwrap_or_default();
         let position = Position::At(WallTime(now.0.saturating_add(AHEAD_SECONDS_MAX)));
         self.failure = Some(Failure {
@@ -335,6 +341,7 @@ impl Order {
                 // alert, so a newer run is required.
                 new.needs_newer_run = old.needs_newer_run || old.id != new.id;
             }
+            // The stored failure is newer, so it stays.
             Some(old) if !step.reaches(new.position, old.position.tick()) => return,
             _ => {}
         }

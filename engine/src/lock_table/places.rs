@@ -5,9 +5,9 @@
 //! take every place, and leave none for the nightly jobs or for a sticky lock that freezes deploys.
 //! A quota does not help if all clients share one identity.
 //!
-//! So from format version 4 there is a *reserve* of further places beyond [`STICKY_GRANTS_MAX`]. It
-//! has three steps of 1,024 places. The less a request looks like the shop's, the more steps it may
-//! use:
+//! So from format version 4 there is a *reserve* of further places beyond [`STICKY_GRANTS_MAX`].
+//! The reserve has three equal parts, called *steps* here, of 1,024 places each. The less a request
+//! looks like the shop's, the more of the reserve it may use:
 //!
 //! | request | may use | because |
 //! |---|---|---|
@@ -16,9 +16,9 @@
 //! | a run of a job with a few records | two steps | this is an ordinary recurring job |
 //! | a sticky lock | all three | records must never crowd out a lock |
 //!
-//! The reserve only adds room, so no request is refused that an earlier format version granted.
-//! Every node must reach the same result when it applies the log, so other numbers need a new
-//! format version.
+//! The reserve only adds room, so it refuses no request that an earlier format version granted.
+//! Changing any of these numbers needs a new format version, because every node must reach the same
+//! result when it applies the log.
 
 use support::format_version::JOBS;
 use wire::{Key, STICKY_GRANTS_MAX};
@@ -47,9 +47,9 @@ pub(super) fn for_lock(version: u8) -> usize {
 
 /// Returns the limit on places for a run of `job`, in a log entry of this format version.
 pub(super) fn for_run(version: u8, job: &Key, grants: &Grants) -> usize {
-    // There is no reserve before format version 4. It also does not matter while two ordinary
-    // places are free, because one command takes at most two: a reservation and a record. In both
-    // cases, skip counting the job's records.
+    // Skip counting the job's records if the reserve cannot matter. Before format version 4 there
+    // is none. And one command takes at most two places, a reservation and a record, so it needs no
+    // reserve while two ordinary places are free.
     if version < JOBS || grants.tenures() + 2 <= STICKY_GRANTS_MAX {
         return STICKY_GRANTS_MAX;
     }

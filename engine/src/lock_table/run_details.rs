@@ -26,11 +26,11 @@ pub enum DueChange {
     /// Leave the due time as it is. The caller could have sent one, but has none, as for a run that
     /// is started by hand.
     Keep,
-    /// Remove the due time, if the caller runs the job. The caller is an old client that cannot
-    /// send due times. It would never advance the stored one, so the job would falsely be shown as
-    /// overdue.
+    /// Remove the due time, if the caller runs the job. This is for an old client that cannot send
+    /// due times. Such a client would never advance the stored time, so the job would falsely be
+    /// shown as overdue.
     Remove,
-    /// The step has a due time.
+    /// Set the due time to this one.
     Set(Due),
 }
 
@@ -42,8 +42,8 @@ pub struct RunDetails {
     pub at: Option<WallTime>,
     /// The effect on the job's due time.
     pub due: DueChange,
-    /// For `BeginAtMostOnce`, the begin that writes the record and so counts attempts: the number
-    /// of attempts that the caller allows.
+    /// The number of attempts that the caller allows. It applies only to `BeginAtMostOnce`, the
+    /// begin that writes the record before the work, and so can count attempts.
     pub max_attempts: u16,
     /// For a finish: the outcome. If it is `None`, the outcome is read from the end of the record's
     /// label, such as `web:1 ok`.

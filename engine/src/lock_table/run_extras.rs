@@ -49,7 +49,8 @@ impl RunExtras {
 fn exit_status(label: &str) -> Option<&str> {
     let (head, number) = label.rsplit_once(' ')?;
     let word = head.rsplit(' ').next()?;
-    // The length check rejects leading zeros that would make the reason arbitrarily long.
+    // `parse` accepts any number of leading zeros, so allow only three characters. That keeps the
+    // reason short, although `003` still passes.
     let is_status = matches!(word, "exit" | "signal") && number.len() <= 3;
     (is_status && number.parse::<u8>().is_ok()).then(|| &label[head.len() - word.len()..])
 }

@@ -57,14 +57,16 @@ impl LockTable {
             .iter()
             .find(|held| held.is_record());
         let record = record.map(|record| record.lock(&run.record));
-        // True if this same step has already written the record, so the client has missed the
-        // reply. A plain `Begin` writes no record, and so never counts as a repeat here.
+        // True if the client has missed a reply and sends the step again: the same step under the
+        // same claim has already written the record. A plain `Begin` writes no record, and so never
+        // counts as a repeat here.
         let is_repeat = record
             .as_ref()
             .is_some_and(|record| wrote(run, run.step, record));
         let is_finish = run.step == RunStep::Finish;
         let mut change = Change {
             sticky: record,
+            // This is set if the caller's schedule conflicts with that of the job's newest run.
             misfit: self.misfit(&run.job, step),
             ..Change::default()
         };
@@ -84,8 +86,9 @@ impl LockTable {
             change.verdict = Some(Verdict::Skip);
             return Ok(change);
         }
-        // A peek only asks whether the run has a record, so it stops here and changes nothing. The
-        // leader uses `slow_before` to check for a caller whose clock is slow.
+        // A *peek* is a begin that only asks whether the run has a record. It has found none that
+        // makes it skip, so it stops here and changes nothing. The leader compares the caller's
+        // clock with `slow_before`, to detect a slow clock that names an old run.
         if extras.is_peek {
             change.slow_before = self.slow_before(run, step);
             return Ok(change);
@@ -140,6 +143,7 @@ impl LockTable {
             held.lock(&run.job)
         });
         let (outcome, mut counted) = (RunOutcome::Started, None);
+        // The other begin, `BeginAtMostOnce`, counts the attempt in the record before the work.
         if run.step != RunStep::Begin {
             let is_repeat = record
                 .as_ref()
@@ -186,6 +190,8 @@ impl LockTable {
         mut record: Option<Lock>,
     ) -> Change {
         let (details, label) = (step.details, run.label.as_str());
+        // If the step carries no outcome, read it from the end of the label. A finish cannot leave
+        // a run `Started`, so anything but a success is a failure.
         let outcome = match details.outcome.unwrap_or(RunOutcome::of_label(label)) {
             RunOutcome::Ok => RunOutcome::Ok,
             _ => RunOutcome::Failed,
@@ -206,6 +212,7 @@ impl LockTable {
             own.map(|own| Recorded { outcome, ..own })
         } else {
             // Lower the limit to the attempts made, so that no caller takes the run over.
+            // Without a count from its own begin, the finish records one attempt.
             let attempts = counted.unwrap_or(1);
             Some(Recorded {
                 outcome,
@@ -256,7 +263,8 @@ impl LockTable {
             && self
                 .active_keys_max
                 .is_none_or(|max| self.grants.len() >= max as usize);
-        // A new record also needs its key to be free, and a token. An existing one needs nothing.
+        // A new record also needs a token, and its key must be free. If the run already has a
+        // record, none of these checks applies.
         let is_blocked =
             is_full || !self.grants.of(&run.record).is_empty() || self.tokens_granted == u64::MAX;
         (has_record || !is_blocked)

@@ -12,8 +12,8 @@ pub type Slot = u16;
 
 /// Returns the slot for a new grant with `limit`. `taken` has the slots of the key's other holders.
 ///
-/// If the grant is for a retry that replaces an earlier grant, `replaced` is the slot of that one.
-/// The retry keeps it, unless the retry has a lower limit and the slot is not below that.
+/// If the new grant replaces an earlier one of the same claim, `replaced` is the earlier grant's
+/// slot. The new grant keeps that slot if it is below `limit`, which a retry may have lowered.
 pub(super) fn choose(
     limit: Limit,
     replaced: Option<Slot>,

@@ -1,10 +1,11 @@
 //! Encodes and decodes snapshots of a lock table. Equal tables give equal bytes.
 //!
 //! A snapshot is the format version (1 byte), the body, and a CRC-32 of both (4 bytes,
-//! little-endian). The disk and the network have checksums of their own, and this one covers the
-//! whole way. Bad bytes can still pass it by chance or by malice, so decoding also checks the
-//! table's invariants (`check`). The index by deadline and the state hash are not stored, since
-//! they follow from the grants.
+//! little-endian). The disk and the network have checksums of their own, but only this one covers
+//! the whole way from the encoder to the decoder. Bad bytes can still pass it by chance or by
+//! malice, so decoding also checks the table's invariants.
+//!
+//! The index by deadline and the state hash are not stored, since they follow from the grants.
 //!
 //! The encoding of a released version must never change. So each version keeps its additions in
 //! separate fields and lists, and the types here follow that layout instead of the table's.
@@ -13,7 +14,7 @@
 //! |---|---|
 //! | 2 | each grant's holder; a shared key is listed once for each holder |
 //! | 3 | the tenures, in a list of their own, so that an ordinary grant takes no more room |
-//! | 4 | the slots, the outcomes and attempts of records, and the jobs; the limit on tenures is higher |
+//! | 4 | the slots, the outcomes and attempts of records, and the jobs; the limit on tenures is higher from this version on |
 //! | 5 | each job's `Order`, the state that orders its runs by their scheduled times |
 //!
 //! A snapshot is made in two steps. First an [`Image`], a copy of the table, is taken between two
@@ -54,12 +55,13 @@ pub struct Image {
     state: State,
     /// The grants, in order of key and token. A grant from format version 1 has no holder.
     locks: Vec<(HeldKey, Option<Holder>)>,
-    /// By the token of their grant.
+    /// The tenures, each with the token of its grant, in order of token.
     tenures: Vec<(Token, Arc<Tenure>)>,
     /// `None` until the table has applied the log entry that switches to format version 4.
     ///
-    /// The snapshot's own version does not show whether it has. A restarted node already writes
-    /// snapshots in the new version while it is still replaying entries from before the switch.
+    /// The snapshot's own version does not show whether the table has switched. A restarted node
+    /// already writes snapshots in the new version while it is still replaying entries from before
+    /// the switch.
     switched: Option<Switched>,
 }
 
@@ -322,10 +324,12 @@ fn check(
         }
     }
     // Each deadline must be in the future, but at most one lease away. That holds for a renewed
-    // grant too, because a renewal that moves the deadline also stores its lease. A sticky grant
-    // has two leases, its own and that of the short grant from which it was converted, and either
-    // may have set the deadline. `now` is at most `STAMP_MAX`, so adding a short lease does not
-    // wrap.
+    // grant too, because a renewal that moves the deadline also stores its lease.
+    //
+    // A sticky grant has two leases: its own, and that of the short grant from which it was
+    // converted. Either may have set the deadline, so the longer one counts.
+    //
+    // The addition does not wrap, because `now` is at most `STAMP_MAX`.
     let runs = |(lock, _): &(HeldKey, _)| {
         let short = Stamp(state.now.0 + lock.lease.nanos());
         let long = sticky(lock).map_or(short, |sticky| end_of(sticky.lease, state.now));
@@ -393,8 +397,8 @@ fn check_switched(image: &Image) -> Result<(), &'static str> {
     if jobs.len() > JOBS_MAX || !jobs.is_sorted_by(|a, b| a.key < b.key) {
         return Err("its jobs are too many, or not in order");
     }
-    // The note about a job without room is cleared when room appears. That happens when an entry is
-    // removed, and before format version 5 also when an entry can be evicted.
+    // The table clears `without_room` as soon as it has room for a job, so both together are
+    // invalid. Before format version 5, an entry that can be evicted also counts as room.
     let has_room = jobs.len() < JOBS_MAX || !is_ordered && jobs.iter().any(|it| it.is_evictable());
     if without_room.is_some() && has_room {
         return Err("a job was left out although there is room");

@@ -1,14 +1,15 @@
 //! Sticky grants, which belong to a holder name and may last for days.
 //!
-//! A client gets one in two steps. It acquires an ordinary, *short* grant, and then *converts* it
-//! with a `Stick` command. The same command extends a grant that the name already has. Every sticky
-//! grant takes one of the table's limited [`places`].
+//! A client gets one with two requests. It acquires an ordinary, *short* grant, and then *converts*
+//! it with a `Stick` command. The same command extends a grant that the name already has. Every
+//! sticky grant takes one of the table's limited [`places`].
 //!
 //! # Why the answers are safe
 //!
-//! - **A conversion can keep the token.** A withdrawal of the short grant, or the coordinator's own
-//!   release of it, may still be in flight, and must not end the sticky one. Both name the grant's
-//!   claim. The conversion removes that claim, so they then end nothing.
+//! - **A late release of the short grant does not end the sticky one,** although the conversion
+//!   keeps the token. The client's withdrawal, or the coordinator's own release, may still be in
+//!   flight. Both name the grant's claim. The conversion removes that claim, so they then end
+//!   nothing.
 //! - **A name has at most one grant of a key.** Only a conversion gives a name a grant. If the name
 //!   has one by then, that grant is extended, and the short grant is released.
 //! - **A dead waiter holds nothing for long.** The queue hands out only short grants. A conversion
@@ -43,6 +44,7 @@ impl Held {
         matches!(self.tenure.as_deref(), Some(Tenure::Reserving(_)))
     }
 
+    /// Returns true if it is the grant with this token, claim and identity.
     pub(super) fn is_claimed(&self, (token, claim): (Token, Claim), identity: &str) -> bool {
         self.grant.token == token && self.applicant.is_claimed_by(claim, identity)
     }
@@ -62,8 +64,8 @@ impl Held {
         if deadline > self.grant.deadline {
             self.grant.deadline = deadline;
         } else if let Some(before) = self.sticky() {
-            // The deadline stays, so keep the lease that set it. A snapshot is valid only if each
-            // deadline is within its stored lease.
+            // The deadline stays, so keep the lease that set it. Decoding a snapshot fails if a
+            // deadline is further away than its grant's stored lease.
             terms.lease = before.lease;
         }
         let label = label.map_or(self.applicant.label(), Label::as_str);
@@ -103,8 +105,9 @@ impl LockTable {
             usize::from(held.tenure.is_none()),
             places::for_lock(version),
         )?;
-        // Without a lease in the command, reuse the sticky grant's own. A short grant has none, so
-        // its conversion is then refused.
+        // Without a lease in the command, reuse the sticky grant's own. A short grant has no sticky
+        // lease to reuse. It gets `Ended`, because the command could only extend a sticky grant,
+        // and the name has none.
         let lease = command.lease.or(held.sticky().map(|sticky| sticky.lease));
         let terms = Sticky {
             holder: holder.clone(),

@@ -6,9 +6,11 @@ use wire::{Claim, HolderName, Key, Label, RECORD_HOLDER, RunStep, StickyLease, T
 
 use super::run_details::Recorded;
 
-/// The part of a grant that makes it sticky, or that reserves room for a run's record. The table
-/// allows only so many tenures, and we say that each takes one *place*. Snapshots store a variant
-/// by its index, so never reorder them.
+/// The part of a grant that makes it sticky, or that reserves room for a run's record.
+///
+/// The table has a limited number of *places*, and each tenure takes one.
+///
+/// Snapshots store a variant by its index, so never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Tenure {
     /// The grant belongs to a name.
@@ -28,9 +30,11 @@ pub struct Sticky {
     /// For a record: the claim and the step that wrote it last. If a client misses the reply and
     /// sends that step again, these identify the repeat, so that it is not counted twice.
     pub(super) writer: Option<(Claim, RunStep)>,
-    /// The run's outcome and attempts, for a record that was written after the switch to format
-    /// version 4. A snapshot stores them separately, so that the encoding of version 3 stays the
-    /// same.
+    /// For a record: the run's outcome and attempts. `None` for a sticky lock, and for a record
+    /// from before format version 4.
+    ///
+    /// Serde skips this field, so that the encoding of version 3 stays the same. A snapshot stores
+    /// it in a separate list.
     #[serde(skip)]
     pub(super) recorded: Option<Recorded>,
 }
@@ -51,7 +55,7 @@ impl Tenure {
         }
     }
 
-    /// Removes the claim that a record remembers, as is done to all claims after a restore.
+    /// Removes the claim that a record remembers. A restore from a backup removes all claims.
     pub(super) fn forget_claim(&mut self) {
         if let Self::Sticky(sticky) = self {
             sticky.writer = None;
@@ -99,8 +103,9 @@ pub struct RunCommand {
     pub remember: StickyLease,
     /// The record's label.
     pub label: Label,
-    /// A bound on the record's lease. Current leaders always send `None`. Release 0.2.0 sent the
-    /// identity's maximum hold, and the field remains so that its log entries replay as they did.
+    /// A bound on the record's lease. Current leaders always send `None`. Version 0.2.0 of the
+    /// server sent the identity's maximum hold, and the field remains so that its log entries
+    /// replay as they did.
     pub hold_seconds_max: Option<u32>,
 }
 
@@ -116,8 +121,12 @@ impl RunCommand {
 pub enum Refusal {
     /// The client has no grant to act on: the grant that the command names is not current. For a
     /// `StickCommand`, the name does not hold the key either.
+    ///
+    /// A batch whose stamp is beyond [`STAMP_MAX`](super::STAMP_MAX) also refuses both commands
+    /// with this reason.
     Ended,
-    /// The table has no place left for another sticky grant, record or reservation of this kind.
+    /// The command needs a place, and none is left for it. Sticky locks may use more places than
+    /// runs, so a lock can still succeed when a run is refused.
     StickyLimit,
     /// The record cannot be written. Its key is held as a lock, or the cap on grants is reached, or
     /// the tokens are exhausted.

@@ -13,7 +13,8 @@ use crate::lock_table::Slot;
 impl Witness {
     /// Checks the slot that an outcome reports for a current grant, and panics if it is wrong.
     pub(super) fn has_slot(&mut self, key: &Key, token: Token, slot: Option<Slot>) {
-        // Once any outcome has had a slot, the table has switched, and every grant must have one.
+        // Once any outcome has had a slot, the table has switched to format version 4, and every
+        // grant must have one.
         assert!(slot.is_some() || !self.has_switched, "{token} has no slot");
         let Some(slot) = slot else { return };
         self.has_switched = true;

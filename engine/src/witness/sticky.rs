@@ -104,8 +104,10 @@ impl Witness {
         let is_finish = run.step == RunStep::Finish;
         let Ok(change) = outcome else {
             // A caller that holds the job's key may be refused only for lack of room for a new
-            // record. Any other caller must get `Ended`, unless it repeats a finish that has
-            // already released the key.
+            // record.
+            //
+            // Any other caller must get `Ended`. The exception is a repeated finish, whose first
+            // copy released the key: that must succeed.
             let is_right = match runner {
                 Some(_) => *outcome != Err(Refusal::Ended) && record.is_none(),
                 None => *outcome == Err(Refusal::Ended) && !(is_finish && is_repeat),
@@ -116,14 +118,17 @@ impl Witness {
             runner.is_some() || is_finish && is_repeat,
             "{run:?} has lost its lock"
         );
-        // The attempts that have begun, and the number allowed. A record that the witness has no
-        // counts for was not written by a step, and stands for one attempt out of one. Without a
-        // record, none has begun, and the caller sets the limit.
+        // `made` attempts have begun, out of `allowed`. If the model has a record but no counts for
+        // it, no step wrote that record, and it stands for one attempt out of one. Without a
+        // record, no attempt has begun, and the caller sets the limit.
         let counted = record.map(|record| self.attempts.get(&record).copied().unwrap_or((1, 1)));
         let (made, allowed) = counted.unwrap_or((0, details.max_attempts));
-        // A caller may take over a recorded run while attempts are left, unless the previous runner
-        // is still working. The model does not track that. So if the job's key has several holders,
-        // accept whichever answer the table gave. If it has one, the caller must take over.
+        // A caller *takes over* a recorded run by making a further attempt. It may do so while
+        // attempts are left, unless the previous runner is still working.
+        //
+        // The model does not track who is working. If the caller is the only holder of the job's
+        // key, there is no other runner, so the caller must take over. If there are several
+        // holders, accept whichever answer the table gave.
         let takes_over = run.step == RunStep::BeginAtMostOnce
             && made < allowed.min(details.max_attempts)
             && (change.reserving.is_some() || self.held[&run.job].len() == 1);
@@ -138,9 +143,12 @@ impl Witness {
         self.free(&run.job, |held| Some(held.token) == change.released);
         let writer = record.and_then(|record| self.writers.get(&record));
         let is_own = writer == Some(&(run.claim, RunStep::BeginAtMostOnce));
-        // A finish without `retry` closes the run for good. Three steps write the record: such a
-        // finish, any finish whose own `BeginAtMostOnce` wrote the record, and a `BeginAtMostOnce`
-        // that is to do the work.
+        // A finish without `retry` closes the run for good. A step writes the record in three
+        // cases:
+        //
+        // - It is a finish that closes the run.
+        // - It is a finish, and the caller's own `BeginAtMostOnce` wrote the record (`is_own`).
+        // - It is a `BeginAtMostOnce`, and the caller is to do the work.
         let closes = is_finish && !details.retry;
         let writes = runner.is_some()
             && (closes || is_finish && is_own || is_to_run && run.step != RunStep::Begin);
@@ -168,6 +176,7 @@ impl Witness {
             let before = self.held.insert(run.record.clone(), vec![held]);
             assert_eq!(before, None, "{} is held twice", run.record);
         }
+        // A begin that was sent twice counts as one attempt.
         let made = made + u16::from(is_to_run && !is_repeat);
         // After a closing finish, no further attempt is allowed.
         let allowed = if closes { 0 } else { allowed };
