@@ -4,8 +4,8 @@
 //!
 //! A *tick* is a time at which the schedule fires, and it identifies the run. Hosts may call a
 //! little early, hours late, or on a day when the clocks change, and must still agree on the run.
-//! So every moment belongs to exactly one tick: the latest one, or the next if that is imminent.
-//! With `0 3 * * *`, calls at 02:59:45 and at 09:00 both belong to the run of 03:00.
+//! So every moment belongs to exactly one tick: the latest one, or the next if that is at most 30 s
+//! away. With `0 3 * * *`, calls at 02:59:45 and at 09:00 both belong to the run of 03:00.
 //!
 //! A job must not start before its tick or period, because it might then read yesterday's date. So
 //! an early caller sleeps for [`NamedRun::early`], and continues as if it had called on time.
@@ -38,12 +38,12 @@ pub const REMEMBER_MIN: Duration = Duration::from_secs(5 * 60);
 /// The longest lifetime of a record.
 pub const REMEMBER_MAX: Duration = Duration::from_secs(STICKY_SECONDS_MAX as u64);
 
-/// A call up to this long before a tick belongs to that tick. The allowance is at most a quarter of
-/// the interval between that tick and the previous one.
+/// A call up to this long before a tick belongs to that tick. For frequent schedules, the allowance
+/// shrinks to a quarter of the interval since the previous tick.
 const EARLY_MAX: SignedDuration = SignedDuration::from_secs(30);
 
-/// A call up to this long before a period starts belongs to that period. The allowance is at most a
-/// tenth of the period.
+/// A call up to this long before a period starts belongs to that period. For short periods, the
+/// allowance shrinks to a tenth of the period.
 const PERIOD_EARLY_MAX: Duration = Duration::from_secs(5);
 
 /// Zones that have the name of a standard time but never switch to summer time, each with the
@@ -144,12 +144,14 @@ fn parse(text: &str) -> Result<Schedule, ScheduleError> {
     parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard);
     match Vec::from_iter(text.split_whitespace())[..] {
         [name] if MACROS.iter().any(|it| it.eq_ignore_ascii_case(name)) => {}
-        // Apply the two rules in the module's documentation. The library, croner, has rules of its
-        // own, which differ from Debian's for fields with steps, such as `0-23/2` and `*/2`.
+        // Apply Debian's two rules from the module's documentation. The library, croner, has rules
+        // of its own, which differ for fields with steps, such as `0-23/2` and `*/2`.
         [minute, hour, day, _, weekday] => {
+            // `All` makes the job run exactly once when the clocks change.
             if !(minute.starts_with('*') || hour.starts_with('*')) {
                 parser = parser.fixed_time_rule(FixedTimeRule::All);
             }
+            // With `true`, a date must match both the day of the month and the day of the week.
             parser = parser.dom_and_dow(day.starts_with('*') || weekday.starts_with('*'));
         }
         _ => return Err(ScheduleError::Shape),
@@ -179,8 +181,8 @@ impl Schedule {
             tick = next;
             next = after(&tick)?;
         }
-        // Keep the record for two intervals. Calls belong to this tick for only about one, so even
-        // the last of them finds the record.
+        // Keep the record for two intervals of the schedule. Calls belong to this tick for only
+        // about one interval, so even the last of them finds the record.
         let two_ticks = after(&next)?.duration_since(&tick).unsigned_abs();
         Ok(ScheduledRun {
             tick: tick.timestamp(),
@@ -223,8 +225,9 @@ pub struct NamedRun {
     pub early: Duration,
     /// The default time to wait for the job's key, after that sleep. `None` means no limit.
     pub wait: Option<Duration>,
-    /// When the next run is due, in Unix seconds. Libraries wait until then, so this follows the
-    /// caller's clock even if the call named an older run with `at`.
+    /// When the next run is due, in Unix seconds. It is the next run after the time of the call,
+    /// even if the call named an older run with `at`, because client libraries wait until this
+    /// time.
     pub due: Option<u64>,
     /// The run's tick and the following one, in Unix seconds.
     pub ticks: Option<(u64, u64)>,
@@ -255,7 +258,8 @@ impl NamedRun {
             None => current,
         };
         // `start` is when the work may begin: at the tick if the call is early, and otherwise now.
-        // A task with `at` is not started by the clock, so it is never early.
+        // A task with `at` comes from a queue and not from a timer, so it counts as neither early
+        // nor late.
         let start = at.map_or(now.max(run.tick), |_| now);
         Ok(Self {
             id: run.id(),
@@ -288,7 +292,8 @@ impl NamedRun {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let number = (now + tolerance).as_secs() / period.as_secs();
         let tick = number * period.as_secs();
-        // The next run may start at any time in its period, so it is due by the end of that period.
+        // The next run, `number + 1`, may start at any time in its period. So it is due by the end
+        // of that period, which is the start of period `number + 2`.
         let due = (number + 2).saturating_mul(period.as_secs());
         Self {
             id: number.to_string(),

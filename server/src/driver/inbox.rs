@@ -33,7 +33,7 @@ pub(crate) enum SessionMessage {
         /// Never empty.
         requests: Vec<Envelope<Request>>,
     },
-    /// No more requests will come; see [`Event::InputEnded`](engine::coordinator::Event).
+    /// No more requests will come from the session. It still writes its outstanding replies.
     InputEnded {
         /// The session.
         session: SessionId,
@@ -45,9 +45,9 @@ pub(crate) enum SessionMessage {
         /// The session.
         session: SessionId,
     },
-    /// The session has written a [long list](engine::coordinator::is_long_list): a watch's reply
-    /// that names many holders. To limit memory, a session gets only one such list at a time, so
-    /// the driver may now send the next.
+    /// The session has written a [long list](engine::coordinator::is_long_list), which is a watch's
+    /// reply that names many holders. To limit memory, a session gets only one long list at a time.
+    /// This message allows the driver to send the next.
     ListWritten {
         /// The session.
         session: SessionId,
@@ -73,10 +73,11 @@ pub(crate) enum SessionMessage {
 pub(crate) struct Inbox {
     /// The channel to the driver.
     pub(crate) messages: mpsc::Sender<SessionMessage>,
-    /// The permits of the lane, which limit the releases, renewals and similar requests in flight.
+    /// The permits of the lane. They limit how many releases, renewals and similar requests the
+    /// coordinator handles at once.
     ///
-    /// A session acquires one permit for each such request. When it has sent the request, it calls
-    /// `forget`, so that dropping the permit does not return it. The driver returns the permit when
+    /// A session acquires one permit for each such request. After sending the request, the session
+    /// calls `forget` on the permit, so that the permit stays taken. The driver adds it back when
     /// the coordinator has finished with the request.
     pub(crate) release_lane: Arc<Semaphore>,
     /// The clock that timestamps arriving requests.

@@ -51,15 +51,17 @@ impl LocalSessions {
         request: Envelope<Request>,
     ) -> Option<Envelope<Reply>> {
         let arrived = self.inbox.clock.now();
-        // A release, a renewal or a similar request first waits for room in the lane, as it would
-        // on a connection.
+        // A release, a renewal or a similar request first waits for a permit of the lane, as it
+        // would on a connection. `acquire` cannot fail, because the semaphore is never closed.
         let permit = match uses_release_lane(&request.message) {
             true => self.inbox.release_lane.acquire().await.ok(),
             false => None,
         };
         // The call sends two messages: one opens the session, and one has the request. Reserve room
-        // for both first, so that a cancelled call sends both or neither. If the driver has
-        // stopped, nothing was sent, so the request certainly had no effect.
+        // in the channel for both first, so that a cancelled call sends both or neither.
+        //
+        // Reserving fails if the driver has stopped. Nothing was sent then, so return `NotActive`,
+        // which tells the caller that the request had no effect.
         let Ok(mut places) = self.inbox.messages.reserve_many(2).await else {
             return Some(Reply::Error(Reason::NotActive).into());
         };
@@ -141,7 +143,8 @@ impl Session<'_> {
 
 impl Drop for Session<'_> {
     fn drop(&mut self) {
-        // A reply that is still in the outbox has not reached the caller.
+        // A reply that is still in the outbox has not reached the caller, so release any grant in
+        // it. That leaves no undelivered grants for `Closed` to report.
         for reply in self.outbox.close() {
             self.sessions.give_back(&reply);
         }

@@ -15,7 +15,7 @@ pub struct ReplyMetrics {
     pub granted: u64,
     /// Acquires that timed out.
     pub timed_out: u64,
-    /// Acquires that were refused by a limit.
+    /// Acquires that were refused for a reason such as a limit, a missing right or a quarantine.
     pub busy: u64,
     /// Releases that freed a key.
     pub released: u64,
@@ -66,8 +66,8 @@ impl ReplyMetrics {
             Reply::Error(Reason::NotActive) => &mut self.not_active,
             // Announcements, and the error that ends a session, do not answer a request.
             Reply::Leader(_) | Reply::Level(_) | Reply::Error(_) => return,
-            // These replies of the higher protocol levels are left to the coordinator's metrics. A
-            // `Refused`, for example, does not show which kind of request it answers, and only the
+            // Replies of the higher protocol levels are left to the coordinator's metrics. A
+            // `Refused`, for example, does not show which kind of request it answers. Only the
             // coordinator knows that.
             Reply::Refused { .. }
             | Reply::Renewed { .. }
@@ -79,8 +79,8 @@ impl ReplyMetrics {
         *counter += 1;
     }
 
-    /// Returns a copy of these counts that includes requests under a claim (protocol level 2).
-    /// Their refusals and releases are counted by the coordinator, not by `count`.
+    /// Returns a copy of these counts, completed with the refusals and releases of requests under a
+    /// claim (protocol level 2). The coordinator counts those, and `count` skips them.
     pub(super) fn with(&self, coordinator: &CoordinatorMetrics) -> Self {
         Self {
             busy: self.busy + coordinator.claims_busy,

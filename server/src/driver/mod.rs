@@ -14,12 +14,13 @@
 //!
 //! 1. It collects the pending events, up to a limit, and passes them to the coordinator. The
 //!    coordinator's replies go into each session's *outbox*, its queue of unwritten replies.
-//! 2. It proposes batches, unless enough are in flight already (see `pipeline`).
+//! 2. It proposes batches, unless enough are in flight already. The module `pipeline` decides how
+//!    many are enough.
 //! 3. It wakes each session that has new replies, once.
 //!
 //! Besides the sessions, events come from two sources in the consensus. The *feed* delivers the
 //! outcomes of applied batches, in log order. The *status* names the leader, and the newest leader
-//! epoch that has ended. Such an epoch is called *revoked*.
+//! epoch that has ended. An epoch that has ended is called *revoked*.
 //!
 //! Requests that arrive while earlier batches are being synced go into the next batch, so batches
 //! grow by themselves under load. No timer delays a batch, because tokio's timers are accurate only
@@ -43,12 +44,12 @@
 //!   arrived, and never proposes a batch twice. So a lease never starts before its request was
 //!   sent.
 //! - *No grant is lost on its way to the client.* A grant that no client knows of would block its
-//!   key until its lease expired. So if a closing session's outbox rejects a grant, the driver
-//!   reports it to the coordinator as undelivered, and the coordinator releases it. The same
-//!   happens if a session took a grant but could not write it (`SessionMessage::Closed`).
+//!   key until its lease expired. So the driver reports each undelivered grant to the coordinator,
+//!   which releases it. A grant is undelivered if the outbox of a closing session rejects it, or if
+//!   the session closes before it could write the grant.
 //! - *The driver never blocks.* Adding to an outbox and proposing never wait, so sessions can wait
-//!   for the driver without a deadlock. The memory of replies that clients do not read is limited
-//!   across all sessions (see `stalls`).
+//!   for the driver without a deadlock. If unread replies use too much memory, the driver closes
+//!   some of their sessions (see `stalls`).
 
 mod inbox;
 mod local_sessions;
@@ -107,9 +108,9 @@ const BATCH_COMMANDS_MAX: usize = 512;
 /// The maximum number of messages from sessions that one round handles.
 const MESSAGES_PER_ROUND_MAX: usize = 64;
 
-/// Within a round, the driver proposes after this many requests. The coordinator limits the
-/// acquires that are waiting for a commit. If the driver proposed only at the end of a round, a
-/// burst could reach that limit before the lock table had been given any work.
+/// Within a round, the driver proposes after this many requests, without waiting for the round to
+/// end. The coordinator limits how many acquires may be waiting for a commit. Without these early
+/// proposals, a burst could reach that limit before any of its acquires had been proposed.
 const REQUESTS_PER_PROPOSAL: usize = BATCH_COMMANDS_MAX;
 
 /// The maximum number of feed messages that a round handles before it continues with the sessions.
@@ -118,9 +119,9 @@ const FEEDS_PER_ROUND_MAX: usize = 64;
 /// The capacity of the driver's inbox. When it is full, sessions wait.
 const MESSAGES_MAX: usize = 1024;
 
-/// The capacity of the release lane: the maximum number of requests of holders in flight, across
-/// all sessions (PROTOCOL.md, section 7). These are releases, renewals and the other requests that
-/// [`uses_release_lane`] lists.
+/// The capacity of the lane: how many requests of holders the coordinator may have unfinished,
+/// across all sessions (PROTOCOL.md, section 7). Despite the name, this covers not only releases,
+/// but also renewals and the other requests that [`uses_release_lane`] lists.
 pub(crate) const RELEASES_IN_FLIGHT_MAX: usize = 512;
 
 /// The longest that the driver sleeps. Waking without an event is harmless.
@@ -202,8 +203,9 @@ struct Driver<C> {
     level: watch::Sender<Level>,
     /// Empty between events, and kept only to reuse its allocation.
     effects: Vec<Effect>,
-    /// Events that arose while effects were carried out, and that the coordinator gets next. An
-    /// outbox may have rejected a grant, or `namings` may have had no room for a request.
+    /// Events that arose while effects were carried out, and that the coordinator gets next. There
+    /// are two kinds: a grant that an outbox rejected, and a request that `namings` had no room
+    /// for.
     follow_ups: Vec<Event>,
     history: Option<Arc<History>>,
     /// The waiting times of the acquires that left their queues in this round, for the history.
@@ -246,8 +248,8 @@ impl<C: Consensus> Driver<C> {
                 (session, reply) = self.namings.next(), if !self.namings.is_idle() => {
                     Wake::Named(session, reply)
                 }
-                // One change can make many watches due, and the coordinator answers only some in
-                // each round. If any are left, start the next round at once.
+                // One change of a key can leave many watches to answer, and the coordinator answers
+                // only some in each round. If any are left, start the next round at once.
                 () = std::future::ready(()), if self.coordinator.has_due_watches() => Wake::Timer,
                 () = timer.wait(due), if due.is_some() => Wake::Timer,
             };
@@ -277,9 +279,9 @@ impl<C: Consensus> Driver<C> {
     fn round(&mut self, wake: Wake, messages: &mut Vec<SessionMessage>) {
         let mut now = self.clock.now();
         self.consensus.expire(now);
-        // Read the status before the feed, but handle it afterwards. If the status revokes an
-        // epoch, the batches that were applied before that are already in the feed. So their
-        // clients get their replies before the coordinator learns that the epoch has ended.
+        // Read the status before the feed, but handle it after the feed. If the status revokes an
+        // epoch, the batches that were applied before the revocation are already in the feed. So
+        // their clients get replies before the coordinator learns that the epoch has ended.
         let status = self.consensus.status();
         for _ in 0..FEEDS_PER_ROUND_MAX {
             match self.consensus.feed() {
@@ -317,8 +319,9 @@ impl<C: Consensus> Driver<C> {
             self.handle(now, Event::Tick);
         }
         self.propose();
-        // Record the acquires' waiting times before any session is woken. Once a client knows of
-        // its grant it can release it, and the history of that grant includes its wait.
+        // Give the acquires' waiting times to the history before any session is woken. A woken
+        // client could release its grant at once, and the history's entry for that grant needs the
+        // waiting time.
         match &self.history {
             Some(history) if !self.waits.is_empty() => history.waited(now, &mut self.waits),
             _ => self.waits.clear(),
@@ -425,7 +428,8 @@ impl<C: Consensus> Driver<C> {
                 client,
             } => {
                 self.outboxes.open(session, outbox);
-                // A reload may have withdrawn the token since the handshake checked it.
+                // A reload may have withdrawn the client's auth token since the handshake checked
+                // it.
                 let Some(requester) = self.requesters.open(session, client) else {
                     let withdrawn = Reply::Error(Reason::AuthFailed);
                     return self.outboxes.end(session, Some(withdrawn));
@@ -443,6 +447,8 @@ impl<C: Consensus> Driver<C> {
             } => {
                 self.handle_requests(now, session, arrived, requests);
                 let waiters = self.coordinator.waiters_of(session);
+                // Let the session read more from its socket, if it was waiting for the driver to
+                // catch up.
                 self.outboxes.taken_in(session, waiters);
             }
             SessionMessage::InputEnded { session, last } => {
@@ -486,8 +492,9 @@ impl<C: Consensus> Driver<C> {
             return;
         }
         for request in requests {
-            // The coordinator reads no clock. It needs the wall time to date the begin or the
-            // finish of a run, and to detect a tick in the future or a caller whose clock is wrong.
+            // The coordinator reads no clock, so give it the wall time before each request about a
+            // run. It uses that time to date the run, and to detect a run that is dated in the
+            // future or a caller whose clock is wrong.
             if let Request::Run(_) = request.message {
                 self.handle(now, Event::WallClock(self.clock.unix_ms()));
             }
@@ -500,8 +507,8 @@ impl<C: Consensus> Driver<C> {
         }
     }
 
-    /// Passes `event` to the coordinator and carries out the effects. Repeats that for any events
-    /// that the effects cause.
+    /// Passes `event` to the coordinator and carries out the effects. If the effects cause further
+    /// events, handles those in the same way.
     fn handle(&mut self, now: u64, event: Event) {
         self.coordinator.handle(now, event, &mut self.effects);
         self.carry_out_effects();
@@ -574,19 +581,19 @@ impl<C: Consensus> Driver<C> {
                 .observe(batch.commands.len() as u64);
             self.pipeline.proposed(now, batch.sequence, in_flight);
             self.consensus.propose(epoch, batch);
-            // In single mode this batch has already been applied. In a cluster, an earlier one may
-            // have been.
+            // Take an outcome from the feed, which may make room for another batch. In single mode
+            // the batch above has already been applied. In a cluster, an earlier one may have been.
             if let Some(feed) = self.consensus.feed() {
                 self.handle_feed(now, feed);
             }
         }
     }
 
-    /// Continues a planned stop. Does nothing while a batch is in flight, unless `over` is true,
-    /// which means that the wait for those batches has timed out.
+    /// Continues a planned stop, once no batch is in flight or the wait for the batches has timed
+    /// out. `over` is true if it has timed out.
     ///
-    /// Otherwise it sets `quiet`, for which [`DriverTask::quiesce`] is waiting. In the phase
-    /// `Stopping`, it also refuses the remaining requests and closes the sessions.
+    /// This sets `quiet`, for which [`DriverTask::quiesce`] is waiting. In the phase `Stopping`, it
+    /// also refuses the remaining requests and closes the sessions.
     fn advance_stop(&mut self, over: bool) {
         if self.coordinator.batches_in_flight() > 0 && !over {
             return;

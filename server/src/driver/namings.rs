@@ -2,8 +2,10 @@
 //! schedules themselves.
 //!
 //! Such a request is called a *naming*. For example, a client sends `0 3 * * *`, its time zone and
-//! its current time, which is 09:00. The reply names the run of 03:00 that day. Evaluating a
-//! schedule can be slow, so the driver queues these requests here.
+//! its current time, which is 09:00. The reply names the run of 03:00 that day. The time at which a
+//! run is scheduled, here 03:00, is its *tick*.
+//!
+//! Evaluating a schedule can be slow, so the driver queues namings here.
 //!
 //! | problem | solution |
 //! |---|---|
@@ -75,7 +77,8 @@ impl Namings {
             self.queues.extend((!queue.is_empty()).then_some(queue));
             (naming.clone(), spawn_blocking(move || answer(&naming)))
         });
-        // The task fails only if it panics or is cancelled. Refuse this one request then.
+        // The task fails only if it panics or is cancelled. In that case refuse only this request,
+        // as one whose schedule cannot be evaluated.
         let failed = |_| {
             Err(AttributeRefusal::bad(
                 name::SCHEDULE,
@@ -107,12 +110,14 @@ fn answer(naming: &Naming) -> Answer {
     if let Some((tick, next)) = run.ticks {
         named = named.with(name::TICK, tick).with(name::NEXT, next);
     }
+    // Report how many seconds after the tick the call came. A client may send that number back when
+    // it begins the run, so that the leader can warn it if such a late call is skipped.
     if run.late > 0 {
         named = named.with(name::LATE, run.late);
     }
-    // The call came just before the run's tick, so the reply tells the caller to sleep until then.
-    // The server does not delay the reply instead, because clients would mistake that for an
-    // outage.
+    // A call that comes just before a tick belongs to that tick's run, but the job must not start
+    // early. So `not_before` tells the caller to sleep until the tick. The server could delay its
+    // reply instead, but clients would mistake the delay for an outage.
     Ok(match run.early.as_secs() {
         0 => named,
         early => named.with(name::NOT_BEFORE, call.now + early),

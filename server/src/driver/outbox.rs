@@ -5,16 +5,20 @@
 //! encodes and writes it. Waking the session is a separate step, so a session that gets many
 //! replies in one round is woken only once.
 //!
-//! A grant that got lost here would block its key until its lease expired. So each reply has
-//! exactly one owner. If it is queued before the session closes the outbox, the session either
-//! writes it or reports it as undelivered. If it comes later, [`Outbox::push`] returns it to the
-//! driver.
+//! # No grant is lost
 //!
-//! The outbox also keeps a session from running ahead of the driver. A session sends the driver one
-//! message for each read of its socket. The outbox counts the reads that the driver has not handled
-//! yet, and at [`READS_AHEAD_MAX`] the session stops reading. Without that limit, a session could
-//! send a busy driver hundreds of thousands of requests. Their replies would arrive together and
-//! reach [`REPLIES_MAX`], which would close the session of a healthy client.
+//! A grant that got lost here would block its key until its lease expired. So either the session or
+//! the driver is always responsible for a reply. If the reply is queued before the session closes
+//! the outbox, the session writes it or reports it as undelivered. If the reply comes later,
+//! [`Outbox::push`] returns it to the driver.
+//!
+//! # A session cannot run far ahead of the driver
+//!
+//! A session sends the driver one message for each read of its socket. The outbox counts the reads
+//! that the driver has not handled yet, and at [`READS_AHEAD_MAX`] the session stops reading.
+//! Without that limit, a session could send a busy driver hundreds of thousands of requests. Their
+//! replies would arrive together and reach [`REPLIES_MAX`], which would close the session of a
+//! healthy client.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -71,7 +75,7 @@ pub(crate) struct OutboxContents {
     pub(crate) taken: usize,
     /// Replies that are still queued.
     pub(crate) left: usize,
-    /// The session is too far ahead of the driver, and must stop reading until it is woken.
+    /// The session has reached [`READS_AHEAD_MAX`], and must stop reading until it is woken.
     pub(crate) is_ahead: bool,
     /// The number of the session's acquires that are queued behind others. The session is woken
     /// when this changes.
@@ -152,7 +156,8 @@ impl Outbox {
     ///
     /// The session sends the replies of one call in one write. A write that contains a grant must
     /// fit into one TLS record, or the session could not tell whether the client may have read that
-    /// grant. So a reply that may exceed [`SHORT_REPLY_BYTES_MAX`] is always taken alone.
+    /// grant. So only *short* replies, of at most [`SHORT_REPLY_BYTES_MAX`], are taken together. A
+    /// reply that may be longer is taken alone.
     pub(crate) fn take(
         &self,
         cx: &mut Context<'_>,
@@ -214,7 +219,8 @@ impl Outbox {
 /// Returns true if the encoded reply certainly fits into [`SHORT_REPLY_BYTES_MAX`].
 fn is_short(reply: &Envelope<Reply>) -> bool {
     // Estimate the size without encoding. Apart from its label and its attributes, a reply is no
-    // longer than the longest frame of protocol level 1. A list of holders can be far longer.
+    // longer than the longest frame of protocol level 1, plus 1 byte for the newline. The exception
+    // is a list of holders, which can be far longer.
     let label_bytes = match &reply.message {
         Reply::Holders { .. } => return false,
         Reply::Run { label, .. } => label.as_str().len(),

@@ -32,12 +32,12 @@ struct SessionOutbox {
     is_to_wake: bool,
     /// True once the session has been told to close. The coordinator no longer serves it.
     ended: bool,
-    /// True if the newest reply was [`NOT_ACTIVE`], so that a stop need not send it again.
+    /// True if the newest reply was [`NOT_ACTIVE`], so that `refuse` need not send it again.
     refused: bool,
     /// The number of waiters that the session was last told of.
     waiters: usize,
-    /// The *long list* that the session has yet to write: a watch's reply that names many holders.
-    /// The coordinator sends a session only one such list at a time.
+    /// The version and size of the session's unwritten *long list*, which is a watch's reply that
+    /// names many holders. The coordinator sends a session only one long list at a time.
     list: Option<UnsentList>,
     /// The number of consecutive checks that found the session stalled.
     stalled_checks: usize,
@@ -83,8 +83,8 @@ impl Outboxes {
         }
     }
 
-    /// Queues `reply`. If the session can no longer receive it and it is a grant, returns the
-    /// grant, which the caller must release.
+    /// Queues `reply`. If `reply` is a grant that the session can no longer receive, returns its
+    /// key and token, and the caller must release it.
     pub(super) fn reply(
         &mut self,
         session: SessionId,
@@ -99,7 +99,7 @@ impl Outboxes {
             Some(known) => {
                 known.list = list.or(known.list);
                 known.refused = reply.message == NOT_ACTIVE;
-                // Return `None` if the reply was queued. A rejected reply comes back as the error.
+                // `?` returns `None` if the reply was queued. A rejected reply comes back in `Err`.
                 known.outbox.push(reply).err()?
             }
             None => reply.message,
@@ -152,9 +152,9 @@ impl Outboxes {
 
     /// Tells the session to write its queued replies, then [`NOT_ACTIVE`], and then to close.
     ///
-    /// If the session was already told to close, its outbox ignores this. That matters when it was
-    /// closed because an acquire's outcome is unknown. Another leader may still grant that acquire,
-    /// so the client must not be told that it was refused.
+    /// If the session was already told to close, its outbox drops the `NOT_ACTIVE`. That matters
+    /// for a session that was closed because an acquire's outcome is unknown. Another leader may
+    /// still grant that acquire, so the client must not be told that it was refused.
     pub(super) fn refuse(&mut self, session: SessionId) {
         let refused = self.sessions.get(&session).is_some_and(|s| s.refused);
         self.end(session, (!refused).then_some(NOT_ACTIVE));

@@ -2,11 +2,15 @@
 //! or retire a job.
 //!
 //! Queries have a short queue of their own. So they never wait behind the sessions' backlog, and a
-//! caller that sends too many delays only other queries. The driver answers one query each time it
-//! wakes, in a time that does not depend on the number of sessions, waiters or locks. A listing of
-//! the lock table can take longer, and is left to the consensus, which owns the table. In a cluster
-//! the driver does not wait for it. In single mode the table is in the driver's own task, so the
-//! listing does delay the driver. Any answer also shows that the driver is running.
+//! caller that sends too many delays only other queries. Any answer also shows that the driver is
+//! running.
+//!
+//! The driver answers one query each time it wakes. Most queries take a time that does not depend
+//! on the number of sessions, waiters or locks.
+//!
+//! Queries that read the lock table (`locks`, `jobs` and `census`) can take longer. The driver
+//! passes them to the consensus, which owns the table. In a cluster the driver continues meanwhile.
+//! In single mode the table lives in the driver's own task, so these queries delay the driver.
 
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
 use engine::lock_table::{Census, JobListing, Listing, Lock, Summary};
@@ -84,6 +88,9 @@ pub(super) enum Query {
 }
 
 /// A handle for querying the driver. Every method returns `None` once the driver has stopped.
+///
+/// The methods that read the lock table also return `None` once the consensus has stopped. They
+/// `flatten` the two cases into one.
 #[derive(Clone)]
 pub struct Queries(pub(super) mpsc::Sender<Query>);
 
@@ -130,7 +137,8 @@ impl Queries {
             .flatten()
     }
 
-    /// Returns totals of the runs' records and of the sticky grants, which belong to a holder name.
+    /// Returns totals of the runs' records, and of the sticky grants, which are the grants that
+    /// belong to a holder name.
     pub(crate) async fn census(&self) -> Option<Census> {
         self.ask(Query::Census).await.flatten()
     }

@@ -1,10 +1,9 @@
 //! Tracks the identity of each session, and logs and counts events by identity.
 //!
-//! Handles: *an auth token that an operator withdraws while a connection stays open for months.* If
-//! tokens were checked only in the handshake, that client would keep its rights. So the driver
-//! keeps the token with which each session authenticated. After the identities are reloaded, it
-//! looks up every token again before it handles another request, and ends the sessions whose token
-//! is gone.
+//! An operator may withdraw an auth token while a connection stays open for months. If tokens were
+//! checked only in the handshake, that client would keep its rights. So the driver keeps the auth
+//! token of each session. After the identities are reloaded, the driver looks up every token again
+//! before it handles another request. It ends the sessions whose token is gone.
 //!
 //! A handshake may check a token just before a reload, and open its session just afterwards. So the
 //! driver also looks up the token of each new session.
@@ -36,7 +35,7 @@ pub struct IdentityReport {
     pub denied: DenialCounts,
 }
 
-/// The result of a handshake.
+/// A client that has authenticated.
 #[derive(Debug)]
 pub(crate) struct ProvenClient {
     /// The client's end of the connection.
@@ -83,7 +82,8 @@ impl Requesters {
         }
     }
 
-    /// Adds a session, unless its token was withdrawn during the handshake.
+    /// Adds a session, and returns its identity and address. Returns `None` if its auth token was
+    /// withdrawn during the handshake.
     pub(super) fn open(
         &mut self,
         session: SessionId,
@@ -116,8 +116,8 @@ impl Requesters {
             events.push(Event::IdentityChanged(session, requester));
             true
         });
-        // Every session got an event, and only those with a valid token were kept. So the
-        // difference is the number that are being closed.
+        // Every session got an event, and only those with a valid token are still in
+        // `self.sessions`. So the difference is the number of sessions that are being closed.
         let sessions = events.len() - self.sessions.len();
         if sessions > 0 {
             tracing::warn!(sessions, "closing sessions whose token was withdrawn");
@@ -136,9 +136,11 @@ impl Requesters {
         denial: Denial,
     ) {
         let identity = &*requester.identity.name;
+        // Only the identities of the current identities file have counters.
         if let Some(counts) = self.denied.get_mut(identity) {
             counts[denial as usize] += 1;
         }
+        // `dropped` is the number of lines that the rate limit has suppressed since the last one.
         if let Some(dropped) = self.denial_log.admit() {
             let (client, key, reason) = (requester.address, key.as_str(), denial.as_str());
             tracing::warn!(
@@ -150,8 +152,9 @@ impl Requesters {
 
     /// Logs a lease that expired without a release, unless the log is rate-limited.
     ///
-    /// `holder` is the client that got the grant, if this leader knows it. `applicant` is what the
-    /// lock table stored about the acquire, such as its identity and its label.
+    /// `token` is the grant's fencing token. `holder` is the client that got the grant, if this
+    /// leader knows it. `applicant` is what the lock table stored about the acquire, such as its
+    /// identity and its label.
     pub(super) fn expired(
         &self,
         key: &Key,
@@ -161,8 +164,8 @@ impl Requesters {
         tenure: Option<&Tenure>,
     ) {
         if let Some(dropped) = self.expiry_log.admit() {
-            // Prefer the identity in the lock table, which survives a change of leader. Not every
-            // grant has one there.
+            // Prefer the identity in the lock table, which survives a change of leader. For some
+            // grants the table has only a placeholder, and then `holder` is used.
             let recorded = applicant.is_recorded().then(|| applicant.identity());
             let sticky = tenure.and_then(Tenure::sticky);
             tracing::info!(

@@ -2,15 +2,16 @@
 //!
 //! A session is *stalled* while its socket is full, because its client is not reading.
 //!
-//! Handles: *many clients that stop reading at once.* Each session limits the number of its own
-//! unsent replies, but not all replies are small. A watch's reply can be a *long list*, which names
-//! many holders of a key. A thousand stalled sessions, each with a different version of such a
-//! list, could exhaust the node's memory.
+//! Each session limits the number of its own unsent replies, but not all replies are small. A
+//! watch's reply can be a *long list*, which names many holders of a key. If a thousand clients
+//! stop reading, each with a different long list unsent, the node could run out of memory.
 //!
-//! So the driver adds up the replies of all stalled sessions, and closes sessions until the total
-//! is within the limit. The client of such a session sees a lost connection, and keeps the grants
-//! that it has received. Other sessions need no limit here, because they write their replies as
-//! soon as the driver yields.
+//! So the driver adds up the replies of all stalled sessions, and *cuts* sessions until the total
+//! is within [`STALLED_BYTES_MAX`]. To cut a session is to close it without writing its remaining
+//! replies. Its client sees a lost connection, and keeps the grants that it has received.
+//!
+//! Sessions that are not stalled need no limit here, because they write their replies as soon as
+//! the driver yields.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -41,7 +42,8 @@ pub(super) fn reply_bytes(reply: &Envelope<Reply>) -> usize {
 /// A long list that a session has not written yet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct UnsentList {
-    /// The version of the list. Sessions with an equal `UnsentList` are taken to share one copy.
+    /// A hash of the holders. Sessions with an equal `UnsentList` are assumed to share one copy of
+    /// the list.
     version: u64,
     pub(super) bytes: usize,
 }
@@ -67,8 +69,8 @@ pub(super) struct Stall {
     pub(super) checks: usize,
 }
 
-/// Returns the sessions to close, starting with those that have held the most memory for the
-/// longest time. A shared list counts once, and is divided equally among its sessions.
+/// Returns the sessions to cut, starting with those that have held the most memory for the longest
+/// time. A shared list counts once, and is divided equally among its sessions.
 pub(super) fn to_cut(mut stalls: Vec<Stall>) -> Vec<SessionId> {
     let mut sharers = BTreeMap::<UnsentList, usize>::new();
     for list in stalls.iter().filter_map(|stall| stall.list) {
@@ -94,7 +96,8 @@ pub(super) fn to_cut(mut stalls: Vec<Stall>) -> Vec<SessionId> {
 mod tests {
     use super::*;
 
-    /// Returns the sessions that are cut of 40 with a list of 1 MiB each. Later ones stalled first.
+    /// Stalls 40 sessions, each with a list of 1 MiB, and returns those that are cut. A session
+    /// with a higher number has been stalled for longer.
     fn cut(version: fn(u64) -> u64) -> Vec<u64> {
         let stall = |number| Stall {
             session: SessionId(number),

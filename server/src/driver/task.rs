@@ -66,8 +66,9 @@ impl DriverTask {
     pub(crate) async fn quiesce(&self) {
         self.advance(StopPhase::Quiescing);
         let mut quiet = self.quiet.clone();
-        // If a batch takes longer, its requests end as indeterminate. An error means that the task
-        // has already ended.
+        // Ignore the result, because the stop continues either way. After a timeout, the requests
+        // of the remaining batches end as indeterminate. A closed channel means that the task has
+        // already ended.
         let _ = timeout(QUIESCE_TIMEOUT, quiet.wait_for(|quiet| *quiet)).await;
     }
 

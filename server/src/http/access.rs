@@ -2,15 +2,20 @@
 //!
 //! Rights and prefixes are not checked here. The leader's coordinator does that, as for any client.
 //!
-//! Handles: *a web page in a developer's browser that sends requests to a local server.* Such a
-//! server often has no auth token. Browsers let any page post plain text to any site, and the API
-//! reads every body as JSON, so that `curl -d` works. So a page could take or release locks.
+//! # Requests from web pages
 //!
-//! Two headers give such a request away. The browser adds an `Origin` when a page posts to another
-//! site, or wants to read its response. If the page instead points its own host name at this
-//! machine (DNS rebinding), the `Host` is a name that the server does not know. So a request
-//! without a token is refused if it has an `Origin` or an unknown `Host`. Requests with a token
-//! need no such check, because a page does not know the token.
+//! A server on a developer's machine often has no auth token. Browsers let any page post plain text
+//! to any site, and the API reads every body as JSON, so that `curl -d` works. So without a further
+//! check, a web page could take or release locks on that server.
+//!
+//! A request without a token is therefore refused if it has either of these headers:
+//!
+//! - An `Origin`. The browser adds one when a page posts to another site, or wants to read the
+//!   response.
+//! - A `Host` that the server does not know. A page sends one if it points its own host name at
+//!   this machine (DNS rebinding).
+//!
+//! Requests with a token need no such check, because a page does not know the token.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -45,13 +50,14 @@ pub(super) struct Admission {
     proven: Option<Proven>,
 }
 
-/// The token of a connection's last request. A lookup hashes every known token, so it is repeated
-/// only for a different token or after a reload.
+/// The accepted token of a connection's last request. Looking up a token hashes every known token,
+/// so the result is kept until the token changes or the identities are reloaded.
 struct Proven {
     caller: Arc<Caller>,
     /// The identities against which the token was checked. A reload replaces this `Arc`.
     identities: Arc<Identities>,
-    /// Counts the connection against its identity's quota, until this is dropped.
+    /// Counts the connection against its identity's quota, until this is dropped. `None` if no
+    /// quota on connections applies.
     counted: Option<CountedConnection>,
 }
 
@@ -90,8 +96,8 @@ impl Access {
         Self { server, hosts }
     }
 
-    /// Authenticates a request, and returns its caller. Until its first success, a connection can
-    /// be evicted, which means closed to make room for a new one.
+    /// Authenticates a request, and returns its caller. The first success also protects the
+    /// connection from being *evicted*, which means closed to make room for a new one.
     ///
     /// `is_for_holders` is true for a renewal, a release or the finish of a run. Only these are
     /// accepted above a connection limit.
@@ -104,15 +110,15 @@ impl Access {
         let token = bearer_token(headers)?;
         let identities = self.server.identities().get();
         // Reuse the previous request's result if neither the token nor the identities have changed.
-        // `take` leaves the connection unauthenticated if this check fails.
+        // Because of `take`, any early return below leaves the connection unauthenticated.
         let before = admission.proven.take();
         let before = before.filter(|before| before.caller.token.ct_eq(token).into());
         let proven = match before {
             Some(before) if Arc::ptr_eq(&before.identities, &identities) => before,
             before => {
-                // If only the identities have changed, keep the connection's existing count.
-                // Counting it again could fail under a lowered quota, and as on the client port,
-                // lowering a quota must close no connection.
+                // If only the identities have changed, the connection stays counted against its
+                // quota. Counting it again could fail if the quota was lowered, and lowering a
+                // quota must not close a connection, here or on the client port.
                 let counted = before.and_then(|before| before.counted);
                 self.prove(admission.client, token, identities, counted, is_for_holders)?
             }
@@ -120,8 +126,8 @@ impl Access {
         if token.is_empty() {
             self.refuse_web_pages(headers)?;
         }
-        // `establish` protects the slot from eviction. It fails if the connection has just been
-        // evicted, or if too many are established already.
+        // A spare slot serves only holders. `establish` protects the slot from eviction, and fails
+        // if the connection has just been evicted, or if too many slots are protected already.
         if admission.slot.is_spare() && !is_for_holders || !admission.slot.establish() {
             return Err(node_is_full());
         }

@@ -7,13 +7,14 @@
 //! hyper keeps reading while a request is served, and drops the request's future if the caller
 //! disconnects.
 //!
-//! A connection that has no valid token is closed after one response. So is one on a *spare slot*:
-//! it is above a connection limit, and was admitted only so that a holder can renew or release.
+//! Two kinds of connection are closed after one response. One has no valid auth token. The other is
+//! on a *spare slot*: it is above a connection limit, and was admitted only so that a holder can
+//! renew or release.
 //!
 //! A waiter whose host has died would be granted the key, and would block it for a whole lease. So
 //! while an acquire is unanswered, the kernel [probes](Probes) the caller's host with TCP
-//! keep-alives. This node cannot know whether the leader has queued the acquire, so it starts the
-//! probes for every acquire that takes longer than [`FIRST_CHECK`].
+//! keep-alives. This node cannot know whether the leader has queued the acquire. It therefore
+//! starts the probes for every acquire that takes longer than [`FIRST_CHECK`].
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -67,8 +68,9 @@ const FINISH_BYTES_MAX: usize = 65_536;
 enum Phase {
     /// The rest of a request.
     Receiving(Instant),
-    /// The outcome of a request. This phase has no deadline, because the gateway, which sends the
-    /// request to the leader, has its own. For an acquire, the value is the time of the next probe.
+    /// The outcome of a request. This phase has no deadline here, because the gateway, which sends
+    /// the request to the leader, has its own timeouts. If the request may wait for a key, the
+    /// `Instant` is the time of the next probe.
     Serving(Option<Instant>),
     /// The first byte of the next request.
     Idle(Instant),
@@ -118,10 +120,11 @@ pub(super) async fn serve(
     let last = connection.exchange(&shared).await;
     let stream = connection.state().stream.take();
     let mut stream = stream.expect("it is taken only here");
-    // `shared` has a handle to the driver, and a stopping server waits until all of those are gone.
-    // Drop this reference now, so that the stop does not wait while this connection closes.
+    // `shared` has a handle to the driver, and a stopping server waits until all such handles are
+    // gone. Drop it now, so that the stop does not wait while this connection closes.
     drop(shared);
-    // Spare slots are few, so free this one at once. `turn_away` closes the stream without it.
+    // Spare slots are few, so free this one at once by returning. `turn_away` writes `last` and
+    // closes the stream in the background, which needs no slot.
     if connection.state().admission.is_spare() {
         return slots.turn_away(stream, last);
     }
@@ -137,8 +140,8 @@ pub(super) async fn serve(
 }
 
 impl Connection {
-    /// Serves requests until the connection should close. Returns any final response that the
-    /// caller of this function must still write.
+    /// Serves requests until the connection should close. Returns a last response for [`serve`] to
+    /// write, which is empty unless a request timed out.
     async fn exchange(&self, shared: &Shared) -> String {
         let service = service_fn(|request| Box::pin(self.respond(request, shared)));
         let mut http = http1::Builder::new()
@@ -151,8 +154,8 @@ impl Connection {
         let (mut timer, mut stop) = (LazyTimer::new(), shared.stop.clone());
         let mut stopped = pin!(stop.changed());
         // `limits` resolves when the connection must close: to true if a request was too slow, and
-        // to false if the connection was idle or the server is stopping. It never resolves while a
-        // request is being served.
+        // to false if the connection was idle or the server is stopping. While a request is being
+        // served it never resolves, and only runs the probes.
         //
         // tokio gives a task a budget of operations for each poll, and a caller that sends without
         // pause can use it all up. Then neither the timer nor the stop signal would fire, so
@@ -176,7 +179,8 @@ impl Connection {
             }
         })));
         let is_too_slow = poll_fn(|cx| match http.poll_without_shutdown(cx) {
-            // An error affects only this caller, and hyper has already responded if it could.
+            // hyper has finished with the connection. Ignore any error: it affects only this
+            // caller, and hyper has already responded if it could.
             Poll::Ready(_) => Poll::Ready(false),
             Poll::Pending => limits.as_mut().poll(cx),
         });
@@ -238,14 +242,16 @@ impl Connection {
         let checked = access.check(&mut self.state().admission, &head.headers, is_for_holders);
         let caller = match checked {
             Err(problem) if problem.code == Code::Limit => {
-                // Read the body first. Under load the connection may be closed at once, and unread
-                // input would turn that into a reset, which can destroy the response.
+                // Read and discard the body before refusing. At a connection limit the socket may
+                // be closed right after the response. Unread input would turn that close into a
+                // reset, which can destroy the response.
                 let _ = read(body, route).await;
                 return Err(problem);
             }
             checked => checked?,
         };
         let body = read(body, route).await?;
+        // `/v1/once` acquires its job's key, so it can wait just as an acquire does.
         let may_queue = matches!(route, Route::Acquire | Route::Once);
         let next_probe = may_queue.then(|| Instant::now() + FIRST_CHECK);
         self.state().phase = Phase::Serving(next_probe);
@@ -283,7 +289,8 @@ async fn read(body: Incoming, route: Route) -> Result<Bytes, Problem> {
 }
 
 fn response(outcome: Result<Bytes, Problem>, route: Option<Route>) -> Response<Full<Bytes>> {
-    // A response is valid only at this moment, and may contain a handle, which is a secret.
+    // Forbid caching. A response is valid only at this moment, and it may contain a grant's handle,
+    // which is a secret.
     let response = Response::builder().header(header::CACHE_CONTROL, "no-store");
     let (response, content_type, body) = match outcome {
         Ok(body) => (response, "application/json", body),

@@ -50,8 +50,10 @@ impl Fields {
     ///
     /// This is for `/v1/finish`. Scripts paste an error message into its `reason`, and the message
     /// may have raw newlines, another encoding, or half of a surrogate pair. Refusing the finish
-    /// would make the job run again. So control characters become spaces, and bytes outside ASCII
-    /// become `?`. The other fields are plain ASCII, so the repair cannot change their values.
+    /// would make the job run again.
+    ///
+    /// So control characters become spaces, and bytes outside ASCII become `?`. The other fields
+    /// are plain ASCII, so the repair cannot change their values.
     pub(super) fn of_ascii_body(body: &[u8], known: &[&str]) -> Result<Self, Problem> {
         Self::of_body(body, known).or_else(|problem| {
             let ascii = body.iter().map(|&byte| match byte {
@@ -59,8 +61,9 @@ impl Fields {
                 b' '..=b'~' => char::from(byte),
                 _ => '?',
             });
-            // JSON rejects a lone surrogate, `\uD800` to `\uDFFF`. Changing the first digit turns
-            // it into a valid character that is still outside ASCII.
+            // The JSON parser rejects a lone surrogate, `\uD800` to `\uDFFF`. Changing the `D` to
+            // `1` gives a valid character. It is still outside ASCII, so it becomes `?` when the
+            // reason is cleaned up later.
             let ascii = String::from_iter(ascii)
                 .replace("\\ud", "\\u1")
                 .replace("\\uD", "\\u1");
@@ -73,10 +76,11 @@ impl Fields {
     pub(super) fn of_query(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
         let pairs = Query::<Vec<(String, String)>>::try_from_uri(uri);
         let Query(pairs) = pairs.map_err(|_| bad("the query is malformed"))?;
-        // The parser turns invalid UTF-8 into the replacement character, U+FFFD, so the request
-        // would name a different key. But a key may also really contain U+FFFD, either literally or
-        // percent-encoded as `%EF%BF%BD`. So count that character before and after parsing: any
-        // extra one stands for invalid bytes.
+        // Refuse invalid UTF-8. The parser silently turns it into the replacement character,
+        // U+FFFD, so the request would name a different key.
+        //
+        // A key may also really contain U+FFFD, either literally or percent-encoded as `%EF%BF%BD`.
+        // So count that character before and after parsing. Any extra one stands for invalid bytes.
         let raw = uri.query().unwrap_or_default().to_ascii_uppercase();
         let sent = raw.matches("%EF%BF%BD").count() + raw.matches('\u{fffd}').count();
         let decoded = pairs.iter().flat_map(|(_, text)| text.matches('\u{fffd}'));
@@ -170,9 +174,10 @@ impl Fields {
     /// Returns the field `attempt`, which is 1 by default.
     ///
     /// A higher attempt retries an earlier acquire, so it needs the `claim` of that acquire. An
-    /// acquire with a `holder` has no claim, and so cannot have a higher attempt. The value 1 is
-    /// always accepted, because clients that are generated from the OpenAPI description send the
-    /// default with every acquire.
+    /// acquire with a `holder` has no claim, and so cannot have a higher attempt.
+    ///
+    /// The value 1 is always accepted, because clients that are generated from the OpenAPI
+    /// description send the default with every acquire.
     pub(super) fn attempt(&self) -> Result<u32, Problem> {
         match self.number("attempt", 1..=u32::MAX)?.unwrap_or(1) {
             2.. if self.has("holder") => Err(bad("`attempt` cannot be used with `holder`")),
@@ -199,8 +204,8 @@ impl Fields {
 
     /// Returns a key, a run's id or a holder name; `None` if the field is absent.
     ///
-    /// It refuses names that look like a script's mistake, such as one with an unexpanded variable
-    /// or with quotes around it. The caller can send `"literal": true` to allow those two.
+    /// Refuses a name that looks like a script's mistake. With `"literal": true`, the caller can
+    /// allow two such mistakes: an unexpanded variable, and quotes around the name.
     pub(super) fn name(&self, field: &str) -> Result<Option<String>, Problem> {
         let literal = Literal {
             is_given: self.flag("literal")? == Some(true),
@@ -250,7 +255,7 @@ impl Fields {
     where
         T: TryFrom<u64> + PartialOrd + Display,
     {
-        // A string can be ambiguous in a way that has its own error message, so check that first.
+        // Check first for the ambiguous unit `M`, which has an error message of its own.
         if let Some(Value::String(_)) = self.values.get(name) {
             self.text(name, duration::check_unambiguous)?;
         }
@@ -324,7 +329,8 @@ pub(super) fn parse_claim(text: &str) -> Result<Claim, &'static str> {
     Claim::try_from(number.to_be_bytes())
 }
 
-/// Returns a random claim, for a request that has none.
+/// Returns a random claim, for a request that has none. If the system has no random bytes, the
+/// error is `Limit`, which tells the caller to retry after a pause.
 pub(super) fn draw_claim() -> Result<Claim, Problem> {
     let mut bytes = [0; CLAIM_BYTES];
     let drawn = getrandom::fill(&mut bytes)

@@ -9,14 +9,16 @@
 //!    may then have been granted, so the gateway returns [`Failure::Unknown`], and the route
 //!    decides what to do.
 //!
-//! All other requests are *repeatable*: they are safe to resend in both case 2 and case 3. Examples
-//! are renewals, watches and *withdrawals*, which end whatever a claim holds or waits for.
+//! Every request other than an acquire is *repeatable*: it is safe to resend in both case 2 and
+//! case 3. Examples are renewals, watches and *withdrawals*, which end whatever a claim holds or
+//! waits for.
 //!
-//! Handles: *a leader that goes silent.* A follower sends its requests through a *tunnel*, its
-//! connection to the leader. The tunnel to a silent leader stays open for seconds, while the holder
-//! of a lock may urgently need to renew. So a repeatable request abandons the tunnel as soon as
-//! this node learns of a new leader. If its first try was slow, it also gets extra time to reach
-//! the new leader.
+//! # A leader that goes silent
+//!
+//! A follower sends its requests through a *tunnel*, its connection to the leader. The tunnel to a
+//! silent leader stays open for seconds, while the holder of a lock may urgently need to renew. So
+//! a repeatable request abandons the tunnel as soon as this node learns of a new leader. If the
+//! request's first try was slow, the request also gets extra time to reach the new leader.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -43,8 +45,9 @@ pub(super) const OWNER: Owner = Owner(1);
 /// A request waits at least this long for a leader, so that most elections go unnoticed.
 const LEADER_WAIT_MIN: Duration = Duration::from_secs(2);
 
-/// How long a request waits for the cluster to switch to the format version that it needs. A new
-/// cluster or node learns of its leader just before it applies that switch.
+/// How long a request waits for the cluster to switch to the format version that the request needs.
+/// This wait helps on a new cluster or node, which learns of its leader just before it applies the
+/// switch.
 const SWITCH_WAIT: Duration = Duration::from_secs(2);
 
 /// How long a try may go without a reply, beyond the request's own `wait`. After that, its outcome
@@ -109,15 +112,18 @@ impl Gateway {
         }
     }
 
-    /// Returns the leader's reply. The `waited_ms` of a grant counts from this call.
+    /// Sends `request` to the leader, and returns the reply. The `waited_ms` of a grant counts from
+    /// the start of this call.
     pub(super) async fn call(&self, caller: &Caller, mut request: Request) -> Outcome {
         let wait = wait_of(&mut request).map_or(Wait(0), |wait| *wait);
         self.call_with(caller, request.into(), wait).await.0
     }
 
     /// Like [`call`](Self::call), but with attributes on the request and the reply, which need
-    /// protocol level 4. The gateway looks for a leader for `wait`, and at least for
-    /// [`LEADER_WAIT_MIN`].
+    /// protocol level 4.
+    ///
+    /// `wait` is how long to keep looking for a leader. A shorter time than [`LEADER_WAIT_MIN`] is
+    /// raised to that minimum.
     pub(super) async fn call_with(
         &self,
         caller: &Caller,
@@ -147,8 +153,8 @@ impl Gateway {
         self.stop.has_changed().is_err()
     }
 
-    /// Sleeps until `moment`. Fails if the server stops first, so that the caller can try another
-    /// node.
+    /// Sleeps until `moment`. If the server stops first, fails with `NoLeader`, which tells the
+    /// HTTP caller to try another node.
     pub(super) async fn sleep_until(&self, moment: Instant) -> Result<(), Failure> {
         let mut stop = self.stop.clone();
         tokio::select! {
@@ -169,6 +175,7 @@ impl Gateway {
         runtime.spawn(boxed(async move {
             let _permit = permit;
             let request = Request::Withdraw(what).into();
+            // If the withdrawal fails, the grant expires with its lease.
             let _ = gateway.retry(&caller, request, WITHDRAWAL_TIMEOUT).await;
         }));
     }
@@ -185,8 +192,9 @@ impl Gateway {
         // True for renewals, releases and the like. An acquire is not among them.
         let changes_a_grant = uses_release_lane(&request.message);
         // `may_have_run` becomes true once a failed try may have changed a grant. `switch_due` is
-        // when to stop waiting for the cluster to switch its format version.
+        // the elapsed time at which to stop waiting for a newer format version.
         let (mut may_have_run, mut switch_due) = (false, None);
+        // `limit` is the deadline of the whole call, including a try that is in progress.
         let (mut is_first, limit) = (true, started + patience + ANSWER_TIMEOUT);
         loop {
             let delay = started.elapsed();
@@ -197,8 +205,9 @@ impl Gateway {
                     // The leader does not offer the protocol level of this request yet.
                     Reply::Error(Reason::BadOp) => Failure::NotUpgraded,
                     Reply::Moved(_) | Reply::Error(_) => {
-                        // The node does not serve. If it has just stepped down, it may already have
-                        // proposed this renewal or release, and the next leader may commit it.
+                        // The node refused because it is not serving as the leader. If it has just
+                        // stepped down, it may already have proposed this renewal or release, and
+                        // the next leader may commit that proposal.
                         may_have_run |= changes_a_grant;
                         Failure::NoLeader
                     }
@@ -208,15 +217,16 @@ impl Gateway {
                     return Err(Failure::Unknown);
                 }
                 Err(Failure::Unknown) => {
+                    // The request is repeatable, so retry as if no leader had been found.
                     may_have_run |= changes_a_grant;
                     Failure::NoLeader
                 }
                 Err(failure) => failure,
             };
             let elapsed = started.elapsed();
-            // The first try may have used up the patience on a silent leader. So allow another
-            // `LEADER_WAIT_MIN` to find the next leader, but extend the patience to no more than
-            // `ANSWER_TIMEOUT`.
+            // A silent leader may have used up all the patience in the first try. So extend the
+            // patience by enough to look for the next leader for `LEADER_WAIT_MIN`. The extension
+            // ends at most `ANSWER_TIMEOUT` after the start of the call.
             if take(&mut is_first) && is_repeatable(&request) {
                 patience = patience.max(ANSWER_TIMEOUT.min(elapsed + LEADER_WAIT_MIN));
             }
@@ -242,7 +252,9 @@ impl Gateway {
         }
     }
 
-    /// Makes one try, which ends by `limit` at the latest.
+    /// Makes one try. Its outcome is unknown if there is no reply by the deadline `limit`, within
+    /// [`ANSWER_TIMEOUT`] after the request's wait, or within [`STOP_TIMEOUT`] after the server has
+    /// started to stop.
     async fn try_in_time(
         &self,
         caller: &Caller,
@@ -277,19 +289,21 @@ impl Gateway {
                     TunnelError::OldFormat => Failure::NotUpgraded,
                     TunnelError::Unreachable => Failure::NoLeader,
                 })?;
-                // Until the cluster has switched to a format version with this request's protocol
-                // level, the leader may run an older release that cannot decode it. That leader
-                // would close the tunnel, and so fail all other requests in it. Level 2 is always
-                // safe, because every release that has tunnels knows it.
+                // Do not send a request of a protocol level that the cluster does not offer yet.
+                // The leader may run an older release that cannot decode the request. It would then
+                // close the tunnel, and so fail all other requests in it. Level 2 is always safe,
+                // because every release that has tunnels knows that level.
                 if request.level() > self.local.level().max(Level::Two) {
                     return Err(Failure::NotUpgraded);
                 }
                 let request = self.asking_for_slot(request);
                 let relayed = async {
                     self.metrics.relayed.add_one();
+                    // Watches take a separate path, on which identical ones share a request.
                     if let Request::Watch(watch) = &request.message {
                         return Ok(link.watch(caller, watch).await.map(Envelope::from));
                     }
+                    // `send` fails only if the request was certainly not sent.
                     let call = link.send(caller, &request).ok_or(Failure::NoLeader)?;
                     Ok(call.reply().await)
                 };
@@ -309,9 +323,10 @@ impl Gateway {
         reply.ok_or(Failure::Unknown)
     }
 
-    /// Adds the attribute `details`, which asks the leader to report the grant's slot. An ordinary
-    /// exclusive lock always has slot 0, so it does not ask. A request that already has an
-    /// attribute need not ask either, because any attribute has that effect.
+    /// Adds the attribute `details`, which asks the leader to report the grant's slot.
+    ///
+    /// Two kinds of acquire do not need it. An ordinary exclusive lock always has slot 0. And if a
+    /// request already has any other attribute, the leader reports the slot anyway.
     ///
     /// This is decided for each try, because a node that has just started learns its protocol level
     /// only when it finds its leader.
@@ -383,11 +398,12 @@ pub(super) fn wait_after(Wait(seconds): Wait, delay: Duration) -> Wait {
     Wait(seconds.saturating_sub(delay.as_secs().try_into().unwrap_or(u8::MAX)))
 }
 
-/// Converts `delay` to the milliseconds that can safely be added to a lease.
+/// Converts `delay` to the milliseconds that can safely be added to the lease in a response.
 ///
-/// A caller counts its lease from when it sent its request, so the server adds the time before the
-/// grant. Overstating that time would let the caller outlive its lease. So, like the leader, this
-/// subtracts 0.1 % for clocks that run at different rates, and returns 0 on overflow.
+/// A caller counts its lease from when it sent its request, so the response includes the time that
+/// passed before the grant. If that time were overstated, the caller would keep working after its
+/// lease had expired. So this subtracts 0.1 % for clocks that run at different rates, as the leader
+/// does, and returns 0 on overflow.
 pub(super) fn sure_millis(delay: Duration) -> u32 {
     u32::try_from((delay - delay / 1000).as_millis()).unwrap_or(0)
 }

@@ -6,9 +6,9 @@
 //! signature either: the lock table acts only if both the token and the claim match, and the claim
 //! is a secret.
 //!
-//! The handle of a run also contains the [`RunTerms`], from which the finish writes the run's
-//! record. A caller gains nothing by altering them, because the leader checks them as it does for
-//! any client.
+//! The handle of a run also contains the [`RunTerms`]. The caller sends the handle back when its
+//! work has finished, and the run's record is then written from those terms. A caller gains nothing
+//! by altering them, because the leader checks them as it does for any client.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -62,11 +62,11 @@ impl Handle {
         let (layout, rest) = bytes.split_first()?;
         let (token, rest) = rest.split_first_chunk()?;
         let (claim, rest) = rest.split_first_chunk()?;
-        // The key, and for a run its id, lifetime and label. The label is last, so it may have
-        // spaces.
+        // The rest is the key. For a run, it is followed by the id, the lifetime and the label. The
+        // label is last, so it may contain spaces.
         let mut words = str::from_utf8(rest).ok()?.splitn(4, ' ');
-        // Refuse token 0. A release is sent as a withdrawal, in which 0 means any token. So such a
-        // handle could end a newer grant of the same claim.
+        // Refuse token 0. In the request that releases a grant, 0 means any token. So a handle with
+        // token 0 could end a newer grant of the same claim.
         let token = Some(u64::from_be_bytes(*token)).filter(|token| *token != 0)?;
         let handle = Self {
             token: Token::new(token),

@@ -5,11 +5,14 @@
 //! returns only the holders' fencing tokens and labels. Then the lookup reads the other details
 //! from this node's own lock table. A follower's table may lag, so those details can be missing.
 //!
-//! Handles: *many callers that try a key with a thousand holders.* Their lookups could fill the
-//! driver's queue of queries, which renewals and health checks need too. So requests that are
-//! refused at the same time share one lookup, and only one lookup reads the lock table at a time. A
-//! response lists only the first few holders. The list is optional: if a lookup is slow, or there
-//! are too many, the refusal is sent without it.
+//! Many callers may try a key that has a thousand holders. Their lookups could fill the driver's
+//! queue of queries, which renewals and health checks need too. These rules keep the cost low:
+//!
+//! - Requests that are refused at the same time share one lookup.
+//! - Only one lookup reads the lock table at a time.
+//! - A response lists at most [`NAMED_MAX`] holders.
+//! - The list is optional. The refusal is sent without it after [`LOOKUP_TIMEOUT`], or if
+//!   [`LOOKUPS_MAX`] other lookups are in progress.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -47,7 +50,8 @@ struct Lookup {
     /// The caller's auth token, the key, and the acquire's limit on holders. Requests share a
     /// lookup only if all three are equal, so no caller sees a list that it may not read.
     question: (Vec<u8>, Key, Limit),
-    /// `None` if the caller may not read the key, or the leader did not answer.
+    /// The refusal, with its list of holders. `None` if the caller may not read the key, or the
+    /// leader did not answer.
     answer: OnceCell<Option<Problem>>,
 }
 
@@ -106,6 +110,7 @@ impl Lookups {
     /// Returns the first `count` grants of `key` in this node's lock table, in order of token.
     async fn locks(&self, key: &Key, count: usize) -> Vec<Lock> {
         let queries = self.queries.lock().await;
+        // With `true`, the listing does not skip the records of runs.
         let listing = queries.locks(key.as_str().to_owned(), count, true).await;
         let listed = listing.into_iter().flat_map(|listing| listing.locks);
         let locks = listed.map(|listed| listed.lock);
@@ -122,7 +127,8 @@ fn explain(holders: &Holders, locks: &[Lock], limit: Limit) -> Problem {
         at.ok().map(|at| &locks[at])
     };
     let describe = |(token, label): (Token, &str)| {
-        // Not every grant has its identity and its limit stored in the table.
+        // For some grants the table has only a placeholder instead of the client's details. Report
+        // neither an identity nor a limit for those.
         let lock = lock_of(token).filter(|lock| lock.applicant.is_recorded());
         let sticky = lock.and_then(Lock::sticky);
         Holder {
@@ -137,6 +143,8 @@ fn explain(holders: &Holders, locks: &[Lock], limit: Limit) -> Problem {
         holders: holders.iter().take(NAMED_MAX).map(describe).collect(),
         holder_count: holders.len(),
     };
+    // Find the lowest limit among all holders in this node's table, including those that the
+    // response does not list. A placeholder counts here, as an exclusive holder.
     let known = holders.iter().filter_map(|(token, _)| lock_of(token));
     let lowest = known.map(|lock| lock.applicant.limit.get()).min();
     let mut detail = match (named.holders.first(), holders.len()) {
@@ -177,10 +185,14 @@ fn reason(count: usize, limit: u16, lowest: Option<u16>) -> Option<String> {
     match lowest {
         _ if count == 0 => None,
         Some(lowest) if [(writer, reader), (reader, writer)].contains(&(limit, lowest)) => None,
+        // One of the two limits has room for another holder, and the other has none. So the callers
+        // disagree about whether the key is full.
         Some(lowest) if has_room(limit) != has_room(lowest) => Some(format!(
             "The callers disagree about the number of permits: this request has `limit` {limit} \
              and a holder has {lowest}, and the lowest applies"
         )),
+        // No known disagreement explains the refusal. It is obvious if the key is full, and
+        // surprising if the caller's own limit has room.
         _ => has_room(limit).then(|| {
             "That is fewer holders than `limit`: one has just left, or an earlier request with a \
              lower `limit` comes first"

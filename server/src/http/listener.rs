@@ -36,7 +36,8 @@ pub(super) async fn accept_all(
     let mut acceptor = Acceptor::new(listener, "HTTP connections");
     loop {
         let (socket, client) = acceptor.accept().await;
-        // `true` allows a spare slot. The metrics count such a connection as turned away.
+        // `true` allows a spare slot. The metrics count a connection on a spare slot as turned
+        // away, like one that gets no slot.
         let admitted = server.slots().admit(client.ip(), true);
         match &admitted {
             Some((slot, _)) if !slot.is_spare() => server.metrics().connections.add_one(),
@@ -85,7 +86,8 @@ pub(super) async fn accept_all(
     }
 }
 
-/// Returns the stream when HTTP should begin on it; `None` if TLS has failed.
+/// Prepares a new connection for HTTP. With TLS, this runs the handshake, and returns `None` if it
+/// fails. Without TLS, it waits for the head of the first request.
 async fn open(
     socket: TcpStream,
     client: SocketAddr,
@@ -94,6 +96,7 @@ async fn open(
     server: &ServerView,
 ) -> Option<Box<dyn Socket>> {
     let Some(tls) = tls else {
+        // `System` is a real socket, as opposed to a simulated one.
         if let TcpStream::System(socket) = &socket {
             // Wait for the request's head before hyper allocates its buffers. Ignore the result:
             // `connection::serve` meets the same timeout or error, and handles it.

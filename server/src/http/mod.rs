@@ -2,14 +2,17 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `listener` | accepts connections and runs TLS, within the slots of the client port |
+//! | `listener` | accepts connections and runs TLS; shares the client port's limit on connections |
 //! | `connection` | HTTP/1.1 on one connection, and its time limits |
 //! | `access`, `hosts` | checks bearer tokens and connection quotas; refuses requests from web pages |
 //! | `routes` | turns an HTTP request into a request of protocol level 2, and the reply into JSON |
 //! | `sticky` | does the same for a sticky lock, which belongs to a holder name; needs level 3 |
-//! | `once`, `run_plan` | do the same for the runs of a job, which need level 4; work out which run a request is for |
-//! | `fields`, `handle` | validate a request's fields; encode the string with which a caller renews or releases its grant |
-//! | `problem`, `outcomes` | define the error responses; choose one for each refusal or failure |
+//! | `once` | does the same for the runs of a job; needs level 4 |
+//! | `run_plan` | works out which run a request is for |
+//! | `fields` | validates a request's fields |
+//! | `handle` | encodes the string with which a caller renews or releases its grant |
+//! | `problem` | defines the error responses |
+//! | `outcomes` | chooses the error response for each refusal or failure |
 //! | `held` | names the holders when an acquire finds its key held |
 //! | `holder_lists` | renders a list of holders once for all requests that get it |
 //! | `own_lease` | looks up a grant's lease, for a renewal that specifies none |
@@ -61,7 +64,7 @@ pub use metrics::HttpMetrics;
 pub(crate) struct Port {
     pub(crate) listener: TcpListener,
     pub(crate) tls: Option<Reloadable<rustls::ServerConfig>>,
-    /// The host names that a request without a token may use, besides `localhost`.
+    /// The host names that a request without an auth token may use, besides `localhost`.
     pub(crate) hosts: Vec<String>,
 }
 

@@ -10,17 +10,26 @@
 //! 4. The caller posts the handle to `/v1/finish`, on any node. The *finish* writes the record and
 //!    releases the key. The record is kept for the time `remember`.
 //!
-//! | fault | what happens |
-//! |---|---|
-//! | a request to `/v1/once` is sent twice | each copy gets its own random claim, so it waits like any other caller |
-//! | the caller disconnects before the response | the node withdraws the grant, which frees the key |
-//! | the response is lost | the lease expires, and the run counts as interrupted |
-//! | the leader dies during the wait | a new attempt replaces any grant of the previous one |
-//! | the wait lasts longer than `remember` | another caller's record may have expired meanwhile, so this caller gets no handle |
-//! | this node's clock is slow, so it names an old run | the leader refuses the run if its record may have expired |
-//! | a finish arrives after an outage | it counts unless the grant has ended, which only the lock table decides |
-//! | a finish is sent twice | the record stores the claim that wrote it, so the copy is recognised, and the first outcome stands |
-//! | a finish has an invalid `reason` | the reason is cleaned up, because refusing the finish would make the job run again |
+//! # Faults
+//!
+//! - **A request to `/v1/once` is sent twice.** Each copy gets its own random claim, so the second
+//!   waits like any other caller.
+//! - **The caller disconnects before the response.** The node withdraws the grant, which frees the
+//!   key.
+//! - **The response is lost.** The lease expires, and the run counts as interrupted.
+//! - **The leader dies during the wait.** The node acquires again with a higher attempt, which
+//!   replaces any grant of the previous attempt.
+//! - **The caller waits for the key for longer than `remember`.** In that time another caller may
+//!   have done the run, and its record may have expired. The run would look new, so the node
+//!   returns an error instead of a handle.
+//! - **This node's clock is slow, so it names an old run.** The leader refuses the run if its
+//!   record may have expired.
+//! - **A finish arrives after an outage.** It is accepted unless the grant has ended, which only
+//!   the lock table decides.
+//! - **A finish is sent twice.** The record stores the claim that wrote it, so the leader
+//!   recognises the copy, and the first outcome stands.
+//! - **A finish has an invalid `reason`.** The node cleans up the reason, because refusing the
+//!   finish would make the job run again.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -73,8 +82,9 @@ pub(super) async fn begin(
     let (now, arrived) = (SystemTime::now(), Instant::now());
     let (gateway, wait, lease) = (&shared.gateway, fields.wait()?, fields.lease()?);
     let plan = RunPlan::of(gateway, caller, &fields, now).await?;
-    // A request may arrive a few seconds before its run's tick. The job must not start early, so
-    // sleep until the tick. `wait` and `remember` then count from there.
+    // A request may arrive a few seconds before its run's *tick*, the time at which the run is
+    // scheduled. The job must not start early, so sleep until the tick. `wait` and `remember` then
+    // count from there.
     let started = arrived + plan.early;
     if !plan.early.is_zero() {
         let slept = gateway.sleep_until(started).await;
@@ -109,7 +119,8 @@ pub(super) async fn begin(
         outcome => outcome?,
     };
     // After a wait as long as `remember`, another caller may have done the run, and its record may
-    // have expired. A missing record would then prove nothing.
+    // have expired. A missing record would then prove nothing. The error is `Held`, as for any
+    // other request that has waited too long for the key.
     let check_in_time = || {
         let is_in_time = started.elapsed().as_secs() < u64::from(u32::from(terms.remember));
         is_in_time.then_some(()).ok_or(Code::Held.because(TOO_LATE))
@@ -120,14 +131,15 @@ pub(super) async fn begin(
     let handle = Handle { token, claim, key };
     let request = step(&handle, terms, plan.step, RunOutcome::Started);
     let mut attributes = plan.attributes;
-    // Send the current time, so that the leader can detect that this node's clock is slow.
+    // If the run was chosen by this node's clock, send the current time, so that the leader can
+    // detect that the clock is slow.
     if attributes.get(name::TICK).is_some() {
         let clock = UNIX_EPOCH.elapsed().unwrap_or_default();
         attributes = attributes.with(name::NOW, clock.as_secs());
     }
     let request = Envelope::new(request, attributes);
-    // The begin may spend the rest of the wait on an election, but no longer than the lease, after
-    // which the grant is useless.
+    // If there is no leader, the begin keeps looking for one for the rest of the caller's `wait`.
+    // Cap that time at the lease, because the begin is useless once the grant has expired.
     let patience = Wait(wait_after(wait, started.elapsed()).0.min(lease.seconds()));
     let (outcome, details) = gateway.call_with(caller, request, patience).await;
     let Ok(Reply::Run {
@@ -147,7 +159,8 @@ pub(super) async fn begin(
     if recorded {
         run["record"] = json!({ "label": label.as_str(), "outcome": details.get(name::OUTCOME) });
         // The run already has a record, so the caller skips it. Release the key before responding,
-        // or the caller's next request could find it still held.
+        // or the caller's next request could find it still held. If the leader does not answer the
+        // release, the guard stays armed and repeats it in the background.
         if let Some(release) = grant.withdrawal.clone().map(Request::Withdraw)
             && gateway.call(caller, release).await.is_ok()
         {
@@ -182,8 +195,9 @@ async fn acquire(
     loop {
         let delay = started.elapsed();
         request.wait = wait_after(wait, delay);
-        // The begin will need protocol level 4, and so does any attribute. Send one with the
-        // acquire, so that an older cluster refuses the request now, instead of after the wait.
+        // Find out now whether the cluster offers protocol level 4, which the begin will need.
+        // Every attribute needs that level too, so add the harmless attribute `details`. An older
+        // cluster then refuses the acquire at once, instead of refusing the begin after the wait.
         let details = Attributes::default().with(name::DETAILS, "");
         let sent = Envelope::new(Request::Claim(request.clone()), details);
         let answer = gateway.call_with(caller, sent, request.wait).await;
@@ -240,6 +254,7 @@ pub(super) async fn finish(
         }
     }
     let request = Envelope::new(step(&handle, &terms, RunStep::Finish, outcome), attributes);
+    // A finish has no `wait`, so the gateway looks for a leader only for its minimum time.
     match gateway.call_with(caller, request, Wait(0)).await {
         // Report the outcome in the record. If this finish is a repeat, that is the first one's.
         (Ok(Reply::Run { .. }), record) => {
@@ -250,10 +265,12 @@ pub(super) async fn finish(
 }
 
 /// Builds the request for a begin or a finish. Its label is the runner's label followed by
-/// `outcome`, such as `host-1 ok`. Clients of protocol level 3 get no attributes, so they read a
-/// record's outcome from the end of its label.
+/// `outcome`, such as `host-1 ok`. The outcome is there for clients of protocol level 3, which get
+/// no attributes, and read a record's outcome from the end of its label.
 fn step(handle: &Handle, terms: &RunTerms, step: RunStep, outcome: RunOutcome) -> Request {
-    // Shorten the runner's label, at a character boundary, to leave room for the outcome.
+    // Take the longest prefix of the runner's label that leaves room for a space and the outcome.
+    // The range excludes its end, which saves the byte for the space. `get` returns `None` if `end`
+    // is inside a character or past the end of the label.
     let mut ends = (0..LABEL_BYTES_MAX - outcome.as_str().len()).rev();
     let runner = ends.find_map(|end| terms.runner.as_str().get(..end));
     let label = format!("{} {outcome}", runner.unwrap_or_default());

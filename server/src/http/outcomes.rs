@@ -34,16 +34,21 @@ pub(super) fn problem(outcome: Outcome) -> Problem {
     }
 }
 
-/// Like [`problem`], for the begin or the finish of a run, whose reply may have attributes.
+/// Like [`problem`], for a request that begins or finishes a run of a job. The reply to such a
+/// request may have attributes.
 pub(super) fn run_problem((outcome, attributes): (Outcome, Attributes)) -> Problem {
-    // Some refusals carry their own explanation and cause as attributes. `VOLATILE` means that a
-    // server in single mode would forget the run, and `SLOW_CLOCK` that this node's clock is so far
-    // behind the leader's that it could repeat an old run. The HTTP client's clock plays no part,
-    // because this node names the run.
+    // Some refusals carry their own message and cause as attributes.
     if let Some(message) = attributes.get(name::MESSAGE) {
         let code = match attributes.get(name::CAUSE) {
+            // The leader does not know one of the attributes, or the cluster has not switched to
+            // the format version that the attribute needs.
             Some(name::UNKNOWN_ATTRIBUTE) => Code::NotUpgraded,
+            // The request is valid, but serving it could run the job twice.
+            // - `SLOW_CLOCK`: this node, which chose the run by its own clock, is so far behind the
+            //   leader that the run's record may have expired.
+            // - `VOLATILE`: a server in single mode would forget the run at a restart.
             Some(name::SLOW_CLOCK | name::VOLATILE) => Code::Forbidden,
+            // The remaining cause is an invalid attribute, such as a malformed schedule.
             _ => Code::BadRequest,
         };
         return code.because(message.to_owned());

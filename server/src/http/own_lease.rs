@@ -1,13 +1,18 @@
 //! Looks up a grant's lease, for a renewal that does not specify one.
 //!
-//! The lease comes from this node's own lock table, which followers have too. So neither the handle
-//! nor the request to the leader has to carry it.
+//! The lease comes from this node's own lock table, which followers have too. So it need not be
+//! stored in the grant's *handle*, the string with which the caller renews.
 //!
-//! A follower may not have applied a grant that was made a moment ago. The lookup then finds
-//! nothing, and the renewal uses the default lease. That is harmless. Suppose that the grant has
-//! 120 s, and is renewed at once for the default of 30 s. A renewal never moves a deadline earlier,
-//! and one that does not move it later leaves the stored lease of 120 s unchanged. So the next
-//! lookup still finds 120 s.
+//! The lookup finds nothing if it times out, or if this node is a follower that has not applied the
+//! grant yet. The renewal then asks for the default lease of 30 s. Suppose that the grant's own
+//! lease is 120 s:
+//!
+//! - If at least 30 s are left, as just after the grant, the renewal changes nothing. A renewal
+//!   never moves a deadline earlier, and the next lookup still finds 120 s.
+//! - If less is left, the renewal extends the grant to 30 s, and the table stores 30 s as its
+//!   lease. Later renewals that specify no lease then get 30 s too.
+//!
+//! Both cases are safe, because the response tells the caller how long its grant lasts.
 
 use std::time::Duration;
 
@@ -27,6 +32,7 @@ pub(super) async fn own_lease(queries: &Queries, handle: &Handle) -> Option<Leas
         // holder, so ask for one grant first. Asking for the maximum at once would also list
         // unrelated keys that start with this one.
         for count_max in [1, HOLDERS_MAX.into()] {
+            // With `true`, the listing does not skip the records of runs.
             let listing = queries
                 .locks(handle.key.as_str().to_owned(), count_max, true)
                 .await?;

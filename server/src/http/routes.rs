@@ -5,17 +5,19 @@
 //! The caller sends it back to renew or release. A release is sent to the leader as a *withdrawal*,
 //! which ends what a claim holds.
 //!
-//! Handles: *a request that a proxy or `curl --retry` sends twice.*
+//! # Requests that arrive twice
+//!
+//! A proxy or `curl --retry` may send a request twice.
 //!
 //! - If an acquire has no claim, the server generates one for each copy, so they are separate
 //!   acquires.
-//! - If it has a claim, both copies have the same attempt number, so the lock table refuses the
-//!   second.
+//! - If an acquire has a claim, both copies have the same attempt number, so the lock table refuses
+//!   the second.
 //! - A release names both the token and the claim, so a late copy cannot end a newer grant.
 //!
-//! A withdrawal without a token would end any grant of its claim, even one that a retry has
-//! obtained since. So the server sends one only for a claim that it generated itself, which no
-//! caller knows.
+//! A withdrawal without a token would end any grant of its claim, even one that the caller's retry
+//! has obtained since. So the server omits the token only for a claim that it generated itself,
+//! which no caller can retry with.
 
 use std::sync::Arc;
 
@@ -94,7 +96,7 @@ impl Route {
         }
     }
 
-    /// Returns true for the routes that need no token.
+    /// Returns true for the routes that need no auth token.
     pub(super) fn is_public(self) -> bool {
         matches!(self, Self::Description | Self::Ready)
     }
@@ -173,6 +175,7 @@ async fn acquire(shared: &Shared, caller: &Arc<Caller>, body: &[u8]) -> Result<V
             let named = Box::pin(shared.lookups.refusal(gateway, caller, key, limit));
             Err(named.await.unwrap_or(held))
         }
+        // The refusal does not say which right is missing, so mention the one that `urgent` needs.
         Err(problem) if is_urgent && problem.code == Code::Forbidden => {
             Err(problem.and(". `urgent` needs the right `urgent`"))
         }
@@ -236,8 +239,8 @@ async fn acquire_with_claim(
         }
         other => Err(problem(other)),
     }?;
-    // A slot numbers the holders of a key from 0. The only holder of an exclusive lock always has
-    // slot 0, so the gateway did not ask the leader for it.
+    // A slot numbers the holders of a key from 0. The gateway does not ask the leader for the slot
+    // of an exclusive lock, because it is always 0. Fill it in here, if the cluster has slots.
     let implied = (limit == Limit::EXCLUSIVE && gateway.has_slots()).then_some(0_u16);
     if let Some(slot) = attributes.parse(name::SLOT).or(implied) {
         grant["slot"] = slot.into();
@@ -306,7 +309,7 @@ async fn holders(shared: &Shared, caller: &Caller, uri: &Uri) -> Result<Bytes, P
     }
 }
 
-/// Reads the field `lease`, and adds to an error how to get a longer one.
+/// Reads the field `lease`. If it is invalid, the error also explains how to get a longer lease.
 fn lease(fields: &Fields) -> Result<Lease, Problem> {
     let hint = "; a longer lease needs a lock that is acquired with `holder`";
     fields.lease().map_err(|problem| problem.and(hint))
@@ -319,7 +322,8 @@ fn is_by_name(fields: &Fields) -> Result<bool, Problem> {
     Ok(by_name.iter().any(|name| fields.has(name)))
 }
 
-/// Reads the field `handle`. A run's handle is accepted too, and its extra terms are ignored.
+/// Reads the field `handle`. A handle from `/v1/once` is accepted too, and the details of its run
+/// are ignored.
 fn handle(fields: &Fields) -> Result<Handle, Problem> {
     let parse = |text: &str| Handle::decode(text).ok_or("it is not a handle from /v1/acquire");
     Ok(fields.required("handle", parse)?.0)

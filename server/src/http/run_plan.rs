@@ -5,7 +5,7 @@
 //! request that asks the leader whether the run still has to be done.
 //!
 //! The run is chosen by this node's clock at the moment when the request arrives, however long the
-//! request then waits.
+//! request then waits. The time at which a run is scheduled is its *tick*.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -42,7 +42,7 @@ struct Naming {
     early: Duration,
 }
 
-/// A run, and the step that begins it.
+/// A run, and the contents of its begin.
 pub(super) struct RunPlan {
     /// The values from which the run's record is written.
     pub(super) terms: RunTerms,
@@ -137,6 +137,7 @@ fn by_id_or_period(
         remember_seconds: run.remember.as_secs(),
         due: run.due,
         ticks: run.ticks,
+        // The protocol reports lateness only for a schedule.
         late: None,
         early: run.early,
     })
@@ -185,12 +186,13 @@ async fn by_schedule(
                 early: start.saturating_sub(now),
             })
         }
-        // There was no reply. But this request changes nothing even if it reached the leader, so
-        // the caller need not be told that the outcome is unknown. If there is a leader, it was
-        // probably too busy. Otherwise report that there is none.
+        // There was no reply. This request changes nothing even if it reached the leader, so do not
+        // report an unknown outcome. If there is a leader, it was probably too busy, and `Limit`
+        // tells the caller to retry after a pause.
         (Err(Failure::Unknown), ..) if gateway.has_leader() && !gateway.is_stopping() => {
             Err(Code::Limit.because("the leader has not evaluated the schedule in time"))
         }
+        // There is no leader or this node is stopping, so tell the caller to try another node.
         (Err(Failure::Unknown), ..) => Err(problem(Err(Failure::NoLeader))),
         (other, ..) => Err(run_problem((other, named))),
     }

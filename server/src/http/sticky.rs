@@ -10,19 +10,24 @@
 //!    lease of at most 10 s.
 //! 3. It *converts* the short grant into the sticky one, which has the full lease and no claim.
 //!
-//! Handles: *a caller that disconnects, or a node that dies, while the request is queued.* If the
-//! request queued for the full lease, the key could be granted for days to a caller that has gone.
-//! With the steps above, such a caller gets at most the short grant. Step 3 is sent by the
-//! request's own future, and a disconnect drops that future.
+//! # A caller that disappears while it is queued
 //!
-//! A short grant that is not converted is withdrawn: the node asks the leader to end whatever the
-//! claim holds. That is safe even if the conversion did succeed, and a retry of the request is now
-//! using the lock. A converted grant has no claim, so the withdrawal does not match it.
+//! The caller may disconnect, or this node may die. If the request queued for the full lease, the
+//! key could be granted for days to a caller that has gone. With the steps above, such a caller
+//! gets at most the short grant. Step 3 is sent by the request's own future, and a disconnect drops
+//! that future.
+//!
+//! A short grant that is not converted is *withdrawn*: the node asks the leader to end whatever the
+//! claim holds. The withdrawal is safe even if the conversion succeeded without this node knowing.
+//! A converted grant has no claim, so the withdrawal cannot take the lock from a retry that is now
+//! using it.
 //!
 //! If the node converts before it notices the disconnect, the name holds the lock, just as if the
 //! response had been lost.
 //!
-//! Handles: *a release that arrives late.* Suppose that node A is paused:
+//! # A release that arrives late
+//!
+//! Suppose that node A is paused:
 //!
 //! 1. A caller sends a release to A, gets no response, and disconnects.
 //! 2. The caller releases through node B, and acquires the lock again under the same name.
@@ -81,7 +86,8 @@ pub(super) async fn acquire(
     let by_name = by_name(fields, Some(lease))?;
     let (wait, limit, started) = (fields.wait()?, fields.limit()?, Instant::now());
     let wait_left = || wait_after(wait, started.elapsed());
-    // Steps 1 and 3 are both `Stick` requests. Their field `short` tells the leader which is meant.
+    // Steps 1 and 3 are both `Stick` requests. The *form* of a `Stick` tells the leader what to do,
+    // and is encoded in its field `short`.
     let in_form = |form: StickForm| {
         let mut request = by_name.clone();
         request.short = form.short();
@@ -91,8 +97,8 @@ pub(super) async fn acquire(
         // Step 1: extend the name's grant, if it has one.
         let (delay, request) = (started.elapsed(), in_form(StickForm::Acquire(limit)));
         match gateway.call_with(caller, request, wait_left()).await {
-            // The name does not hold the key, or its grant does not count because the cluster is in
-            // quarantine. So queue for the key.
+            // In this form, `Ended` means that there is no grant to extend, so continue with step
+            // 2. A cluster in quarantine gives the same reply even if the name has a grant.
             (outcome, _) if is_refused(&outcome, Cause::Ended) => {}
             answer => return acquired(answer, delay),
         }
@@ -144,14 +150,17 @@ pub(super) async fn acquire(
             short.withdrawal = None;
         }
         // If the conversion is refused with `Ended`, start over at step 1. There are three causes:
+        //
         // - The short grant has ended.
-        // - A release by this name arrived meanwhile. The leader then forbids the conversion, in
-        //   case it belongs to the acquire that the release was meant to undo.
+        // - A release by this name arrived meanwhile. That release may have been meant to undo this
+        //   very acquire, so the leader forbids the conversion.
         // - The name has got another grant meanwhile, which does not satisfy this request.
         if !is_refused(&outcome, Cause::Ended) {
             return acquired((outcome, attributes), delay);
         }
     }
+    // The rounds are used up. The name may hold the lock through another request, so do not report
+    // a refusal.
     Err(Code::OutcomeUnknown.because(UNKNOWN))
 }
 
@@ -173,8 +182,9 @@ pub(super) async fn release(
     fields: &Fields,
 ) -> Result<Value, Problem> {
     let given = fields.text("token", parse_token)?;
-    // A lookup is a `Stick` request too. It is sent with a lease of 1 s, which has no effect.
-    // Besides returning the token, it bars the name's short grants from being converted.
+    // First look up the grant's token. The lookup is a form of `Stick`, whose lease of 1 s has no
+    // effect. It also makes the leader refuse to convert the name's current short grants, so that
+    // an acquire in progress cannot undo this release with one of them.
     let mut look_up = by_name(fields, StickyLease::from_seconds(1).ok())?;
     look_up.short = StickForm::LookUp.short();
     let (key, holder) = (look_up.key.clone(), look_up.holder.clone());
@@ -188,6 +198,7 @@ pub(super) async fn release(
         // If the caller gave a token, release only that grant, even if the name now has another.
         Ok(Reply::Sticky { token, .. }) => given.unwrap_or(token),
         outcome if is_refused(&outcome, Cause::Ended) => return Err(not_held()),
+        // For a lookup, `HeldByName` means that another identity holds the key under this name.
         outcome if is_refused(&outcome, Cause::HeldByName) => {
             return Err(Code::Ended.because(OTHER_IDENTITY));
         }
@@ -291,7 +302,7 @@ fn problem(outcome: Outcome) -> Problem {
     match outcome {
         _ if is_refused(&outcome, Cause::Ended) => Code::Ended.because(NOT_HELD),
         // The general message ends with "its maximum hold", which is the longest time for which an
-        // identity may hold a key. This text continues that sentence.
+        // identity may hold a key. The text below continues that sentence.
         _ if is_refused(&outcome, Cause::Forbidden) => outcomes::problem(outcome).and(&format!(
             ", which counts from the holder's grant. \
              A lease above {LEASE_SECONDS_MAX} s needs the right `sticky`"

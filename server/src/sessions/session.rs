@@ -12,8 +12,8 @@
 //!
 //! - More than [`UNSENT_REPLIES_MAX`] replies are unsent, counting the outbox and the current
 //!   write. So a client that does not read its replies cannot send more requests.
-//! - The driver has not yet handled several earlier reads, whose replies are therefore still to
-//!   come.
+//! - The driver has not yet handled several earlier reads of this session. Their replies are still
+//!   to come, and more requests would only add to them.
 //! - A request is waiting for a permit of the *release lane*. The lane is the queue for releases,
 //!   renewals and the other requests of holders ([`uses_release_lane`] lists them). Each such
 //!   request needs one of a fixed number of permits. If none is free, the request is delayed
@@ -25,7 +25,7 @@
 //! | cause | what happens |
 //! |---|---|
 //! | the client closes its side between two frames | outstanding replies are awaited for a limited time, and flushed |
-//! | a frame is malformed, or takes too long to arrive | the same, followed by an error reply, `E` |
+//! | a frame is malformed, or takes too long to arrive | the same, followed by an error reply |
 //! | the coordinator ends the session | the queued replies are flushed |
 //! | more than [`UNSENT_REPLIES_MAX`] replies are unsent, and the socket has stalled | cut |
 //! | stalled sessions use too much memory, and the driver picks this one | cut |
@@ -35,10 +35,12 @@
 //! To *cut* a session is to close it without writing its remaining replies. A session whose flush
 //! takes too long is cut too.
 //!
-//! However it ends, the session first shuts down the sending side of its socket. Then it reports to
-//! the driver which grants certainly did not reach the client. The driver has those grants
-//! released, because no client would use them. For a moment afterwards, the server reads and
-//! discards whatever the client still sends.
+//! Every session ends with the same three steps:
+//!
+//! 1. It shuts down the sending side of its socket.
+//! 2. It reports to the driver which grants certainly did not reach the client. The driver has
+//!    those grants released, because no client would use them.
+//! 3. For a moment, the server reads and discards whatever the client still sends.
 //!
 //! A client is cut for being slow only after one more attempt to write: when the timer wakes the
 //! task, the task writes first and checks the time afterwards. So a client is never blamed because
@@ -116,7 +118,8 @@ pub(super) struct Session<T> {
     metrics: Arc<ServerMetrics>,
     read_buffer: ReadBuffer,
     write_buffer: WriteBuffer,
-    /// The request that is waiting for a permit, if any. No later request is decoded meanwhile.
+    /// The request that is waiting for a permit of the lane, if any. It need not be a release. No
+    /// later request is decoded meanwhile.
     waiting_release: Option<WaitingRelease>,
     /// The protocol level used for decoding. The coordinator checks that the server offers the
     /// level that a request needs.
@@ -222,7 +225,8 @@ impl<T: ClientStream> Session<T> {
             self.abandon().await;
             return None;
         };
-        // If the driver has gone, the loop ended early, so do not assume a complete flush.
+        // An error means that the driver has stopped and the loop ended early. Replies may be
+        // unwritten then, so treat the session as not flushed.
         let flushed = served.unwrap_or(false);
         // Shut down first. Otherwise a grant could still be sent after it has been reported as
         // undelivered.
@@ -296,9 +300,10 @@ impl<T: ClientStream> Session<T> {
                 }
                 SessionEvent::TimedOut(SessionTimeout::Quiet) => {
                     self.probes.check(&self.stream);
-                    // Write a keep-alive, which is a lone newline, if the client may get one reply
-                    // while another of its requests keeps waiting. That takes at least two waiters,
-                    // or a waiter and a watch. Without the keep-alive, this could happen:
+                    // The client has queued acquires and is sending nothing, so the kernel now
+                    // probes its host. The kernel's timeout has a gap if one request can be
+                    // answered while another keeps waiting, which takes two waiters, or a waiter
+                    // and a watch:
                     //
                     // 1. The client waits for keys A and B, and its host dies.
                     // 2. Just before the kernel gives up on the host, the session writes the grant
@@ -306,9 +311,10 @@ impl<T: ClientStream> Session<T> {
                     // 3. The kernel starts its timeout again, counting from that unacknowledged
                     //    write. So the dead waiter stays in the queue of B for twice as long.
                     //
-                    // The kernel counts from the oldest unacknowledged byte, so after a keep-alive,
-                    // step 2 does not restart the timeout. A client that sends pings needs none,
-                    // because the check below notices its silence.
+                    // So write a keep-alive, which is a lone newline. The kernel counts from the
+                    // oldest unacknowledged byte, so step 2 no longer restarts the timeout. A
+                    // client that sends pings needs no keep-alive, because the check below notices
+                    // its silence.
                     if !self.sends_pings && self.waiters + usize::from(self.watches) > 1 {
                         self.write_buffer.add_keep_alive();
                     }
@@ -383,8 +389,9 @@ impl<T: ClientStream> Session<T> {
                     if matches!(request, Request::Hello) {
                         self.level = Level::Four;
                     }
-                    // The coordinator checks that the first ping is allowed. Later pings only show
-                    // that the client is alive, so they need not wake the driver.
+                    // Only the first ping goes to the coordinator, which checks that pings are
+                    // allowed. Later pings only show that the client is alive, so they need not
+                    // wake the driver.
                     if matches!(request, Request::Ping) && replace(&mut self.sends_pings, true) {
                         continue;
                     }
@@ -461,7 +468,7 @@ impl<T: ClientStream> Session<T> {
             return Poll::Ready(SessionEvent::ListWritten);
         }
         // `ending` means that the outbox accepts no more replies. The session closes once it has
-        // written the queued ones, and `answered` starts the timeout for that.
+        // written the queued ones. `answered` starts the timeout for writing them.
         if contents.ending {
             if flushed && contents.left == 0 {
                 return Poll::Ready(SessionEvent::Flushed);
@@ -471,8 +478,8 @@ impl<T: ClientStream> Session<T> {
         if let Some((release, permit)) = self.poll_waiting_release(cx) {
             return Poll::Ready(SessionEvent::ReleasePermitted(release, permit));
         }
-        // The four conditions below are the end of the input and the module's rules for
-        // backpressure. `is_ahead` means that the driver has yet to handle several earlier reads.
+        // Read only while the input is open and there is no backpressure (see the module's
+        // documentation). `is_ahead` means that the driver has yet to handle several earlier reads.
         let too_many_unsent = contents.left + self.write_buffer.replies() > UNSENT_REPLIES_MAX;
         let reading = !self.input_ended
             && self.waiting_release.is_none()
@@ -495,9 +502,10 @@ impl<T: ClientStream> Session<T> {
             // sockets and timers return `Pending` even if they are ready. A client that sends
             // without pause can use up the budget in every poll, and so keep a timer from firing.
             //
-            // These two timeouts limit how long the client keeps its slot, so they bypass the
-            // budget. The others must not. Without budget, the socket has not really been polled,
-            // so the client would be blamed for bytes that it has already sent or read.
+            // `Spare` and `Flush` limit how long the client keeps its slot, so they bypass the
+            // budget. The other timeouts must respect it. Once the budget is used up, the socket
+            // has not really been polled, so they would blame the client for bytes that it has
+            // already sent or read.
             Some((at, timeout @ (SessionTimeout::Spare | SessionTimeout::Flush))) => {
                 let reached = pin!(unconstrained(self.timer.wait(Some(at)))).poll(cx);
                 reached.map(|()| SessionEvent::TimedOut(timeout))

@@ -51,7 +51,7 @@ pub(super) enum SessionTimeout {
 /// The timeouts that currently apply to a session.
 #[derive(Debug, Default)]
 pub(super) struct Timeouts {
-    /// The limit of the incomplete frame.
+    /// The timeout of the incomplete frame.
     pub(super) frame: FrameTimer,
     /// The silence of a client with queued acquires.
     pub(super) silence: SilenceTimer,
@@ -66,7 +66,8 @@ pub(super) struct Timeouts {
 }
 
 impl Timeouts {
-    /// Records an attempt to write. `bytes_taken` is the total that the socket has accepted.
+    /// Records an attempt to write. `bytes_taken` is the total that the socket has accepted, and
+    /// `flushed` is true if nothing is left to write.
     pub(super) fn written(&mut self, bytes_taken: u64, flushed: bool) {
         self.stalled = match self.stalled {
             _ if flushed => None,
@@ -91,7 +92,8 @@ impl Timeouts {
         self.answers_until = Some(Instant::now() + ANSWERS_TIMEOUT);
     }
 
-    /// Starts the timeout for the flush, unless it is already running. No more replies will come.
+    /// Records that no more replies will come. Starts the timeout for the flush, unless it is
+    /// already running.
     pub(super) fn answered(&mut self) {
         // If the input has ended, the flush keeps the deadline that was set then. So waiting for
         // the replies and writing them share one `ANSWERS_TIMEOUT`.
@@ -185,9 +187,9 @@ impl FrameTimer {
 
 /// Measures for how long a client with queued acquires has sent nothing.
 ///
-/// The timer divides the silence into *periods*, each of which ends with a check. The first lasts
-/// [`FIRST_CHECK`], and the others [`CHECK_PERIOD`]. A check adds its period to the total only if
-/// the server is reading, and if the check itself is on time. So the client is not blamed when the
+/// The timer divides the silence into *periods*, each of which ends with a check. The first period
+/// lasts [`FIRST_CHECK`], and the others [`CHECK_PERIOD`]. A period counts as silence only if, at
+/// its check, the server is reading and the check is on time. So the client is not blamed when the
 /// server stopped reading, or when this process was paused.
 #[derive(Debug, Default)]
 pub(super) struct SilenceTimer {
@@ -205,7 +207,8 @@ impl SilenceTimer {
     /// Lets the timer run while the session has waiters.
     pub(super) fn update(&mut self, has_waiters: bool, reading: bool) {
         self.reading = reading;
-        // The two differ if the timer must start or stop. Either way, the count begins again.
+        // Start the timer if there are waiters and it is stopped, or stop it if there are none and
+        // it is running. Either way, the count begins again.
         if has_waiters != self.next_check.is_some() {
             self.next_check = has_waiters.then(|| Instant::now() + FIRST_CHECK);
             (self.period, self.silent_for) = (FIRST_CHECK, Duration::ZERO);

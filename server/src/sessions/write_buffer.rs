@@ -13,8 +13,8 @@
 //!   until the write has been flushed, the client can read none of its replies.
 //!
 //! Closing a TLS stream in the ordinary way would send the rest of an unflushed record, and deliver
-//! its grants after all. So the session shuts down the raw socket instead
-//! ([`shut_down`](super::stream::shut_down)), and only then asks for the undelivered grants.
+//! its grants after all. So the session [shuts down](super::stream::shut_down) the raw socket
+//! instead, and only then asks this buffer for the undelivered grants.
 
 use std::io;
 use std::pin::Pin;
@@ -45,10 +45,12 @@ pub(super) struct WriteBuffer {
     replies: usize,
     /// The grants among those replies, each with the offset in `bytes` at which its frame ends.
     grants: Vec<(usize, Key, Token)>,
-    /// The *long list* that is being written, and the number of its bytes that have been copied to
-    /// `bytes` so far. A long list is a watch's reply that names many holders. It is encoded once,
-    /// and shared by all sessions that get it. Copying it one piece at a time keeps this buffer
-    /// small, and a TLS stream's buffer too.
+    /// The *long list* that is being written, and how many of its bytes have been copied to
+    /// `bytes`.
+    ///
+    /// A long list is a watch's reply that names many holders. It is encoded once, and shared by
+    /// all sessions that get it. Copying it one piece at a time keeps this buffer small, and a TLS
+    /// stream's buffer too.
     list: Option<(Arc<Holders>, usize)>,
     /// True if a long list has been flushed, and the driver has not been told yet. The driver sends
     /// the next list only after that.
@@ -140,8 +142,8 @@ impl WriteBuffer {
     /// Returns the grants that certainly did not reach the client. The caller must have shut down
     /// the socket, so that they cannot reach it later either.
     pub(super) fn into_undelivered<T: ClientStream>(self) -> impl Iterator<Item = (Key, Token)> {
-        // The number of bytes that the client may have read. With TLS there are none: a finished
-        // flush empties `grants`, so any that remain are in an incomplete record.
+        // `reached` is how many of `bytes` the client may have read. With TLS it is 0: a finished
+        // flush would have emptied `grants`, so any grants that remain are in an incomplete record.
         let reached = if T::REACHES_WHEN_FLUSHED {
             0
         } else {

@@ -25,9 +25,9 @@ use wire::{Envelope, Reply, Request, Watch};
 use super::messages::{self, Answer, Caller, ToLeader};
 use super::polls::SharedPolls;
 
-/// The capacity of the queue of messages for the tunnel. Each request takes two places, one for
-/// itself and one to cancel it. There is room for a request from every possible HTTP connection,
-/// and for every withdrawal that the gateway may send in the background.
+/// The capacity of the queue of messages for the tunnel. Each request reserves room for two
+/// messages: itself and its cancellation. The capacity is enough for a request from every possible
+/// HTTP connection, plus all that the gateway may send in the background.
 const QUEUE_MAX: usize = 32_768;
 
 /// The timeout for opening a tunnel, and the pause after a failure before any request dials again.
@@ -63,7 +63,8 @@ impl Follower {
         }
     }
 
-    /// Returns true if this node is the leader itself.
+    /// Returns true if this node is the leader itself. A leader that has lost contact with its
+    /// quorum reports no `leader`, and does not count.
     pub(in crate::http) fn leads(&self) -> bool {
         let status = self.status.borrow();
         status.leading && status.leader.is_some()
@@ -78,7 +79,7 @@ impl Follower {
     pub(in crate::http) async fn status_changed(&self) {
         let mut status = self.status.clone();
         status.mark_unchanged();
-        // The node has stopped, so the status will never change again.
+        // An error means that the node has stopped, so the status will never change again.
         if status.changed().await.is_err() {
             std::future::pending().await
         }
@@ -89,8 +90,9 @@ impl Follower {
         let mut dialled = self.dialled.lock().await;
         let leader = self.status.borrow().leader.as_ref().map(|leader| leader.id);
         let leader = leader.ok_or(TunnelError::Unreachable)?;
-        // Reuse the last dial's result if it was for this leader: a link while it is open, and an
-        // error for `REDIAL_PAUSE`, so that a crowd of requests does not dial a dead node in turn.
+        // Reuse the last dial's result if it was for this leader. A link is reused while it is
+        // open. An error is reused for `REDIAL_PAUSE`, so that a crowd of requests does not dial a
+        // dead node one after another.
         let is_current = |last: &&Dialled| {
             let is_fresh = match &last.link {
                 Ok(link) => !link.queue.is_closed(),
@@ -177,6 +179,7 @@ impl Link {
                 message = queued.recv(), if tunnel.has_room() => message,
                 received = tunnel.receive() => match received.ok()? {
                     Some(bytes) => self.deliver(messages::decode(&bytes)?),
+                    // No message arrived, but the tunnel may have room again.
                     None => None,
                 },
             };
@@ -190,8 +193,8 @@ impl Link {
     /// message that releases it.
     fn deliver(&self, answer: Answer) -> Option<ToLeader> {
         let call = self.pending().as_mut()?.remove(&answer.id);
-        // If the answer has no reply, returning here drops `call`, which its caller sees as an
-        // unknown outcome.
+        // An answer without a reply means that the outcome is unknown. Returning here drops the
+        // channel `call`, which is how the waiting request learns that.
         let reply = messages::decode_reply(&answer.reply?)?;
         match call {
             // `send` returns the reply as an error if the call was dropped a moment ago.
@@ -247,8 +250,8 @@ pub(in crate::http) struct Call<'a> {
     link: &'a Link,
     id: u64,
     reply: oneshot::Receiver<Envelope<Reply>>,
-    /// The reserved place for the message that `Drop` sends. `None` once the call has ended
-    /// normally.
+    /// The room in the queue that is reserved for the message that `Drop` sends. `None` once the
+    /// call has ended normally.
     last: Option<mpsc::Permit<'a, ToLeader>>,
 }
 
@@ -269,8 +272,8 @@ impl Drop for Call<'_> {
         if let Some(pending) = self.link.pending().as_mut() {
             pending.remove(&self.id);
         }
-        // The reply may already have arrived. If it is a grant, no caller will see it, so release
-        // it.
+        // If the reply has not arrived, cancel the request. If it has arrived and is a grant, no
+        // caller will see it, so give it back.
         self.reply.close();
         let message = match self.reply.try_recv() {
             Ok(reply) => give_back(&reply),

@@ -1,9 +1,11 @@
 //! The leader's end of the relay, which serves the HTTP requests that followers forward.
 //!
 //! Each follower sends its requests through one *tunnel*, a connection on the peer port. The leader
-//! runs each request in a task with its own local session, so it is treated like any other
-//! client's. If a request is granted after its caller has gone, the leader releases that grant,
-//! because no client would use it.
+//! runs each request in its own task, with its own session inside the process. So the same queues
+//! and limits apply as for any other client.
+//!
+//! If a request is granted after its caller has gone, the leader releases that grant, because no
+//! client would use it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -109,6 +111,8 @@ impl Leader {
             tokio::select! {
                 biased;
                 Some(ended) = calls.next(), if tunnel.has_room() => {
+                    // If a request's task has panicked, close the tunnel. The follower then treats
+                    // the outcome of its unanswered requests as unknown.
                     let (id, reply) = ended.ok()?;
                     if calls.wanted.remove(&id).is_some() {
                         let reply = reply.as_ref().map(messages::encode_reply);
@@ -129,8 +133,8 @@ impl Leader {
         timeout(FLUSH_TIMEOUT, tunnel.flush()).await.ok()?.ok()
     }
 
-    /// Handles one message. Returns `None`, which closes the tunnel, if no correct follower would
-    /// send it.
+    /// Handles one message. Returns `None`, which closes the tunnel, if the message is malformed or
+    /// exceeds [`CALLS_MAX`]. A correct follower sends no such message.
     fn handle(&self, message: ToLeader, calls: &mut Calls) -> Option<()> {
         match message {
             ToLeader::Call { .. } if calls.len() >= CALLS_MAX => return None,

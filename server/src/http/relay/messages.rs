@@ -2,10 +2,14 @@
 //! leader. Tunnels exist from format version 2 on. The requests and replies inside the messages are
 //! frames of the client protocol.
 //!
-//! Format version 4 adds two things. Requests and replies may have attributes. And a list of
-//! holders is followed by each holder's slot, as a 16-bit number. Neither is sent before the
-//! cluster has switched to that version, so a node of an earlier release receives only bytes that
-//! it knows.
+//! Format version 4 adds two things:
+//!
+//! - Requests and replies may have attributes.
+//! - A list of holders is followed by each holder's *slot*, its number among the key's holders, in
+//!   16 bits.
+//!
+//! Neither is sent before the cluster has switched to that version, so a node of an earlier release
+//! receives only bytes that it knows.
 
 use std::net::SocketAddr;
 
@@ -18,8 +22,9 @@ use wire::{
 
 use crate::driver::ProvenClient;
 
-/// The maximum size of a message. It has room for the longest reply with a slot for each holder. A
-/// request is smaller, even with the longest auth token that fits into an HTTP header.
+/// The maximum size of a message. It has room for the longest reply, a slot for each holder, and
+/// 1024 bytes for the fields around them. A request is smaller, even with the longest auth token
+/// that fits into an HTTP header.
 const MESSAGE_BYTES_MAX: usize = REPLY_BYTES_MAX + HOLDERS_MAX as usize * size_of::<u16>() + 1024;
 
 /// The HTTP client that sent a request, and its auth token. The node that received the request has
