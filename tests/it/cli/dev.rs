@@ -157,7 +157,7 @@ fn token(dev: &Dev) -> u128 {
 }
 
 fn clock() -> u128 {
-    UNIX_EPOCH.elapsed().unwrap().as_micros()
+    UNIX_EPOCH.elapsed().expect("it is after 1970").as_micros()
 }
 
 #[test]

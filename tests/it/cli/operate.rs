@@ -189,8 +189,8 @@ fn the_lead_is_given_to_the_node_that_is_named() {
 /// Serves the admin endpoint of a leader with this `status`, whose transfers all end with `winner`
 /// as the leader. In a real cluster, the winner of such an election is a matter of chance.
 fn leader_that_hands_over_to(winner: &str, status: String) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = listener.local_addr().expect("it is bound").to_string();
     let transferred = json!({"leader": winner}).to_string();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {

@@ -14,9 +14,9 @@ use crate::harness::{Cluster, SETTLE, eventually, gate, http};
 
 /// Runs a subcommand on a machine whose unit has an environment file with `settings`.
 fn run_beside_unit(settings: &str, arguments: &[&str]) -> (i32, String, String) {
-    let dir = TempDir::new().unwrap();
+    let dir = TempDir::new().expect("a folder can be made");
     let (file, systemctl) = (dir.path().join("node.env"), dir.path().join("systemctl"));
-    fs::write(&file, settings).unwrap();
+    fs::write(&file, settings).expect("it can be written");
     let script = format!(
         "#!/bin/sh\necho LoadState=loaded\necho 'EnvironmentFiles={} (ignore_errors=yes)'\n",
         file.display()
@@ -25,8 +25,8 @@ fn run_beside_unit(settings: &str, arguments: &[&str]) -> (i32, String, String) 
     // script would then be busy. So a process of its own writes it.
     let mut write = Command::new("sh");
     write.args(["-c", r#"printf %s "$0" >"$1""#, &script]);
-    assert!(write.arg(&systemctl).status().unwrap().success());
-    fs::set_permissions(&systemctl, fs::Permissions::from_mode(0o755)).unwrap();
+    assert!(write.arg(&systemctl).status().expect("it starts").success());
+    fs::set_permissions(&systemctl, fs::Permissions::from_mode(0o755)).expect("it exists");
     let mut command = binary();
     command.args(arguments).env_remove("ADMIN_BIND");
     command.env("PATH", dir.path());

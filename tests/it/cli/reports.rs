@@ -24,11 +24,14 @@ fn run(cluster: &Cluster, words: &str, stdout: impl Into<Stdio>) -> (Option<i32>
 }
 
 fn full_disk() -> File {
-    File::options().write(true).open("/dev/full").unwrap()
+    File::options()
+        .write(true)
+        .open("/dev/full")
+        .expect("Linux has it")
 }
 
 fn closed_pipe() -> Stdio {
-    std::io::pipe().unwrap().1.into()
+    std::io::pipe().expect("a pipe can be made").1.into()
 }
 
 #[test]

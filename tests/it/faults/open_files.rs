@@ -44,9 +44,10 @@ fn flood(targets: &[(String, &[u8])], rounds: &AtomicUsize, ended: &AtomicBool) 
     let mut open = VecDeque::new();
     while !ended.load(Ordering::Relaxed) {
         for (address, bytes) in targets {
-            let address: SocketAddr = address.parse().unwrap();
+            let address: SocketAddr = address.parse().expect("it is an address");
             let connect = |_| {
-                let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+                let socket =
+                    Socket::new(Domain::IPV4, Type::STREAM, None).expect("a descriptor is free");
                 // Only a firewall helps against a flood from a member's own address.
                 let source = SocketAddr::from(([127, 0, 0, 2], 0));
                 socket.bind(&source.into()).ok()?;
