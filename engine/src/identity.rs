@@ -142,8 +142,8 @@ pub enum Denial {
     Prefix,
     /// It has reached its quota of keys.
     Keys,
-    /// It has reached its quota of waiters. This reason is also given if it has too many acquires
-    /// without a wait in flight, since that limit has no setting of its own.
+    /// It has reached its quota of waiters. This reason is also given for an acquire without a
+    /// wait, if the identity has too many acquires in flight. That limit has no setting of its own.
     Waiters,
     /// The lease is longer than its maximum hold.
     Hold,

@@ -13,8 +13,8 @@
 //!
 //! The server limits the number of active keys, and of unanswered acquires (see
 //! [`admission`](super::admission)). An acquire counts as *in flight* if one of the next batches
-//! will answer it, even before it is proposed. Any other acquire counts as a *waiter*. Each of the
-//! two kinds has a limit of its own.
+//! will answer it, even before it is proposed. Any other acquire counts as a *waiter*. The kind is
+//! chosen when the acquire is admitted, and each kind has a limit of its own.
 //!
 //! # Retries under one claim
 //!

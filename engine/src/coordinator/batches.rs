@@ -125,7 +125,8 @@ impl Serving {
                 is_forced: true,
                 ..
             } if self.level >= Level::Three => Some(Command::Force { key, token: *token }),
-            // Only older releases set `next`. The next waiter follows as a command of its own.
+            // Only older versions of the server set `next`. The next waiter follows as a command of
+            // its own.
             RequestKind::Release { token, .. } => Some(Command::Release {
                 key,
                 token: *token,

@@ -48,7 +48,7 @@ pub(super) fn run_details(options: &Options, unix_ms: u64) -> RunDetails {
             // Remove the due time, or the job would be reported as overdue although it runs.
             None => DueChange::Remove,
         },
-        // A run is attempted once, unless the caller allows more.
+        // Only `BeginAtMostOnce` limits attempts. It allows one, unless the caller asks for more.
         max_attempts: options.max_attempts.unwrap_or(1),
         outcome: options.outcome,
         retry: options.retry,

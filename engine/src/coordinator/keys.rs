@@ -52,9 +52,8 @@ pub(super) struct MirroredGrant {
     pub(super) renewed: bool,
     /// `None` for an ordinary grant.
     pub(super) tenure: Option<Arc<Tenure>>,
-    /// The number of unanswered requests that may take this grant from its claim. These are a
-    /// conversion to a sticky grant, which removes the claim, and the begin or finish of a run,
-    /// which may end the grant.
+    /// The number of unanswered conversions, begins and finishes that name this grant. A conversion
+    /// to a sticky grant removes the grant's claim, and the finish of a run ends the grant.
     ///
     /// While the number is above 0, the grant is *unsettled*: the coordinator cannot predict
     /// whether a withdrawal or a retry under the claim will still find the grant. See

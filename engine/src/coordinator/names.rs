@@ -153,7 +153,7 @@ impl Serving {
                 held.is_barred
             } else {
                 // A conversion ahead of this command may make this grant the name's. `unsettled`
-                // counts the unanswered requests that name the grant, so at 0 there is none. The
+                // includes every unanswered conversion of the grant, so at 0 there is none. The
                 // search for the conversion is slow, so it comes last.
                 held.unsettled > 0 && objects() && is_being_converted(held)
             }

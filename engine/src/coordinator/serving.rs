@@ -197,8 +197,8 @@ impl StickyRequest {
 /// Counts of the grants in the mirror that have a tenure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StickyCounts {
-    /// Sticky grants, records, and grants that reserve room for a record. The table has one limit
-    /// for the three together, and calls each a *place*.
+    /// Sticky grants, records, and grants that reserve room for a record. Each takes one of the
+    /// table's limited *places*.
     pub(super) places: usize,
     /// Sticky grants and records.
     pub(super) grants: usize,
@@ -428,7 +428,7 @@ impl Serving {
     }
 
     /// Returns the monotonic time at which the next stamp is due. Returns `None` if `stamp_due` is
-    /// already set, or if no grant can expire because all of them are endless.
+    /// already set, or if there is no grant that can expire.
     pub(super) fn stamp_due_at(&self) -> Option<u64> {
         if self.stamp_due || self.keys.held_count() == self.sticky.endless {
             return None;

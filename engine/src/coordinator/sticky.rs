@@ -6,9 +6,9 @@
 //! To do a run, a client acquires the job's key, and sends a begin and later a finish. The begin
 //! puts a *reservation* on the job's grant, which keeps room for the run's record.
 //!
-//! When such a request arrives, the coordinator checks rights and quotas. If it passes, its command
-//! goes through the lane, and the reply waits until that command has been applied. Until then the
-//! mirror may be stale: a deposed leader's mirror could show no record for a run that has one.
+//! When such a request arrives, the coordinator checks rights and quotas. The request then goes
+//! through the lane, and the lock table decides it. The mirror must not decide, because it may be
+//! stale: a deposed leader's mirror could show no record for a run that has one.
 //!
 //! (The parameter `step` is the context of the event that is being handled. It is unrelated to the
 //! steps of a run, which the comments here call the begin and the finish.)
@@ -89,7 +89,8 @@ impl Serving {
         }
     }
 
-    /// Handles a `Stick` message, which carries one of four requests:
+    /// Handles a `Stick` message, which carries one of the four requests of
+    /// [`names`](super::names):
     ///
     /// - a *renewal* extends the name's sticky grant;
     /// - an *acquire by name* does the same, but only if that grant satisfies its limit and lease;
@@ -230,7 +231,8 @@ impl Serving {
         let command = Box::new(RunCommand {
             step: run.step,
             job,
-            // A token that the mirror does not know may be guessed. Send one that matches no grant.
+            // If the mirror does not have the grant, it has ended or its token was guessed. So send
+            // a token that matches no grant.
             token: if is_known { run.token } else { NO_TOKEN },
             claim: run.claim,
             identity: identity.name.to_string(),
@@ -245,8 +247,8 @@ impl Serving {
         let details = || Box::new(run_details(options, unix_ms));
         let (mut extras, mut purpose) = (options.extras.clone(), Purpose::Step(timing));
         // A caller with a slow clock may be about to repeat an old run. So first propose its begin
-        // as a *peek*, which changes nothing and reports whether that is so. The real begin follows
-        // if the peek passes (see `slow_clock`).
+        // as a *peek*, which starts no run, and returns what is needed to check that. The real
+        // begin follows if the peek passes (see `slow_clock`).
         if timing.clock_behind.is_some() {
             (extras.is_peek, purpose) = (true, Purpose::ClockCheck(timing));
         }

@@ -49,7 +49,7 @@ pub(super) enum Place {
     /// It is a retry whose claim already holds the key, or has an earlier attempt in flight. It
     /// goes to the front, so that it does not wait for its own grant.
     Holder,
-    /// It is urgent, or it found the key free when it arrived. The second kind is here so that no
+    /// It is urgent, or it did not have to wait when it arrived. The second kind is here so that no
     /// urgent acquire overtakes it. Both kinds are sorted together, in order of arrival.
     Ahead(WaiterId),
     /// An ordinary waiter, in order of arrival. A retry keeps the id of the attempt that it
@@ -137,7 +137,7 @@ pub(super) struct Waiters {
     deadlines: BTreeSet<(u64, WaiterId)>,
     /// The unproposed waiters whose wait has expired, but that have not been answered. Most wait
     /// for their confirmation. A [try](Waiter::is_try) stays here even after that, until it is
-    /// proposed or the key's holders block it.
+    /// proposed, or until the key's holders block it or the head of its queue.
     over: BTreeSet<WaiterId>,
     /// The id for the next waiter.
     next: WaiterId,

@@ -234,9 +234,9 @@ impl Job {
     /// Returns true if a full job table may drop this entry to make room for a new job.
     ///
     /// A scheduled job is always kept. Before format version 5, when there is no `order`, any other
-    /// job may be dropped. From version 5, the job must also have no failure, and its latest run
-    /// must have succeeded. A run that has not finished may have been interrupted, which the entry
-    /// alone does not show.
+    /// job may be dropped. From version 5, a job may be dropped only if it has no failure, and its
+    /// latest run has succeeded. A run that has not finished may have been interrupted, which the
+    /// entry alone does not show.
     pub(super) fn is_evictable(&self) -> bool {
         let is_fine = self.latest.outcome == RunOutcome::Ok && !self.has_failed();
         self.due.is_none() && (is_fine || self.order.is_none())

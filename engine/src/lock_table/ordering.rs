@@ -285,9 +285,9 @@ impl Order {
 
     /// Stores a failure for a call whose tick is in the future.
     ///
-    /// The failure gets a tick that is [`AHEAD_SECONDS_MAX`] after the present, so that only a run
-    /// with that tick or a later one clears it. Healthy hosts with the same schedule call at about
-    /// the same time as the faulty one. Their success would otherwise clear the alert before an
+    /// The failure gets a tick that is [`AHEAD_SECONDS_MAX`] after the present, so that a run with
+    /// an earlier tick does not clear it. Healthy hosts with the same schedule call at about the
+    /// same time as the faulty one. Their success would otherwise clear the alert before an
     /// operator could see it.
     pub(super) fn note_tick_ahead(&mut self, step: &OrderedStep) {
         // Only a step with the leader's time can find a tick ahead. The default is for a finish of

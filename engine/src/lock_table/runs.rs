@@ -263,8 +263,8 @@ impl LockTable {
             && self
                 .active_keys_max
                 .is_none_or(|max| self.grants.len() >= max as usize);
-        // A new record also needs a token, and its key must be free. If the run already has a
-        // record, none of these checks applies.
+        // A new record also needs a token, and its key must be free. An existing record needs
+        // neither, and adds no grant.
         let is_blocked =
             is_full || !self.grants.of(&run.record).is_empty() || self.tokens_granted == u64::MAX;
         (has_record || !is_blocked)

@@ -6,7 +6,7 @@
 //!
 //! # Why the answers are safe
 //!
-//! - **A late release of the short grant does not end the sticky one,** although the conversion
+//! - **A late withdrawal of the short grant does not end the sticky one,** although the conversion
 //!   keeps the token. The client's withdrawal, or the coordinator's own release, may still be in
 //!   flight. Both name the grant's claim. The conversion removes that claim, so they then end
 //!   nothing.
