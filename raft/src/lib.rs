@@ -73,8 +73,8 @@
 //! Time is replicated through the log too. A lease expires when the table applies an entry whose
 //! *stamp* has reached the lease's deadline. The table never reads a clock.
 //!
-//! Suppose that a lease of 30 s is granted at stamp 100 s. While a lock is held, the leader stamps
-//! an entry about once a second. It dies just after the entry with stamp 110 s.
+//! Suppose that a lease of 30 s is granted at stamp 100 s. While a lease runs, the leader stamps
+//! an entry at least once a second. It dies just after the entry with stamp 110 s.
 //!
 //! The new leader continues from that last stamp. It adds the time that has passed on its own
 //! monotonic clock since it applied the entry, which was after the old leader stamped it. So if the

@@ -388,7 +388,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             // node, so send a snapshot of the table in memory, which is at least as new. The
             // store's periodic check for corruption repairs the file later.
             //
-            // The guard excludes startup, when there is no table to fall back on.
+            // At startup nothing has been applied, so there is no table to fall back on, and the
+            // error is returned.
             Err(_) if self.last_applied.is_some() => {
                 let image = self.applier.table().image();
                 Ok(Some(SnapshotOf::<TypeConfig, Bytes> {

@@ -4,8 +4,9 @@
 //!
 //! A *tick* is a time at which the schedule fires, and it identifies the run. Hosts may call a
 //! little early, hours late, or on a day when the clocks change, and must still agree on the run.
-//! So every moment belongs to exactly one tick: the latest one, or the next if that is at most 30 s
-//! away. With `0 3 * * *`, calls at 02:59:45 and at 09:00 both belong to the run of 03:00.
+//! So every moment belongs to exactly one tick: the latest one, or the next if that is imminent
+//! (see `EARLY_MAX`). With `0 3 * * *`, calls at 02:59:45 and at 09:00 both belong to the run of
+//! 03:00.
 //!
 //! A job must not start before its tick or period, because it might then read yesterday's date. So
 //! an early caller sleeps for [`NamedRun::early`], and continues as if it had called on time.
@@ -225,9 +226,8 @@ pub struct NamedRun {
     pub early: Duration,
     /// The default time to wait for the job's key, after that sleep. `None` means no limit.
     pub wait: Option<Duration>,
-    /// When the next run is due, in Unix seconds. It is the next run after the time of the call,
-    /// even if the call named an older run with `at`, because client libraries wait until this
-    /// time.
+    /// When the next run is due, in Unix seconds. Client libraries wait until then, so it is
+    /// worked out from the time of the call, even if the call named an older run with `at`.
     pub due: Option<u64>,
     /// The run's tick and the following one, in Unix seconds.
     pub ticks: Option<(u64, u64)>,

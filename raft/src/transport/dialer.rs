@@ -220,8 +220,8 @@ impl Dialer {
         }
         // Log the failures that may need an operator: a refusal, a failed authentication, a
         // malformed message, or an error of TLS. Leave out those that are normal while a node
-        // starts or stops (`is_transient`). `admit_text` suppresses repeats of the same line, and
-        // `dropped` counts the suppressed lines.
+        // starts or stops (`is_transient`). `admit_text` limits the rate of lines and suppresses
+        // repeats. `dropped` counts the suppressed lines.
         if let Err(
             error @ (Error::Refused(_) | Error::Untrusted(_) | Error::Malformed(_) | Error::Tls(_)),
         ) = &dialled

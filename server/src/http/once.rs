@@ -197,7 +197,7 @@ async fn acquire(
         request.wait = wait_after(wait, delay);
         // Find out now whether the cluster offers protocol level 4, which the begin will need.
         // Every attribute needs that level too, so add the harmless attribute `details`. An older
-        // cluster then refuses the acquire at once, instead of refusing the begin after the wait.
+        // cluster then refuses the acquire before the wait, instead of the begin after it.
         let details = Attributes::default().with(name::DETAILS, "");
         let sent = Envelope::new(Request::Claim(request.clone()), details);
         let answer = gateway.call_with(caller, sent, request.wait).await;

@@ -137,7 +137,8 @@ fn by_id_or_period(
         remember_seconds: run.remember.as_secs(),
         due: run.due,
         ticks: run.ticks,
-        // The protocol reports lateness only for a schedule.
+        // Neither kind of run can be late. A run may start at any time in its period, and a run
+        // with an `id` has no tick.
         late: None,
         early: run.early,
     })

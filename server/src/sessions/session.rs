@@ -35,7 +35,7 @@
 //! To *cut* a session is to close it without writing its remaining replies. A session whose flush
 //! takes too long is cut too.
 //!
-//! Every session ends with the same three steps:
+//! Unless its task has panicked, a session ends in three steps:
 //!
 //! 1. It shuts down the sending side of its socket.
 //! 2. It reports to the driver which grants certainly did not reach the client. The driver has
@@ -301,9 +301,9 @@ impl<T: ClientStream> Session<T> {
                 SessionEvent::TimedOut(SessionTimeout::Quiet) => {
                     self.probes.check(&self.stream);
                     // The client has queued acquires and is sending nothing, so the kernel now
-                    // probes its host. The kernel's timeout has a gap if one request can be
-                    // answered while another keeps waiting, which takes two waiters, or a waiter
-                    // and a watch:
+                    // probes its host. The probes can find a dead host too late if one request is
+                    // answered while another keeps waiting. That takes at least two waiters, or a
+                    // waiter and a watch:
                     //
                     // 1. The client waits for keys A and B, and its host dies.
                     // 2. Just before the kernel gives up on the host, the session writes the grant

@@ -83,7 +83,7 @@ pub(crate) struct Index {
     /// During recovery it can be higher. Suppose that recovery starts at segment 5, whose head says
     /// that entries 100 to 199 are live. Those entries were in earlier segments, which recovery
     /// does not read. So their positions are unknown, and `known` is 200. In an intact log a later
-    /// record purges or truncates them, or recovery would have started at an earlier segment.
+    /// record purges or truncates them, which is why the earlier segments are not needed.
     known: u64,
 }
 

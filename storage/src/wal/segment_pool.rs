@@ -224,7 +224,7 @@ impl Shared {
     ///
     /// 1. Recycle a released segment.
     /// 2. Prepare the segment that the writer wants.
-    /// 3. Sleep until `next_check`, the time at which 4 and 5 are due.
+    /// 3. Sleep, if 4 and 5 are not due yet (`next_check`).
     /// 4. Retry the released segments that were still being read.
     /// 5. Create a file that the reserve is missing.
     ///
@@ -381,7 +381,7 @@ impl Shared {
     /// finds the file and tries again.
     fn recycle(&self, segment: Segment, spares: &mut SpareFiles) {
         let name = segment::name(segment.number);
-        // `place` is the first free index among the spare files, and becomes the file's name.
+        // `place` is the first free index among the spare files. It determines the file's name.
         let place = spares.iter().position(Option::is_none);
         // Check the file's real length, which corruption may have changed.
         let fits = segment.file.length().ok() == Some(self.segment_bytes.into());

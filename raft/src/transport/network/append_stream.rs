@@ -62,7 +62,8 @@ pub(super) struct AppendStream<'c, S> {
     requests: Option<S>,
     in_flight: VecDeque<InFlightAppend>,
     answer_timeout: AnswerTimeout,
-    /// When the wait for the next reply started.
+    /// When the wait for the next reply started: at the previous reply, or when its request was
+    /// queued if no other was in flight.
     waiting_since: Instant,
     timer: LazyTimer,
     /// True if the stream replicates entries, and false if it sends heartbeats.
