@@ -111,3 +111,18 @@ func TestADurationWithoutAUnitIsRefused(t *testing.T) {
 }
 
 func errorOf[T any](_ T, err error) error { return err }
+
+func TestTheRefusalOfALargeWorkBudgetHasBothValuesAndBothRemedies(t *testing.T) {
+	client, _ := loggedInMemory(t)
+	lock := func(lease, budget time.Duration) error {
+		options := Options{Lease: lease * time.Second, WorkBudget: budget * time.Second}
+		return client.WithLock(background, "k", options, func(context.Context, *Ticket) error { return nil })
+	}
+	err := lock(30, 45)
+	expectError(t, err, ErrInvalidInput)
+	for _, advice := range []string{"lease of 30s", "budget of 45s", "Lease that is longer", "WorkBudget that is shorter"} {
+		expect(t, strings.Contains(err.Error(), advice), true)
+	}
+	expectError(t, lock(60, 45), nil)
+	expectError(t, lock(30, 20), nil)
+}

@@ -50,7 +50,7 @@ var (
 	// ErrLockLost: the lock was lost before it was released. Every loss matches it.
 	ErrLockLost = errors.New("the lock was lost before the work was done")
 	// ErrLeaseOver: no renewal came in time. To catch every loss, match ErrLockLost.
-	ErrLeaseOver error = &subError{ErrLockLost, "the lease ended before the work did"}
+	ErrLeaseOver error = &subError{ErrLockLost, ErrLockLost.Error() + ": the lease was not renewed in time"}
 	// ErrRenewalRefused: the server refused a renewal, as after a forced release. It also matches ErrLeaseOver.
 	ErrRenewalRefused error = &subError{ErrLeaseOver, "the lock was lost: the server refused to renew it"}
 	// ErrMaxHold: the maximum hold of the options, or that of the identity, was reached. It also matches ErrLeaseOver.

@@ -116,8 +116,8 @@ func TestATicketIsReleasedByTokenAndClaimAndNoAnswerHidesALoss(t *testing.T) {
 		if binary.BigEndian.Uint64(release.header[8:]) != 7 || release.claim() != string(ticket.grant.claim.id[:]) {
 			t.Error("it has another token or claim")
 		}
-		if got := await(t, outcome); got != expected || log.count("lock was lost") != losses {
-			t.Errorf("got %v, and %d warnings", got, log.count("lock was lost"))
+		if got := await(t, outcome); got != expected || log.count("a lock was lost") != losses {
+			t.Errorf("got %v, and %d warnings", got, log.count("a lock was lost"))
 		}
 	}
 }

@@ -100,7 +100,8 @@ func (o Options) check(key string) error {
 		return invalid("the lease must be 1 to %d seconds, or longer with AcquireSticky. Work can outlast a lease that is "+
 			"renewed: WithLock, Once and Elect always renew, and Acquire and LockAll do with Renew", leaseSecondsMax)
 	case o.WorkBudget > wholeSeconds(o.Lease):
-		return invalid("the lease does not cover the work budget")
+		return invalid("the lease of %v does not cover the work budget of %v: set a Lease that is longer than the budget, "+
+			"up to %d seconds, or a WorkBudget that is shorter than the lease", wholeSeconds(o.Lease), o.WorkBudget, leaseSecondsMax)
 	case len(o.Label) > labelBytesMax || strings.Contains(o.Label, "\n") || !utf8.ValidString(o.Label):
 		return invalid("a label has up to %d bytes of UTF-8 and no newline: %q", labelBytesMax, o.Label)
 	case o.MaxHold < 0:
@@ -108,7 +109,8 @@ func (o Options) check(key string) error {
 	case o.MaxHold > 0 && !o.Renew:
 		return invalid("MaxHold needs Renew, except in WithLock")
 	case o.MaxHold > 0 && o.MaxHold < o.WorkBudget:
-		return invalid("the maximum hold does not cover the work budget")
+		return invalid("the maximum hold of %v does not cover the work budget of %v: set a longer MaxHold or a shorter WorkBudget",
+			o.MaxHold, o.WorkBudget)
 	case o.Permits < 0 || o.Permits > holdersMax:
 		return invalid("Permits must be 1 to %d, not %d", holdersMax, o.Permits)
 	case o.Shared && o.Permits != 0:

@@ -15,7 +15,7 @@ var (
 	// errHeldByName is the outcome of an acquire whose name holds the key already.
 	errHeldByName = errors.New("the name holds the key")
 	// errEnded is the outcome of a step whose grant is not current.
-	errEnded error = &subError{ErrLockLost, ErrLockLost.Error() + ": the server does not have this grant"}
+	errEnded error = &subError{ErrLockLost, "the lock was lost: the server does not have this grant"}
 )
 
 // A StickyGrant is a lock that belongs to a holder name, not to a process. Nothing renews or releases it automatically.

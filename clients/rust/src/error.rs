@@ -8,7 +8,7 @@ use wire::{Attributes, Cause, Key, LEASE_SECONDS_MAX, name};
 use crate::logging;
 
 const UNKNOWN: &str = "the outcome is unknown";
-const LEASE_OVER: &str = "the lease ended before the work did";
+const NOT_COVERED: &str = "the lease does not cover the work budget";
 const LOCK_LOST: &str = "the lock was lost before the work was done";
 
 /// The remedy for an unknown outcome of an acquire that does not retry.
@@ -65,10 +65,13 @@ pub enum Error {
     /// granted: it is withdrawn in the background, or else its lease ends it. A release or a
     /// renewal may have been done. With [`retry`](crate::Acquire::retry), an acquire ends like
     /// this only if no later attempt settles it.
-    #[error("{UNKNOWN} (the request may have reached a server, but no reply came)")]
+    #[error(
+        "{UNKNOWN} (the request may have reached a server, but no reply came, or this client was \
+         closed while the call was waiting)"
+    )]
     Indeterminate,
     /// The lease does not cover the work budget. The lock was not acquired.
-    #[error("the lease does not cover the work budget")]
+    #[error("{NOT_COVERED}: {}", budget_advice(*granted))]
     #[non_exhaustive]
     InsufficientLease {
         /// True if there was a grant, but too little was left of its lease when it arrived. It is
@@ -77,7 +80,7 @@ pub enum Error {
         granted: bool,
     },
     /// A duration is out of its range. Nothing was sent.
-    #[error("{what} must be {}{}", describe_range(*min, *max), lease_advice(what, *max))]
+    #[error("{what} must be {}{}", describe_range(*min, *max), range_advice(what, *max))]
     #[non_exhaustive]
     UnsupportedDuration {
         /// The name of the duration: `wait`, `lease`, `work budget`, `period`, `remember` or
@@ -99,8 +102,8 @@ pub enum Error {
     /// [`lease`](crate::Acquire::lease) survives a longer outage or pause.
     /// [`is_lock_lost`](Self::is_lock_lost) covers this and [`Error::LockLost`].
     #[error(
-        "{LEASE_OVER} (it was not renewed in time, reached its maximum hold, or was released by \
-         another client)"
+        "{LOCK_LOST} (its lease was not renewed in time, its maximum hold was reached, or another \
+         client released it)"
     )]
     LeaseOver,
     /// The work under a lock was done, but the lock may have been lost before its end: another
@@ -157,13 +160,27 @@ fn describe_range(min: Duration, max: Duration) -> String {
     format!("{} to {} seconds", min.as_secs(), max.as_secs())
 }
 
-/// Returns the remedy for an ordinary lease that is out of range. A sticky one has a larger `max`.
-fn lease_advice(what: &str, max: Duration) -> &'static str {
+/// Returns the remedy for a wait or an ordinary lease that is out of range. A sticky lease has a
+/// larger `max`.
+fn range_advice(what: &str, max: Duration) -> &'static str {
     if what == "lease" && max.as_secs() == u64::from(LEASE_SECONDS_MAX) {
         ": a short lease is enough for long work, because `run`, `once` and `elect` renew it, and \
          so does a ticket with `.renew()`"
+    } else if what == "wait" {
+        ": a longer wait needs `.retry()`"
     } else {
         ""
+    }
+}
+
+/// Returns the remedy for [`Error::InsufficientLease`].
+fn budget_advice(granted: bool) -> &'static str {
+    if granted {
+        "too little of the lease was left when the acquire ended. Choose a longer `.lease(..)` or \
+         a shorter budget, and a longer `.max_hold(..)` if you have set one"
+    } else {
+        "choose a `.lease(..)` that is longer than the budget, up to 250 s, or a shorter budget. \
+         If you have set `.max_hold(..)`, it must cover the budget too"
     }
 }
 
@@ -184,8 +201,9 @@ impl Error {
     pub fn without_remedy(&self) -> String {
         match self {
             Self::Indeterminate => UNKNOWN.to_owned(),
-            Self::LeaseOver => LEASE_OVER.to_owned(),
-            Self::LockLost => LOCK_LOST.to_owned(),
+            Self::InsufficientLease { .. } => NOT_COVERED.to_owned(),
+            // The message around this one says whether the work was done, or never began.
+            Self::LeaseOver | Self::LockLost => "the lock was lost".to_owned(),
             Self::UnsupportedDuration { what, min, max } => {
                 format!("{what} must be {}", describe_range(*min, *max))
             }

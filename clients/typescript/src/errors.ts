@@ -16,7 +16,7 @@ const MEANINGS = {
   /** Less than the work budget was left of the lease when the grant came. It is given back. */
   insufficient_lease: { definitive: false, message: "too little was left of the lease" },
   /** The reason of a ticket's signal. Test for {@link LockLostError}, which covers every loss. */
-  lease_over: { definitive: false, message: "the lease ended before the work did" },
+  lease_over: { definitive: false, message: "the lock was lost before the work was done" },
   /** The work was done, but another client may have held the lock before its end. */
   lock_lost: { definitive: false, message: "the lock was lost before the work was done" },
   /** The work of `once` was done, but its record is not known to be written. */

@@ -34,7 +34,7 @@ test("a job that was aborted and has lost its lock reports the loss, whatever th
       shutdown.abort(reason);
       client.expire("k");
     });
-    await assert.rejects(call, { code: "lock_lost", message: /the lease expired/ });
+    await assert.rejects(call, { code: "lock_lost", message: /not renewed in time/ });
   }
 });
 

@@ -132,7 +132,7 @@ test("a renewal and a lasting wait outlast a refused token, which their ends nam
   peer.say("E", [], "auth_failed");
   cluster.time.pass(30_000);
   await assert.rejects(unserved, { code: "auth" });
-  assert(/expired: the auth token was refused/.test(ticket.signal.reason.message), ticket.signal.reason.message);
+  assert(/in time: the auth token was refused/.test(ticket.signal.reason.message), ticket.signal.reason.message);
   const next = cluster.connect(0);
   next.grant(8n, next.next("a"));
   assert.equal(tokenOf(served), 8n);

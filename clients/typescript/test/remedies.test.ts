@@ -16,8 +16,19 @@ test("a lost acquire names retry", async () => {
   await assert.rejects(asked, { code: "indeterminate", message: /`retry: true`/ });
 });
 
+test("a wait that close ends names the close", async () => {
+  for (const retry of [false, true]) {
+    const cluster = new Cluster(1, 4);
+    const peer = cluster.connect(0);
+    const asked = cluster.client.acquire("k", { ...LEASE, retry });
+    peer.next("a");
+    void cluster.client.close();
+    await assert.rejects(asked, { code: "indeterminate", message: /unknown: the client was closed while/ });
+  }
+});
+
 test("an expired lease names renew unless it was set", async () => {
-  for (const [renew, message] of [[false, /`renew: true`/], [true, /the lease expired$/]] as const) {
+  for (const [renew, message] of [[false, /`renew: true`/], [true, /renewed in time$/]] as const) {
     const client = new MemoryClient();
     await assert.rejects(client.withLock("k", { renew }, () => client.expire("k")), { message });
   }
@@ -29,7 +40,7 @@ test("a lease does not name renew after its renewal has stopped", async () => {
   // As when another key of its set is lost.
   ticket[stopRenewing]();
   client.expire("k");
-  await assert.rejects(ticket.renew(), { message: /the lease expired$/ });
+  await assert.rejects(ticket.renew(), { message: /renewed in time$/ });
 });
 
 test("a lease that is too long is not answered with an option that is already set", async () => {
@@ -56,11 +67,11 @@ test("a loss after a renewal that succeeded does not blame the cluster", async (
   peer.renew(peer.next("r"));
   await renewed;
   time.pass(4000);
-  await assert.rejects(ticket.renew(), { message: /the lease expired: set `renew: true`/ });
+  await assert.rejects(ticket.renew(), { message: /renewed in time: set `renew: true`/ });
 });
 
 test("a loss in a stall does not blame the cluster, even with a renewal in flight", async () => {
-  for (const [isAnswered, message] of [[true, /the lease expired$/], [false, /event loop was blocked$/]] as const) {
+  for (const [isAnswered, message] of [[true, /renewed in time$/], [false, /event loop was blocked$/]] as const) {
     const { time, peer, ticket } = await held({ shared: true });
     time.pass(6700);
     const request = peer.next("r");
@@ -76,7 +87,7 @@ test("a loss in an outage names the outage", async () => {
     const { time, peer, ticket } = await held(options);
     peer.lose();
     time.pass(60_000);
-    await assert.rejects(ticket.renew(), { message: /the lease expired: no server could be reached/ });
+    await assert.rejects(ticket.renew(), { message: /renewed in time: no server could be reached/ });
   }
 });
 

@@ -86,8 +86,9 @@ async fn release(
         held.ok_or_else(|| CliError::new(EXIT_NOT_CURRENT, format!("{key:?} is not held")))?;
     let (tokens, chosen) = args.choose(&held, key, token)?;
     let plan = format!(
-        "{}\nThis ends {chosen}. A holder finds out only when it renews or releases: if it still \
-         works, the next one works beside it",
+        "{}\nThis ends {chosen}. An exclusive holder that renews automatically usually finds out \
+         within about a second, and any other at its next renewal or its release. If a holder \
+         still works, the next one works beside it",
         holders(&held).join("\n")
     );
     let reason = args.reason.as_deref().unwrap_or_default();

@@ -60,7 +60,7 @@ pub enum Loss {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Expired => "the lease expired",
+            Self::Expired => "the lease was not renewed in time",
             Self::Refused => "the server refused to renew the lease",
             Self::MaxHold => "the maximum hold was reached",
             Self::Resigned => "the leader has resigned",

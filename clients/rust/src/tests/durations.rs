@@ -33,6 +33,20 @@ async fn a_long_lease_suggests_renew() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_wait_suggests_retry() {
+    let error = sent(ms(256_000), ms(30_000), ms(0)).await.unwrap_err();
+    assert!(error.to_string().contains("`.retry()`"), "{error}");
+    assert_eq!(error.without_remedy(), "wait must be 0 to 255 seconds");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_budget_above_the_lease_suggests_a_longer_lease() {
+    let error = sent(ms(0), ms(30_000), ms(45_000)).await.unwrap_err();
+    assert!(error.to_string().contains("`.lease(..)`"), "{error}");
+    assert!(error.without_remedy().ends_with("the work budget"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn durations_are_rounded_up_to_seconds_and_never_clamped() {
     let some = nanos(30, 0);
     let cases = [

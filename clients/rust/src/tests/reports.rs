@@ -235,7 +235,7 @@ async fn a_lease_that_expires_between_two_renewals_does_not_blame_the_cluster() 
     let error = ticket.renew().await.unwrap_err();
     let said = format!("{error} {}", logged("log-slow").join(" "));
     assert!(
-        said.contains("expired") && !said.contains("server"),
+        said.contains("the lease was not renewed in time") && !said.contains("server"),
         "{said}"
     );
 }

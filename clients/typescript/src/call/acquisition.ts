@@ -54,14 +54,15 @@ export class Acquisition {
     this.attempts.startAttempt(call);
   }
 
-  /** Ends the call, because its caller is gone or the client closes. */
-  abandon(): void {
+  /** Ends the call, because its caller is gone or the client closes. `why` explains an unknown outcome. */
+  abandon(why?: string): void {
     if (this.isEnded) return;
     const call = this.current;
     const isSent = call !== undefined && call.state !== "unsent";
     this.current = undefined;
     if (call) this.attempts.abandonAttempt(call);
-    this.end(this.explain(new TicketingError(isSent ? "indeterminate" : "closed")));
+    const error = this.explain(new TicketingError(isSent ? "indeterminate" : "closed"));
+    this.end(why && error.code === "indeterminate" ? new TicketingError("indeterminate", why) : error);
   }
 
   private answered(call: AcquireCall, answer: Grant | TicketingError): void {

@@ -199,7 +199,8 @@ export class Dispatcher implements SessionEvents, Attempts {
       this.isClosing = true;
       this.options.closing?.();
       this.backlog.close();
-      for (const acquisition of [...this.acquisitions]) acquisition.abandon();
+      const why = "the client was closed while the call was waiting for the lock";
+      for (const acquisition of [...this.acquisitions]) acquisition.abandon(why);
       // Calls that were abandoned earlier get less time now.
       for (const call of [...this.acquires]) this.abandonAttempt(call);
       for (const call of [...this.queries]) {

@@ -11,7 +11,7 @@ import { type ClockReading, type Time, elapsed } from "./time.js";
 /**
  * The reason why a lock was lost.
  *
- * - `expired`: the lease ended without a renewal that was answered in time.
+ * - `expired`: no renewal was answered in time.
  * - `refused`: the server refused a renewal, for example because the lock was released by force.
  * - `max_hold`: the caller's or the identity's maximum hold is reached.
  * - `released`: the leader resigned.
@@ -19,7 +19,7 @@ import { type ClockReading, type Time, elapsed } from "./time.js";
 export type Loss = "expired" | "refused" | "max_hold" | "released";
 
 export const LOSSES: Record<Loss, string> = {
-  expired: "the lease expired",
+  expired: "the lease was not renewed in time",
   refused: "the server refused to renew the lease",
   max_hold: "the maximum hold was reached",
   released: "the lock was given up",

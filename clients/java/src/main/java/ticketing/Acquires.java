@@ -242,7 +242,8 @@ final class Acquires {
                 long wait = isClosing ? 0 : Math.max(0, call.waitEnd - time.now());
                 setDeadline(call, wait + LATE_ANSWER_TIMEOUT);
                 withdrawOnce(call);
-                call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.INDETERMINATE));
+                String why = isClosing ? "the client was closed while the call was waiting for the lock" : null;
+                call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.INDETERMINATE, why));
             }
             case CLOSE_SESSION -> call.session.end(DisconnectReason.OVERDUE);
             case DELIVER, GIVE_BACK, REROUTE ->

@@ -3,7 +3,7 @@ package ticketing;
 /** The reason why a lock was lost. */
 public enum Loss {
     /** The lease ran out before a renewal was confirmed. */
-    EXPIRED("its lease expired"),
+    EXPIRED("its lease was not renewed in time"),
     /** The server refused a renewal, as after a forced release. */
     REFUSED("the server refused to renew it"),
     /** The maximum hold of the options, or that of the identity, was reached. */

@@ -25,7 +25,7 @@ public sealed class TicketingException extends RuntimeException
         /** Less than the work budget was left of the lease when the grant came. It is given back. */
         INSUFFICIENT_LEASE(false, "too little was left of the lease"),
         /** The lock was lost while it was needed. Work under it was interrupted. The message names the {@link Loss}. */
-        LEASE_OVER(false, "the lease ended before the work did"),
+        LEASE_OVER(false, "the lock was lost before the work was done"),
         /** The work was done, but another client may have held the lock before its end. */
         LOCK_LOST(false, "the lock was lost before the work was done"),
         /** No server could be reached in time. Nothing was sent. */

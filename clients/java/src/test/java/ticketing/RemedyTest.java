@@ -19,6 +19,15 @@ public class RemedyTest {
         checkFailsWith(asked.answer, "withRetry()");
     }
 
+    public void testAWaitThatCloseEndsNamesTheClose() {
+        Cluster cluster = new Cluster(1, 4);
+        Peer peer = cluster.connect(0);
+        Call.Acquire asked = cluster.ask("k", 60);
+        peer.next('a');
+        cluster.dispatcher.close();
+        checkFailsWith(asked.answer, "the client was closed while the call was waiting");
+    }
+
     public void testAnExpiredLeaseNamesRenew() {
         Cluster cluster = new Cluster(1, 4);
         Peer peer = cluster.connect(0);
@@ -53,7 +62,7 @@ public class RemedyTest {
             peer.lose();
             cluster.time.passMs(40_000);
             String message = lease.lossException(TicketingException.Reason.LOCK_LOST).getMessage();
-            Check.equal(message.contains("its lease expired: no connection to a:1"), !isPaused, message);
+            Check.equal(message.contains("its lease was not renewed in time: no connection to a:1"), !isPaused, message);
         }
     }
 
