@@ -1,8 +1,8 @@
 //! The facts that a node's *history* receives. The history is the log of past grants and runs that
 //! operators can read. It is kept outside this crate, by an implementation of [`Recorder`].
 //!
-//! Information flows one way. A [`Recorder`] gets shared references after a batch was applied, and
-//! returns nothing, so it cannot change a snapshot, a fingerprint or an outcome.
+//! Recording cannot affect the lock table. A [`Recorder`] is called after a batch was applied, can
+//! only read what it is given, and returns nothing.
 
 use std::fmt::Debug;
 
@@ -49,9 +49,9 @@ pub enum Timing {
 pub struct AppliedBatch<'a> {
     /// When this node applied it.
     pub timing: Timing,
-    /// True if a run was in progress before this batch. During a run, the leader stops cluster time
-    /// in an outage. So more real time may have passed since the previous batch than the stamps
-    /// show.
+    /// True if a run was in progress before this batch. If so, the stamps may understate the real
+    /// time since the previous batch. For example, the leader stops cluster time in an outage to
+    /// save the runner's lease, so an outage of 60 s may show as only 10 s.
     pub had_runner: bool,
     /// The batch.
     pub batch: &'a Batch,
@@ -87,7 +87,7 @@ impl AppliedBatch<'_> {
             (Command::Stick(stick), Outcome::Changed(Ok(change))) => {
                 let Lock { grant, since, .. } = change.sticky.as_ref()?;
                 // A sticky grant was capped if its deadline is exactly the end of the maximum hold.
-                // The `?` passes over an identity that has no maximum.
+                // Without a maximum hold nothing is capped, and the `?` skips the grant.
                 let end = hold_end(*since, Some(stick.hold_seconds_max?));
                 (grant.deadline == end).then_some((grant.token, end))
             }

@@ -50,10 +50,10 @@
 //!
 //! 1. The coordinator refuses the acquire if a limit is reached. Otherwise it adds the acquire to
 //!    the queue of its key.
-//! 2. The head of the queue is proposed once the key has room for it, or will have after the
-//!    releases that are already proposed. Everything that becomes ready while earlier batches are
-//!    in flight goes into the next batch. So batches grow with the load, and all commands of a
-//!    batch share one disk sync and one round trip to the other nodes.
+//! 2. The head of the queue is proposed once the key has room for it. A holder whose release is
+//!    already proposed counts as gone. While batches are in flight, new commands collect for the
+//!    next one. So batches grow with the load, and all commands of a batch share one disk sync and
+//!    one round trip to the other nodes.
 //! 3. [`Consensus`] puts the batches into one order. In a cluster that is the Raft log, and a batch
 //!    is *committed* once it is on the disks of a majority.
 //! 4. Every node applies the committed batch to its lock table. The table is a deterministic state
@@ -90,8 +90,8 @@
 //!
 //! A stamp is a count of nanoseconds, unrelated to any wall clock. A new leader first applies all
 //! earlier entries. It then continues from the last stamp in the log, and adds the time that has
-//! passed on its *own* monotonic clock since it *applied* that stamp. Two leaders can use the same
-//! stamp, one long after the other, so the new leader counts from the last entry that carries it.
+//! passed on its *own* monotonic clock since it *applied* the last entry with that stamp. (Several
+//! entries can have the same stamp, because cluster time may stand still, as described below.)
 //!
 //! Suppose that a lease of 30 s is granted at stamp 100 s, and the leader dies. A follower has
 //! applied that entry 2 s after it was stamped, and becomes the leader 5 s later. Its stamps begin
@@ -105,24 +105,25 @@
 //! The client must stop relying on its lock before the table expires it. So the client counts its
 //! lease from a moment that is no later than the stamp: the moment at which it sent the request.
 //!
-//! An acquire may first wait in the queue for a long time, so the reply reports that wait, and the
-//! client adds it to its starting point. The leader measures the wait only up to the stamp, and
-//! subtracts 0.1 % for the drift of clocks. For example, a client sends an acquire at 0 s, and the
-//! reply reports a wait of 20 s. The client then counts a lease of 30 s as ending at 50 s.
+//! Suppose that a client asks for a lease of 30 s at 0 s, and waits in the queue for 20 s. Counting
+//! from 0 s would leave it only 10 s. So the reply reports the wait, and the client counts its
+//! lease from 20 s to 50 s. The reported wait must never be too long, so the leader measures it
+//! only up to the grant's stamp, and subtracts 0.1 % for the drift of clocks.
 //!
 //! All this assumes that the hosts' clocks run at nearly the same *rate*, as every lease does
 //! ([Gray and Cheriton][leases]). They need not show the same time.
 //!
 //! Two more rules keep leases from getting much too long, or ending at a bad moment:
 //!
-//! - A restarted node continues from the last stamp, so leases get longer by the time between that
-//!   stamp and the restart. On an idle cluster, that could be far more than the downtime. So while
-//!   a grant can expire, the leader stamps a batch at least once a second, even an empty one. Once
-//!   a minute is enough if all grants are sticky, since those are usually long.
-//! - A runner that finishes its work during an outage must still be able to report the result
-//!   afterwards, or the job would run again. So once a runner has only 10 s of its lease left,
-//!   cluster time advances only while batches commit. That makes all other leases longer too, which
-//!   is safe.
+//! - Suppose that a cluster has stamped nothing for an hour, and then restarts. It continues from
+//!   the last stamp, so that hour is never counted, and every lease lasts an hour longer. To keep
+//!   this gap small, the leader stamps a batch at least once a second while a grant can expire,
+//!   even an empty batch. Once a minute is enough if all grants are sticky, since those are usually
+//!   long.
+//! - Suppose that a runner finishes its work during an outage. If its lease expired before it could
+//!   report the result, the job would run again. So cluster time stops when a runner has 10 s of
+//!   its lease left, and from there advances only while batches commit. Such a stop makes all other
+//!   leases longer too, which is safe.
 //!
 //! # Why a deposed leader grants nothing
 //!
@@ -133,17 +134,20 @@
 //! a later term, the old leader cannot commit it. A batch that did commit is in the log of every
 //! later leader, so they all know its grants.
 //!
-//! Even a timeout depends on a commit, since a deposed leader may believe that a key is held when
-//! its successor has freed it. Any batch that was proposed after the acquire arrived will do. The
-//! table shows what each kind of reply rests on. The letters are the names of the replies in the
-//! protocol.
+//! Even a timeout waits for a commit, since a deposed leader may believe that a key is held when
+//! its successor has freed it. The leader first commits a batch that it built after the acquire
+//! arrived, even an empty one. That proves that its view of the key was correct at some moment
+//! between the request and its reply. The key may have been freed since that moment.
+//!
+//! The table shows what each kind of reply rests on. The letters are the names of the replies in
+//! the protocol.
 //!
 //! | reply | why it is true, even if there is a new leader by now |
 //! |---|---|
 //! | granted, renewed, released, not current | it is the outcome of a committed batch |
 //! | timed out (`T`) | a batch that was proposed after the acquire arrived has committed, so this node still led then |
 //! | busy (`B`) | it only reports that this acquire got no grant, and nothing about who holds the lock |
-//! | moved (`M`), or no leader here (`E`) | it is sent only if none of the session's unanswered acquires has been proposed, and the node never proposes them afterwards |
+//! | moved (`M`), or no leader here (`E`) | it only promises that this node will grant none of the session's unanswered acquires: none has been proposed, and the node never proposes them afterwards |
 //! | no reply, and the connection is closed | an acquire was proposed, and the next leader may still commit it |
 //!
 //! Some replies need no commit, and may be out of date, but none of them promises a lock. A *watch*

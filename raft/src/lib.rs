@@ -73,16 +73,19 @@
 //! Time is replicated through the log too. A lease expires when the table applies an entry whose
 //! *stamp* has reached the lease's deadline. The table never reads a clock.
 //!
-//! Suppose that a lease of 30 s is granted at stamp 100 s. While a lease runs, the leader stamps
-//! an entry at least once a second. It dies just after the entry with stamp 110 s.
+//! Suppose that a lease of 30 s is granted at stamp 100 s. While it runs, the leader stamps an
+//! entry at least once a second. (Once a minute is enough if all grants are sticky.) The leader
+//! dies just after the entry with stamp 110 s.
 //!
-//! The new leader continues from that last stamp. It adds the time that has passed on its own
-//! monotonic clock since it applied the entry, which was after the old leader stamped it. So if the
-//! election takes 1 s, cluster time is then at most 111 s, and the lease has at least 19 s left.
+//! A new leader takes over 1 s after that entry was stamped. It continues from 110 s, and adds the
+//! time on its own monotonic clock since it applied the entry. It cannot have applied the entry
+//! before the entry was stamped, so it adds at most 1 s. Cluster time is then at most 111 s, and
+//! the lease has at least 19 s left.
 //!
-//! Cluster time can fall behind real time, which lengthens leases, but it never runs ahead. The
-//! client started counting before stamp 100 s was read, so the client's deadline comes first. This
-//! assumes only that clocks run at about the same rate. [`engine::applier`] has the full argument.
+//! So cluster time can fall behind real time, which lengthens leases, but it never runs ahead. The
+//! client counts its 30 s from a moment no later than the stamping of its grant, so it stops
+//! relying on the lock before the table expires the lease. This assumes only that clocks run at
+//! about the same rate. [`engine::applier`] has the full argument.
 //!
 //! # Why a deposed leader grants nothing
 //!
@@ -107,8 +110,8 @@
 //! because by then it has applied everything that was committed earlier (paper, section 8). The
 //! epoch ends permanently when:
 //!
-//! - the leader loses contact with a majority (thesis, 6.2). It stops serving one election timeout
-//!   after it sent the newest message that a majority has acknowledged;
+//! - the leader loses contact with a majority (thesis, 6.2): of the messages that it sent within
+//!   the last election timeout, a majority has acknowledged none;
 //! - the term ends, a leadership transfer starts, or a proposal fails;
 //! - the process was paused for so long that it cannot show that it still leads. The driver checks
 //!   this each time it wakes, before it handles any request.

@@ -16,6 +16,9 @@
 //! 3. **The first failure is final.** After a failed write or sync, nothing more is acknowledged.
 //!    See [`Storage::failed`].
 //!
+//! Two rare cases can lose acknowledged records despite these guarantees. Both are described under
+//! [What a power cut can tear](#what-a-power-cut-can-tear).
+//!
 //! # The parts of a store
 //!
 //! The log is our own write-ahead log (WAL): checksummed records in preallocated files, called
@@ -29,8 +32,8 @@
 //!
 //! The log and the metadata check each other, so that a loss in either is noticed at startup:
 //!
-//! - The watermark also records which version of the metadata was written last. That reveals
-//!   metadata that has gone back to an older version.
+//! - Each write of the metadata has a number, its *generation*, and the watermark records the
+//!   latest. That reveals metadata that has gone back to an earlier write.
 //! - The metadata has a copy of the vote. That reveals a log that has lost a vote.
 //! - The metadata has the id of its log. That reveals a log that belongs to another store.
 //!
@@ -46,15 +49,15 @@
 //!   recovery overwrites them with zeros, so that they cannot reappear later.
 //! - **The metadata and the snapshot** each have two files, which are written alternately. A power
 //!   cut can tear only the file that is being replaced, and the other one still has the current
-//!   version.
+//!   contents.
 //! - **The watermark** has two slots in separate blocks, of which at most one can be torn. It is
 //!   not synced with every append, so after a power cut it may be out of date. It is never ahead of
 //!   the log.
 //!
-//! There is one case in which a write does touch a block with acknowledged records. Earlier
-//! releases did not pad their writes, so their logs end in the middle of a block. Such a log is
-//! normally continued in a new segment. But if the disk has no room for one, the last block is
-//! padded in place, and a power cut during that write can destroy acknowledged records.
+//! The first exception to the guarantees concerns a log from an earlier release. Those releases did
+//! not pad their writes, so their logs end in the middle of a block. Such a log is normally
+//! continued in a new segment. But if the disk has no room for one, the last block is padded in
+//! place, and a power cut during that write can destroy acknowledged records.
 //!
 //! A torn tail is safe to drop, but corrupt records that were acknowledged are not, and the two
 //! look alike. So when recovery reaches bytes that it cannot read, it looks for proof that the log
@@ -62,8 +65,9 @@
 //! If it finds one, acknowledged data is missing, and the store refuses to open. Otherwise it takes
 //! the bytes for a torn write, and cuts them off.
 //!
-//! One case cannot be detected: the disk corrupts the last synced write, and a power cut also loses
-//! the watermark that covered it. `wal/recovery.rs` has the details.
+//! The second exception is a loss that leaves no such proof: the disk corrupts the last synced
+//! write, and a power cut also loses the watermark that covered it. `wal/recovery.rs` has the
+//! details.
 //!
 //! # Modules
 //!
@@ -112,8 +116,11 @@
 //! # What is left out
 //!
 //! Encryption is left to the disk, and compression to the state machine. A directory holds only one
-//! log. Corruption that is found at startup is not repaired, because a wrong guess could break
-//! Raft's guarantees, and the peers have the data anyway.
+//! log.
+//!
+//! This crate does not repair corruption that it finds at startup, because a wrong guess could
+//! break Raft's guarantees. The store refuses to open. The crate `raft` may then give up the data,
+//! and rebuild the node from its peers under a new id.
 //!
 //! [`save_vote`]: openraft::storage::RaftLogStorage::save_vote
 

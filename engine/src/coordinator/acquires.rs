@@ -1,4 +1,4 @@
-//! Admits an acquire, and places it in the queue of its key.
+//! Admits an acquire, and adds it to the queue of its key.
 //!
 //! Every acquire joins the queue, even if the key is free. The head of the queue is proposed when
 //! the mirror shows that the key has room for it, or will have after the releases that are already
@@ -12,9 +12,11 @@
 //! before then, the try can still be granted.
 //!
 //! The server limits the number of active keys, and of unanswered acquires (see
-//! [`admission`](super::admission)). An acquire counts as *in flight* if one of the next batches
-//! will answer it, even before it is proposed. Any other acquire counts as a *waiter*. The kind is
-//! chosen when the acquire is admitted, and each kind has a limit of its own.
+//! [`admission`](super::admission)). On admission, an acquire is counted against one of two limits:
+//!
+//! - It is *counted as in flight* if one of the next batches will answer it, because it need not
+//!   wait or is a try. Despite the name, such an acquire need not have been proposed yet.
+//! - Any other acquire is *counted as a waiter*.
 //!
 //! # Retries under one claim
 //!
@@ -23,7 +25,7 @@
 //!
 //! | the earlier attempt | the new attempt |
 //! |---|---|
-//! | is queued | takes its place, and the earlier one is refused |
+//! | is queued | takes its position, and the earlier one is refused |
 //! | is proposed | goes to the front, and waits for that outcome |
 //! | holds the key | goes to the front, and is not blocked by the grant that it will replace |
 //!
@@ -38,9 +40,9 @@
 //! An urgent acquire only gets a better position in the queue. It ends no grant, and is subject to
 //! every limit. It stays behind proposed acquires and replacements.
 //!
-//! It also stays behind an acquire that found the key free, and was therefore counted as in flight.
-//! If the urgent acquire took the key first, the other would have to wait without being listed or
-//! counted as a waiter.
+//! It also stays behind an acquire that found the key free, which is already counted as in flight.
+//! If the urgent acquire took the key first, the other could wait for a whole lease, although the
+//! limits on waiters never admitted it.
 
 use std::sync::Arc;
 
@@ -117,7 +119,7 @@ impl Serving {
         }
     }
 
-    /// Runs the checks for an acquire, and sets its place in the queue. If it is refused, counts
+    /// Runs the checks for an acquire, and sets its position in the queue. If it is refused, counts
     /// the refusal and returns the cause.
     pub(super) fn let_in(
         &mut self,
@@ -163,8 +165,8 @@ impl Serving {
         Reply::Refused { owner, cause, key }
     }
 
-    /// Checks rights, limits and quota. Decides the acquire's position in the queue (`place`), and
-    /// the limit that it counts against (`counted_as`). The caller inserts it into the queue.
+    /// Checks rights, limits and quota. Sets `waiter.place`, the position in the queue, and
+    /// `waiter.counted_as`, the limit that it counts against. The caller inserts it into the queue.
     fn place(
         &mut self,
         waiter: &mut Waiter,
@@ -178,23 +180,28 @@ impl Serving {
         if waiter.flags.is_urgent {
             let allowed = identity.check_right(Right::Urgent);
             allowed.map_err(denied(Right::Urgent))?;
-            // A try may be queued for this key. If this urgent acquire overtakes it and then has to
-            // wait for the holders, the try is stuck, and must time out. Tries are checked only
-            // when a batch is applied, and an acquire that waits causes no batch. So request a
-            // batch if any acquire with an expired wait is still queued.
+            // Suppose that readers hold the key, and a try for another read lock is about to be
+            // proposed. An urgent writer overtakes the try, and waits for the readers. The try must
+            // now time out, but that happens only when a batch is applied, and neither acquire
+            // causes one. So request a batch, even an empty one, if a try may be queued.
             self.stamp_due |= self.waiters.any_expired();
         }
         // If the grant is meant to become sticky, refuse now if it could not.
         self.check_name(waiter, step.now).map_err(Refusal::Other)?;
         // The log has a little disk space in reserve. Refusing acquires leaves that space to
-        // releases and renewals.
+        // releases and renewals. A retry whose claim holds the key is refused too, because
+        // replacing the grant writes to the log like any other acquire. The old grant stays.
         if disk_low {
             return Err(Refusal::Other(Cause::DiskFull));
         }
-        // If this is a retry, take over from the earlier attempt.
+        // If this is a retry, take over from the earlier attempt. A queued attempt is refused and
+        // removed first, so that the checks below do not count one call twice. If they then refuse
+        // the retry as well, the call has no attempt left in the queue.
         let inherited = self.succeed(waiter, step)?;
         let is_due = self.is_due(waiter);
-        // An acquire that can be proposed at once must not be overtaken by an urgent one.
+        // `ranked(true)` sorts the acquire among the urgent ones, and `ranked(false)` among the
+        // ordinary ones. An acquire that need not wait joins the urgent ones, so that no later one
+        // overtakes it. A replacement stays at the front either way.
         waiter.place = waiter.place.ranked(is_due || waiter.flags.is_urgent);
         waiter.counted_as = match inherited {
             // The earlier attempt was admitted as a waiter, and the retry takes over its room. So
@@ -206,8 +213,9 @@ impl Serving {
             .map_err(denied(Right::Acquire))
     }
 
-    /// Makes `waiter` the successor of an earlier attempt under its claim, if there is one. The
-    /// three cases are under "Retries under one claim" at the top of this file.
+    /// Lets `waiter` take over from an earlier attempt under its claim, if there is one. The name
+    /// means "be the successor of". The three cases are under "Retries under one claim" at the top
+    /// of this file.
     ///
     /// If the earlier attempt was still queued, refuses that attempt, and returns how it was
     /// counted. Otherwise returns `None`.
@@ -247,8 +255,8 @@ impl Serving {
         Ok(Some(counted_as))
     }
 
-    /// Returns true if `waiter` need not wait: it will be first in the queue, and the key will have
-    /// room once the pending releases are applied.
+    /// Returns true if it is already `waiter`'s turn, so that it need not wait: it will be first in
+    /// the queue, and the key will have room once the pending releases are applied.
     fn is_due(&self, waiter: &Waiter) -> bool {
         self.keys.get(&waiter.key).is_none_or(|state| {
             // `waiter` is first if it is a replacement, if the queue is empty, or if it is urgent
@@ -264,11 +272,12 @@ impl Serving {
     /// server's limits refuses it.
     fn admit(&self, waiter: &Waiter, is_due: bool, now: u64) -> Option<CountedAs> {
         let state = self.keys.get(&waiter.key);
-        // The limit on active keys applies only if this acquire adds to that count. It does so if
-        // its key is new. It also does if it is *shared* (accepts several holders), and the key
-        // already has a shared grant or acquire. The exception is a retry that only replaces a
-        // shared grant or attempt, which `replaces_permit` detects.
+        // `needs_place` is true if this acquire raises the count of active keys. The first acquire
+        // of a key does. So does each *shared* acquire (one that accepts several holders) after the
+        // first shared one: three readers of one key count as three active keys.
         let needs_place = state.is_none_or(|state| state.needs_place(waiter.limit()));
+        // A retry is exempt from the limit on active keys if it only replaces its own shared grant
+        // or proposed attempt.
         if needs_place && !self.keys.are_admitted() && !self.replaces_permit(waiter) {
             return None;
         }
@@ -305,6 +314,7 @@ impl Serving {
     /// Times out the waiters whose wait has expired, if a batch that was proposed after their
     /// arrival has committed. The others must wait for such a batch.
     pub(super) fn end_waits(&mut self, step: &mut Step) {
+        // `due` returns the next waiter that may be timed out.
         while let Some(id) = self.waiters.due(step.now) {
             self.conclude(id, Answer::TimedOut, step);
         }

@@ -27,17 +27,18 @@
 //!    runner's grant.
 //! 4. The runner's report is refused, so the run has no record, and another caller repeats it.
 //!
-//! So the last [`FINISH_NANOS`] (10 s) of a runner's lease pass only while batches commit. During
-//! that part of the lease, each commit lets cluster time advance by at most [`COMMIT_STEP_NANOS`]
-//! (1 s), and so does the start of an epoch. In the example, cluster time stops after 10 s of the
-//! outage, and the runner has about 10 s left afterwards. The same rule covers a paused process and
-//! a stalled disk.
+//! So cluster time stops when a runner has [`FINISH_NANOS`] (10 s) of its lease left, unless
+//! batches commit. In the example, it stops 10 s into the outage, and the runner has about 10 s
+//! left afterwards. The same rule covers a paused process and a stalled disk.
+//!
+//! Within those last 10 s of the lease, each commit lets cluster time advance by at most another
+//! [`COMMIT_STEP_NANOS`] (1 s). The start of an epoch counts as a commit.
 //!
 //! The time for which the clock stood still is left out for good, because catching up later would
 //! shorten the leases that were granted meanwhile.
 //!
-//! Holding cluster time back is always safe. It also changes only the stamps that the leader makes,
-//! so nodes of any release apply those stamps alike.
+//! Stopping the clock is safe, because it only makes leases longer. It needs no support from the
+//! followers either, which apply whatever stamps the leader makes, whichever release they run.
 //!
 //! The price is that a dead runner keeps its key for those last seconds, and that all other leases
 //! last longer by the time left out. While no run is in progress, the clock never stops.
@@ -90,7 +91,8 @@ impl ClusterClock {
 
     /// Starts the epoch at `now`. `runner_end` is the earliest deadline of any runner's lease.
     pub(super) fn activated(&mut self, now: u64, runner_end: Option<Stamp>) {
-        // The time without a leader counts only up to the last `FINISH_NANOS` of that lease.
+        // Cluster time now catches up with the time in which there was no leader. Stop it
+        // `FINISH_NANOS` before `runner_end`, or at `base` if the runner had less than that left.
         self.limit = limit(self.base, runner_end);
         // The entry that began the epoch is a commit, so time may advance by `COMMIT_STEP_NANOS`.
         self.committed(now, self.at(now), runner_end);
@@ -138,8 +140,10 @@ impl ClusterClock {
         self.last
     }
 
-    /// Returns the monotonic time at which the next stamp is due. That is when cluster time reaches
-    /// `end`, but at most `nanos_max` and at least [`STAMP_NANOS_MIN`] after the last stamp.
+    /// Returns the monotonic time at which the next stamp is due.
+    ///
+    /// Normally that is `nanos_max` after the last stamp. If a lease ends sooner, at `end`, the
+    /// stamp is due then, but no sooner than [`STAMP_NANOS_MIN`] after the last one.
     ///
     /// `end` is the first deadline after [`last`](Self::last). Earlier deadlines already have a
     /// stamp that expires them.

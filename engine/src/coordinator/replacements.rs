@@ -45,12 +45,16 @@ use super::waiters::{Place, Waiter};
 use crate::lock_table::{Stamp, hold_end};
 
 impl Serving {
-    /// If `waiter` is a retry that must not replace its claim's grant, returns the token of that
-    /// grant, which the caller then releases. Call it just before `waiter` would go into a batch
-    /// with this stamp.
+    /// Checks a retry just before it would go into the batch with this stamp. Returns `None` if
+    /// `waiter` may be proposed. Otherwise returns the token of the grant that it was to replace,
+    /// and the caller proposes a release of that grant instead.
     ///
-    /// A grant must not be replaced if it expires by this stamp, if a release of it is in flight,
-    /// or if the new lease would pass the maximum hold.
+    /// A grant must not be replaced in two cases:
+    ///
+    /// - The new lease would pass the maximum hold.
+    /// - The grant is ending: it expires by this stamp, or a release of it is in flight. The table
+    ///   would find nothing to replace, and would start a fresh maximum hold. Releasing such a
+    ///   grant is redundant but harmless. What matters is that the retry stays out of the batch.
     pub(super) fn irreplaceable(&self, waiter: &Waiter, stamp: Stamp) -> Option<Token> {
         if waiter.place != Place::Holder {
             return None;
@@ -58,18 +62,20 @@ impl Serving {
         let held = self.keys.get(&waiter.key)?.grant_of(waiter)?;
         let hold_end = hold_end(held.since, waiter.requester.identity.hold_seconds_max);
         let is_too_long = stamp.0.saturating_add(waiter.lease.nanos()) > hold_end.0;
-        // The mirror's `release` field can miss a release that is in flight. If the release was
-        // proposed while the acquire itself was still in flight, the mirror had no grant to mark.
-        // So search the batches in flight.
+        // Search the batches in flight, because `held.release` can miss a release. Suppose that the
+        // client withdrew its claim while its first attempt was in flight. The mirror had no grant
+        // to mark then, and the grant that it has now is unmarked.
         let mut in_flight = self.in_flight.iter().flat_map(|batch| &batch.requests);
         let is_ending = held.grant.deadline <= stamp
             || in_flight.any(|request| request.ends(held) && request.key == waiter.key);
         (is_too_long || is_ending).then_some(held.grant.token)
     }
 
-    /// Returns true if `waiter` is a retry that replaces a *permit*: a grant or a proposed acquire
-    /// that accepts more than one holder. Each permit counts as one active key, and as one key in
-    /// its identity's quota. The retry takes over that room, so neither limit may refuse it.
+    /// Returns true if `waiter` is a retry that replaces a shared grant, or a shared attempt that
+    /// is proposed. *Shared* means that it accepts several holders, like a semaphore's permit.
+    ///
+    /// Each of those counts as one active key, and as one key in its identity's quota. The retry
+    /// takes over that room, so neither limit may refuse it.
     pub(super) fn replaces_permit(&self, waiter: &Waiter) -> bool {
         if waiter.place != Place::Holder {
             return false;
@@ -85,8 +91,9 @@ impl Serving {
             None => held.map(|held| (held.limit(), held.charged_to())),
         };
         let name = waiter.requester.identity.charged_name();
-        // An exclusive grant has no room of its own to pass on, because it only shares the key's.
-        // And room in one identity's quota cannot be passed to another identity.
+        // An exclusive grant adds nothing to either count beyond its key, so replacing it frees no
+        // room. The identity must match too: if A's grant is replaced by a retry from B, the room
+        // is freed in A's quota, and B still needs room in its own.
         replaced.is_some_and(|(limit, charged)| limit != Limit::EXCLUSIVE && charged == name)
     }
 
@@ -97,8 +104,9 @@ impl Serving {
     /// Call [`promote`](Self::promote) afterwards, which checks whether the new head of the queue
     /// can be proposed.
     pub(super) fn requeue(&mut self, key: &Key, claim: Option<Claim>, step: &mut Step) {
-        // Usually there is no retry to move. Retries at the front sort before all other unproposed
-        // acquires, so one check of the first shows whether there are any.
+        // Usually there is no retry to move. `has_holders` is true if any retry stands at the front
+        // (`Place::Holder`). Those sort before all other unproposed acquires, so it is enough to
+        // check the first.
         let first = self
             .keys
             .get(key)

@@ -8,17 +8,19 @@
 //! uses a new job key for each purchase. A new job then *evicts* the oldest entry of a job that has
 //! no schedule and whose state is `ok`.
 //!
-//! No other entry is evicted, because its job's alert would end silently. That holds even if both
-//! jobs have the same identity. Many clusters have only one identity, so the shop could otherwise
-//! evict the nightly backup.
+//! No other entry is evicted, because its job's alerts would end silently. A new job cannot even
+//! evict such an entry of its own identity. Many clusters have only one identity, so the shop could
+//! otherwise evict the nightly backup.
 //!
 //! If nothing can be evicted, the new job runs without an entry, and so without alerts. If the new
 //! job is scheduled or has failed, the table stores its key in `without_room`, and operators get a
 //! notice. The notice ends when an operator *retires* a job, which removes that job's entry.
 //!
-//! The rules were looser before format version 5, and still apply to a log from that time. Any job
-//! without a schedule can then be evicted, even a failing one. And the notice also ends as soon as
-//! an evictable job is stored.
+//! Until the log switches to format version 5, two older rules apply instead, so that old entries
+//! replay as they were first applied:
+//!
+//! - Any job without a schedule can be evicted, even a failing one.
+//! - The notice also ends as soon as an evictable job is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -117,8 +119,9 @@ impl JobTable {
         }
         if job.is_evictable() {
             self.evictable.insert((job.latest.since, job.key.clone()));
-            // Before format version 5, the notice ends here, since the next new job could evict
-            // this one.
+            // The table now has an entry that the next new job could evict. Before format version 5
+            // that counts as room, so clear `without_room`, which ends the notice. From version 5
+            // the notice stays until an operator retires a job.
             self.without_room.take_if(|_| !self.is_ordered);
         }
         self.hash = self.hash.wrapping_add(job_hash(&job));
@@ -127,9 +130,12 @@ impl JobTable {
 
     /// Removes the entry of a job for an operator. Returns false if there is none.
     ///
-    /// Removing any entry makes room, and so ends the notice about a job without room. From format
-    /// version 5, the operator can also end the notice by retiring the very key that it names. That
-    /// key has no entry, so nothing is removed, and no job that is in use has to be given up.
+    /// This also ends the notice about a job without room, in two cases:
+    ///
+    /// - An entry was removed, so there is room again.
+    /// - `key` is the job that the notice names (from format version 5). That lets an operator
+    ///   dismiss the notice without giving up another job. If that job still has no entry, the
+    ///   result is false although the notice has ended.
     pub(super) fn retire(&mut self, key: &Key) -> bool {
         let was_there = self.remove(key);
         if was_there || self.is_ordered && self.without_room.as_ref() == Some(key) {

@@ -22,10 +22,10 @@
 //!   the batch that made the grant, and only stamps move it, always forward. So a lease expires
 //!   only in a batch that was stamped at least a whole lease later. [`applier`](crate::applier)
 //!   shows that stamps never run ahead of real time.
-//! - **No arithmetic wraps.** `now` never passes [`STAMP_MAX`], to which every lease can still be
-//!   added. A batch with a greater stamp does not move the clock and gets no grants, though its
-//!   releases still count. So one such stamp can neither expire all leases nor create one that
-//!   never expires.
+//! - **No arithmetic wraps.** `now` never passes [`STAMP_MAX`], which leaves room to add the
+//!   longest lease without overflow. If a batch has a greater stamp, the clock stays where it is,
+//!   so that one bad stamp cannot expire all leases. Such a batch can still release grants, but
+//!   cannot make or extend any.
 //! - **A cluster that replaces a lost one repeats none of its grants,** if it is given a
 //!   [`TokenFloor`]. The token counter then jumps to the floor. Nothing is granted during the
 //!   *quarantine*, in which the lost cluster's leases expire. Both are part of the state, so no
@@ -36,9 +36,9 @@
 //!   calls it the cap on *active keys*, but a shared key counts once for each holder.
 //! - **All nodes start to keep slots and jobs at the same log entry,** the *switch* to format
 //!   version 4. Before the switch, the state and its hash are the same as in builds that have
-//!   neither slots nor jobs. After it, the table maintains both for every entry. That includes an
-//!   entry in an older format, which a new leader may still write. The switch to version 5 works in
-//!   the same way, and starts the ordering of a job's runs.
+//!   neither slots nor jobs. After it, the table keeps both whatever the format of an entry. For
+//!   example, a new leader may still write an acquire in version 3, and its grant gets a slot too.
+//!   The switch to version 5 works in the same way, and starts the ordering of a job's runs.
 //!
 //! Further rules are in `slots`, `sticky`, `runs`, `jobs` and `ordering`.
 //!
@@ -408,6 +408,8 @@ impl LockTable {
                     None => Outcome::NotCurrent { next: None },
                 }
             }
+            // Releases a sticky grant by its holder name. It shares the outcome of a withdrawal:
+            // the token of the grant that ended, if any.
             Command::Unstick { key, token, holder } => {
                 Outcome::Withdrawn(self.unstick(key, *token, &holder.0, &holder.1))
             }
@@ -470,8 +472,8 @@ impl LockTable {
         if self.active_keys_max.is_none_or(|max| kept >= max as usize) {
             return Attempt::KeysFull;
         }
-        // A batch that is not `dated` has no outcome of its own. It is reported like an exhausted
-        // counter: in both cases the table has run out of numbers.
+        // Refuse if no token is left, or if the batch's stamp is beyond `STAMP_MAX` (`dated` is
+        // false). There is no separate outcome for a bad stamp, so both get `TokensExhausted`.
         let Some(token) = self.tokens_granted.checked_add(1).filter(|_| dated) else {
             return Attempt::TokensExhausted;
         };
@@ -526,7 +528,8 @@ impl LockTable {
         })
     }
 
-    /// Returns the end of a lease that begins now.
+    /// Returns the end of a lease that begins now. The sum cannot overflow, because `now` is at
+    /// most [`STAMP_MAX`], which leaves room for the longest lease.
     fn end_of(&self, lease: Lease) -> Stamp {
         let end = self.now.0.checked_add(lease.nanos());
         Stamp(end.expect("now is at most STAMP_MAX, made for this"))

@@ -59,9 +59,9 @@ pub struct Image {
     tenures: Vec<(Token, Arc<Tenure>)>,
     /// `None` until the table has applied the log entry that switches to format version 4.
     ///
-    /// The snapshot's own version does not show whether the table has switched. A restarted node
-    /// already writes snapshots in the new version while it is still replaying entries from before
-    /// the switch.
+    /// Even a snapshot in version 4 can have `None`. A node that restarts after the switch
+    /// writes version 4 at once, and may take a snapshot while it is still replaying entries from
+    /// before the switch.
     switched: Option<Switched>,
 }
 
@@ -77,8 +77,9 @@ struct Switched {
     jobs: Vec<Arc<Job>>,
     /// The last scheduled or failed job that got no entry because the job table was full.
     without_room: Option<Key>,
-    /// True after the switch to format version 5. It is not encoded here. A snapshot shows it by
-    /// whether the list of the jobs' orders is present.
+    /// True after the switch to format version 5. Encoding this field would change the bytes of
+    /// version 4. Instead, version 5 appends an optional list of the jobs' orders, and the decoder
+    /// sets this field if that list is present.
     #[serde(skip)]
     is_ordered: bool,
 }
@@ -140,6 +141,8 @@ impl Image {
             version >= ORDERED_RUNS || orders.is_none(),
             "format version {version} has no room for the order of runs"
         );
+        // `self` encodes as the body of version 4. Version 5, in the last arm, appends the jobs'
+        // orders, which that body leaves out.
         let mut bytes = match version {
             1 => {
                 let is_plain = self.locks.iter().all(|(_, holder)| holder.is_none());
@@ -257,6 +260,8 @@ impl LockTable {
             5 => Image::with_orders(FORMAT.decode_body(body)?)?,
             _ => return Err(FORMAT.unknown(version)),
         };
+        // Each tenure takes one of a limited number of places. Sticky locks may use all of them, so
+        // their limit is also the maximum for the whole table.
         if image.tenures.len() > places::for_lock(version) {
             return Err(FORMAT.damaged("it has too many sticky grants"));
         }
@@ -326,8 +331,9 @@ fn check(
     // Each deadline must be in the future, but at most one lease away. That holds for a renewed
     // grant too, because a renewal that moves the deadline also stores its lease.
     //
-    // A sticky grant has two leases: its own, and that of the short grant from which it was
-    // converted. Either may have set the deadline, so the longer one counts.
+    // A sticky grant has two leases. `lock.lease` is that of the short grant from which it was
+    // converted, and `sticky.lease` is its own. Either may have set the deadline, so the deadline
+    // must be within the longer one.
     //
     // The addition does not wrap, because `now` is at most `STAMP_MAX`.
     let runs = |(lock, _): &(HeldKey, _)| {
@@ -397,8 +403,9 @@ fn check_switched(image: &Image) -> Result<(), &'static str> {
     if jobs.len() > JOBS_MAX || !jobs.is_sorted_by(|a, b| a.key < b.key) {
         return Err("its jobs are too many, or not in order");
     }
-    // The table clears `without_room` as soon as it has room for a job, so both together are
-    // invalid. Before format version 5, an entry that can be evicted also counts as room.
+    // `without_room` names a job that found the job table full. The table clears it as soon as
+    // there is room again, so it must be `None` if there is room now. There is room below
+    // `JOBS_MAX` entries and, before format version 5, also if an entry can be evicted.
     let has_room = jobs.len() < JOBS_MAX || !is_ordered && jobs.iter().any(|it| it.is_evictable());
     if without_room.is_some() && has_room {
         return Err("a job was left out although there is room");

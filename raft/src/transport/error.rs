@@ -100,8 +100,11 @@ impl Error {
         matches!(self, Self::Refused(Refusal::OtherNode { .. }))
     }
 
-    /// Converts this to openraft's error. openraft replaces a lost connection at once, but backs
-    /// off before it retries a peer that is unreachable or refuses.
+    /// Converts this to openraft's error, which decides how soon openraft retries.
+    ///
+    /// A lost connection becomes `Network`, and openraft reconnects at once. Every other error
+    /// becomes `Unreachable`, so that openraft backs off first. That includes errors from a peer
+    /// that can be reached, such as a refusal or a malformed reply.
     pub(super) fn to_rpc_error(&self) -> RpcError {
         match self {
             Error::Lost(_) => RPCError::Network(NetworkError::new(self)),

@@ -1,15 +1,15 @@
 //! Serves HTTP/1.1 on one connection, with limits on the size of a request and on its time.
 //!
-//! A connection is in one of three [phases](Phase), each with its own deadline. The timeouts are
-//! enforced here, because hyper's timer cannot distinguish a slow sender from an idle connection,
-//! and closes without a response.
+//! A connection is in one of three [phases](Phase): receiving a request, serving it, or idle.
+//! Receiving and idling each have a timeout. Both are enforced here, because hyper's timer cannot
+//! distinguish a slow sender from an idle connection, and closes without a response.
 //!
 //! hyper keeps reading while a request is served, and drops the request's future if the caller
 //! disconnects.
 //!
-//! Two kinds of connection are closed after one response. One has no valid auth token. The other is
-//! on a *spare slot*: it is above a connection limit, and was admitted only so that a holder can
-//! renew or release.
+//! A connection normally stays open for the next request, and `respond` lists the exceptions. One
+//! is a connection on a *spare slot*: it is above a connection limit, and was admitted only so that
+//! a holder can renew or release.
 //!
 //! A waiter whose host has died would be granted the key, and would block it for a whole lease. So
 //! while an acquire is unanswered, the kernel [probes](Probes) the caller's host with TCP
@@ -63,7 +63,8 @@ const BODY_BYTES_MAX: usize = 4096;
 /// `reason`. If the server refused that, the run would have no record, and the job would run again.
 const FINISH_BYTES_MAX: usize = 65_536;
 
-/// The event that a connection is waiting for, with its deadline.
+/// The event that a connection is waiting for. In `Receiving` and `Idle`, the `Instant` is the
+/// deadline for that event.
 #[derive(Clone, Copy)]
 enum Phase {
     /// The rest of a request.
@@ -153,17 +154,19 @@ impl Connection {
             .serve_connection(TokioIo::new(Watched(self.clone())), service);
         let (mut timer, mut stop) = (LazyTimer::new(), shared.stop.clone());
         let mut stopped = pin!(stop.changed());
-        // `limits` resolves when the connection must close: to true if a request was too slow, and
-        // to false if the connection was idle or the server is stopping. While a request is being
-        // served it never resolves, and only runs the probes.
+        // `limits` watches the timeouts and the stop signal, and resolves when the connection must
+        // close. Its value is true if the caller is owed a timeout response.
         //
         // tokio gives a task a budget of operations for each poll, and a caller that sends without
         // pause can use it all up. Then neither the timer nor the stop signal would fire, so
         // `unconstrained` exempts them from the budget.
+        // `unconstrained` exempts them from the budget.
         let mut limits = pin!(unconstrained(poll_fn(|cx| {
             let phase = self.state().phase;
             match phase {
+                // Neither a timeout nor a stop interrupts a request that is being served.
                 Phase::Serving(None) => Poll::Pending,
+                // The request may be waiting for a key, so probe its caller periodically.
                 Phase::Serving(Some(mut due)) => {
                     while timer.poll(due, cx).is_ready() {
                         due = Instant::now() + CHECK_PERIOD;
@@ -173,11 +176,13 @@ impl Connection {
                     }
                     Poll::Pending
                 }
+                // In the other two phases, a stopping server closes without a response.
                 _ if stopped.as_mut().poll(cx).is_ready() => Poll::Ready(false),
                 Phase::Receiving(until) => timer.poll(until, cx).map(|()| true),
                 Phase::Idle(until) => timer.poll(until, cx).map(|()| false),
             }
         })));
+        // Run hyper until it finishes or `limits` resolves.
         let is_too_slow = poll_fn(|cx| match http.poll_without_shutdown(cx) {
             // hyper has finished with the connection. Ignore any error: it affects only this
             // caller, and hyper has already responded if it could.
@@ -212,9 +217,10 @@ impl Connection {
         let mut state = self.state();
         state.probe(false);
         // Close the connection after this response in three cases:
-        // - The body was not read, so the start of the next request is unknown. `answer` enters the
-        //   phase `Serving` only after it has read the body.
-        // - The connection has no valid token, or is on a spare slot, so it must give up its slot.
+        // - `answer` returned before the phase `Serving`, so the body may be unread, and the start
+        //   of the next request is unknown.
+        // - The connection may not keep its slot, because it has shown no valid auth token
+        //   (`is_proven`) or is on a spare slot.
         // - The server is stopping, which it signals by closing the channel `stop`.
         let has_read_all = matches!(state.phase, Phase::Serving(_));
         let may_stay = state.admission.is_proven() && !state.admission.is_spare();
@@ -235,6 +241,8 @@ impl Connection {
     ) -> Result<Bytes, Problem> {
         let (head, body) = request.into_parts();
         let route = Route::check(route, &head.method)?;
+        // A public route needs no auth token, and its body is not read. The phase stays
+        // `Receiving`, so `respond` closes the connection after the response.
         if route.is_public() {
             return route.serve_public(shared, &head.uri);
         }

@@ -118,9 +118,9 @@ pub(super) async fn begin(
         }
         outcome => outcome?,
     };
-    // After a wait as long as `remember`, another caller may have done the run, and its record may
-    // have expired. A missing record would then prove nothing. The error is `Held`, as for any
-    // other request that has waited too long for the key.
+    // Suppose that `remember` is 60 s, and this request has waited 90 s for the key. Another caller
+    // may have done the run in the first 10 s, and its record has expired since. A missing record
+    // would prove nothing, so fail. The code is `Held`, as when `wait` runs out.
     let check_in_time = || {
         let is_in_time = started.elapsed().as_secs() < u64::from(u32::from(terms.remember));
         is_in_time.then_some(()).ok_or(Code::Held.because(TOO_LATE))
@@ -195,9 +195,9 @@ async fn acquire(
     loop {
         let delay = started.elapsed();
         request.wait = wait_after(wait, delay);
-        // Find out now whether the cluster offers protocol level 4, which the begin will need.
-        // Every attribute needs that level too, so add the harmless attribute `details`. An older
-        // cluster then refuses the acquire before the wait, instead of the begin after it.
+        // The begin needs protocol level 4. A cluster without it should refuse this request now,
+        // not after the caller has waited for the key. Any attribute makes the acquire need level 4
+        // too, so add `details`, which is harmless.
         let details = Attributes::default().with(name::DETAILS, "");
         let sent = Envelope::new(Request::Claim(request.clone()), details);
         let answer = gateway.call_with(caller, sent, request.wait).await;
@@ -220,6 +220,8 @@ async fn acquire(
             Err(Failure::Unknown) => grant.withdrawal = Some(withdrawal(None)),
             _ => return Err(run_problem(answer)),
         }
+        // Only an unknown outcome gets here. Retry, unless the attempts or the caller's `wait` are
+        // used up. In that case the guard withdraws any grant that was made.
         if request.attempt == ACQUIRES_MAX || wait_after(wait, started.elapsed()).0 == 0 {
             return Err(run_problem(answer));
         }
@@ -268,9 +270,9 @@ pub(super) async fn finish(
 /// `outcome`, such as `host-1 ok`. The outcome is there for clients of protocol level 3, which get
 /// no attributes, and read a record's outcome from the end of its label.
 fn step(handle: &Handle, terms: &RunTerms, step: RunStep, outcome: RunOutcome) -> Request {
-    // Take the longest prefix of the runner's label that leaves room for a space and the outcome.
-    // The range excludes its end, which saves the byte for the space. `get` returns `None` if `end`
-    // is inside a character or past the end of the label.
+    // Shorten the runner's label so that a space and the outcome fit behind it. Try each length
+    // from the longest that fits down to 0. (The range is exclusive, which leaves the byte for the
+    // space.) `get` rejects a length that splits a character or exceeds the label.
     let mut ends = (0..LABEL_BYTES_MAX - outcome.as_str().len()).rev();
     let runner = ends.find_map(|end| terms.runner.as_str().get(..end));
     let label = format!("{} {outcome}", runner.unwrap_or_default());

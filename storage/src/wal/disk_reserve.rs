@@ -2,9 +2,9 @@
 //!
 //! The log is stored in *segments*, which are files of a fixed size.
 //!
-//! Identical nodes fill their disks at the same time. If their logs then needed a new file, all
-//! nodes would fail within milliseconds, and none could restart, because starting needs to write
-//! too.
+//! All nodes write the same log, so disks of the same size fill up at the same time. Without a
+//! reserve, all nodes would then fail within milliseconds, when their logs need the next segment.
+//! None could restart, because starting needs to write too.
 //!
 //! So the log owns [`SPARE_SEGMENTS`] more files than it needs. Each is as large as a segment, and
 //! has been written in full, so that its disk blocks are allocated. A new segment is one of these
@@ -25,9 +25,11 @@
 //! writer's queue.
 //!
 //! So entries wait before they reach Raft, until [`DiskReserve::has_room`] reports that they fit
-//! into the files that the log owns. Some small records bypass that check: votes, purges, and the
-//! entries that Raft creates itself. To leave room for those, the check does not count the free
-//! part of the segment that is being written.
+//! into the log's unused files.
+//!
+//! Votes, purges and the entries that Raft creates itself do not wait. They are small, and
+//! `has_room` leaves a margin for them: it ignores the free part of the segment that is being
+//! written.
 //!
 //! The metadata and snapshot files have their full size from the first start, so they need no new
 //! space either. All of this holds for file systems that write in place (ext4, XFS). A
@@ -44,7 +46,8 @@ use crate::error::Error;
 /// Number of files in a full reserve.
 pub const SPARE_SEGMENTS: usize = 8;
 
-/// Maximum number of spare files: the reserve, and the segments that one purge usually frees.
+/// Maximum number of spare files: a full reserve, and 12 more for the segments that one purge
+/// usually frees.
 pub(crate) const SPARE_PLACES: usize = SPARE_SEGMENTS + 12;
 
 /// The spare files. The one at index 3 is named `3.spare`, and `None` means that there is no such
@@ -127,9 +130,9 @@ impl DiskReserve {
         let bytes = self.padded(entry_bytes) + self.unwritten.load(Ordering::SeqCst);
         let prepared = u64::from(self.prepared.load(Ordering::SeqCst));
         let files = prepared + self.spares.load(Ordering::SeqCst);
-        // A record never spans two segments. If an entry does not fit into the rest of a segment,
-        // that rest stays unused, and it can be almost as long as the entry. So count the bytes
-        // twice. Each segment also loses room to its first record, the head.
+        // Count the bytes twice, because a record never spans two segments. If a record of 100 KB
+        // finds 99 KB left in a segment, those stay unused, so the record costs almost 200 KB. Each
+        // segment also loses room to its first record, the head.
         2 * bytes <= files * (self.segment_bytes - padded_head_bytes_max(self.block_bytes) as u64)
     }
 

@@ -22,8 +22,9 @@
 //! *A follower that needs entries that are about to be purged.* Sending them would delay the purge,
 //! and let the log grow. So the stream ends with an error, and the follower gets a snapshot.
 //!
-//! *A stream that lingers.* The stream ends as soon as its input has ended and its last reply has
-//! been returned, so it delays neither heartbeats nor a change of leader.
+//! *A stream that stays open with nothing left to do* could delay heartbeats or a change of leader.
+//! So the stream ends as soon as openraft has no more requests and the last reply has been
+//! returned.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -72,8 +73,8 @@ pub(super) struct AppendStream<'c, S> {
     metrics: &'c PeerMetrics,
 }
 
-/// A request that is waiting for its reply. The reply does not say which entries it is for, so they
-/// are kept here.
+/// A request that is waiting for its reply. A reply names no entries, but openraft must be told
+/// which entries it is for. So this keeps the log ids from the request.
 struct InFlightAppend {
     sent: Instant,
     term: u64,
@@ -117,8 +118,9 @@ where
     /// Sets whether the stream replicates entries. Only such a stream can delay a purge, so only
     /// such a stream is ended when the follower needs entries that are due to be purged.
     ///
-    /// The stream cannot tell this from its requests. If the leader cannot read the next entry from
-    /// its disk, a replicating stream sends requests without entries, which look like heartbeats.
+    /// The caller must set this, because a request without entries does not prove that the stream
+    /// is for heartbeats. A replicating stream sends such requests too, if the leader cannot read
+    /// the next entry from its disk.
     pub(super) fn reading_log(mut self, reads_log: bool) -> Self {
         self.reads_log = reads_log;
         self
@@ -198,7 +200,8 @@ where
         while let Poll::Ready(frame) = connection.connection.poll_frame(cx)? {
             let frame = frame.ok_or_else(|| Error::unexpected_end("between two answers"))?;
             self.waiting_since = Instant::now();
-            // Skip the late replies to requests of an earlier stream on this connection.
+            // An earlier user of this connection may have stopped waiting for its replies.
+            // `abandoned` counts those replies. They arrive before this stream's, so skip them.
             if connection.abandoned > 0 {
                 connection.abandoned -= 1;
                 continue;

@@ -7,8 +7,8 @@
 //!
 //! The task copes with the following faults.
 //!
-//! *A vote request to a node that has no log yet.* The request is denied here, and never reaches
-//! Raft.
+//! *A vote request to a node that has no log yet.* Such a node knows of no membership in which it
+//! is a voter. So this task denies the request, and Raft never sees it.
 //!
 //! *A peer that sends without reading.* The requests in progress and the unwritten replies are both
 //! limited, and reading stops at either limit.
@@ -235,9 +235,11 @@ where
         }
     }
 
-    /// Polls every request in order. A request is sent to Raft in its first poll, or in a later one
-    /// if Raft's queue is full. The order is the same each time, so Raft receives the requests in
-    /// order.
+    /// Polls the requests in progress, and stores the answers of those that have finished.
+    ///
+    /// Polling is also what sends a request to Raft: normally the first poll, or a later one if
+    /// Raft's queue is full. So always poll from the oldest to the newest, which makes Raft receive
+    /// the requests in the order of their arrival.
     fn poll_requests(&mut self, cx: &mut Context<'_>) {
         for (request, _) in &mut self.requests {
             if let Request::InProgress(call) = request
