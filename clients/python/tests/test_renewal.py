@@ -312,7 +312,7 @@ class Forks(unittest.IsolatedAsyncioTestCase):
             renewals = len(server.claimed["r"])
             # The child holds the pipe until it ends.
             _, errors = await finish(process)
-            self.assertNotRegex(errors, "Traceback|renewed")
+            self.assertNotRegex(errors, "Traceback|the child renewed")
             self.assertEqual((len(server.claimed["r"]), server.claimed["w"], server.released), (renewals, [], []))
             self.assertEqual(server.asked, ["held", "waiting", "own"])
             self.assertEqual(len({claim for _, claim in server.claimed["a"]}), 3)

@@ -302,7 +302,7 @@ fn plan(change: MemberChange, member: &MemberStatus, members: &[MemberStatus]) -
             };
             format!(
                 "{address} ({id}, {}) is taken out of the cluster{duration}: {remaining} must be \
-                 there{warning}{rejoining}",
+                 there{rejoining}{warning}",
                 kind(member)
             )
         }
