@@ -110,8 +110,8 @@
 //! because by then it has applied everything that was committed earlier (paper, section 8). The
 //! epoch ends permanently when:
 //!
-//! - the leader loses contact with a majority (thesis, 6.2): of the messages that it sent within
-//!   the last election timeout, a majority has acknowledged none;
+//! - the leader loses contact with a majority (thesis, 6.2): no message that it sent within the
+//!   last election timeout has been acknowledged by a majority;
 //! - the term ends, a leadership transfer starts, or a proposal fails;
 //! - the process was paused for so long that it cannot show that it still leads. The driver checks
 //!   this each time it wakes, before it handles any request.

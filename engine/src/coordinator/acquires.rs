@@ -42,7 +42,7 @@
 //!
 //! It also stays behind an acquire that found the key free, which is already counted as in flight.
 //! If the urgent acquire took the key first, the other could wait for a whole lease, although the
-//! limits on waiters never admitted it.
+//! limits on waiters never admitted it. Operators would not see it in the list of waiters either.
 
 use std::sync::Arc;
 
@@ -180,10 +180,12 @@ impl Serving {
         if waiter.flags.is_urgent {
             let allowed = identity.check_right(Right::Urgent);
             allowed.map_err(denied(Right::Urgent))?;
-            // Suppose that readers hold the key, and a try for another read lock is about to be
-            // proposed. An urgent writer overtakes the try, and waits for the readers. The try must
-            // now time out, but that happens only when a batch is applied, and neither acquire
-            // causes one. So request a batch, even an empty one, if a try may be queued.
+            // Suppose that readers hold the key. A try for another read lock had to queue behind
+            // another acquire. A commit has confirmed the try, and it is about to be proposed. An
+            // urgent writer overtakes the try, and waits for the readers. The try must now time
+            // out, but that happens only when a batch is applied. Neither the writer nor a
+            // confirmed try causes one. So request a batch, even an empty one, if a try may be
+            // queued.
             self.stamp_due |= self.waiters.any_expired();
         }
         // If the grant is meant to become sticky, refuse now if it could not.

@@ -24,8 +24,8 @@
 //!   shows that stamps never run ahead of real time.
 //! - **No arithmetic wraps.** `now` never passes [`STAMP_MAX`], which leaves room to add the
 //!   longest lease without overflow. If a batch has a greater stamp, the clock stays where it is,
-//!   so that one bad stamp cannot expire all leases. Such a batch can still release grants, but
-//!   cannot make or extend any.
+//!   so that one bad stamp cannot expire all leases. Such a batch can still release grants. It
+//!   cannot make or extend any, so it creates no lease that never expires.
 //! - **A cluster that replaces a lost one repeats none of its grants,** if it is given a
 //!   [`TokenFloor`]. The token counter then jumps to the floor. Nothing is granted during the
 //!   *quarantine*, in which the lost cluster's leases expire. Both are part of the state, so no

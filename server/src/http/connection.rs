@@ -160,11 +160,11 @@ impl Connection {
         // tokio gives a task a budget of operations for each poll, and a caller that sends without
         // pause can use it all up. Then neither the timer nor the stop signal would fire, so
         // `unconstrained` exempts them from the budget.
-        // `unconstrained` exempts them from the budget.
         let mut limits = pin!(unconstrained(poll_fn(|cx| {
             let phase = self.state().phase;
             match phase {
-                // Neither a timeout nor a stop interrupts a request that is being served.
+                // `limits` never interrupts a request that is being served. The gateway has its own
+                // timeouts, and watches the stop signal itself.
                 Phase::Serving(None) => Poll::Pending,
                 // The request may be waiting for a key, so probe its caller periodically.
                 Phase::Serving(Some(mut due)) => {
