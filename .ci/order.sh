@@ -15,9 +15,9 @@ quick_gate() {
     in_turn heavy_tests proxies network
     # The simulation uses all the CPU that it can get. It has virtual time, so it can yield to the others.
     side_by_side \
-        "tests checking_tools patches" \
+        "tests checking_tools patches java_client typescript_client" \
         "python_client go_client lint runbooks" \
-        "java_client typescript_client recipes short_faults" \
+        "recipes short_faults" \
         "simulation"
 }
 
