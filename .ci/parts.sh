@@ -209,6 +209,8 @@ client() {
 
 part_python_client() {
     client python
+    SERVER_BINARY=$(realpath "$server")
+    export SERVER_BINARY
     for_each_version=(tests.test_once tests.test_loop tests.test_endings.{Asyncio,Blocking}InMemory)
     for_each_version+=(tests.test_dropped tests.test_messages.{Refusals,Help})
     # Some of these need a newer Python than Debian's. The second version is the newest.
