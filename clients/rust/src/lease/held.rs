@@ -112,6 +112,8 @@ struct LeaseState {
     keeps_budget: bool,
     /// The ticks for which the next renewal has been due.
     tried_ticks: u32,
+    /// True if a renewal was started, and none has succeeded since.
+    has_unanswered_renewal: bool,
     /// True if the server will not extend the lease any further.
     is_capped: bool,
     /// True if the lease is renewed automatically.
@@ -194,6 +196,7 @@ impl HeldLease {
                 budget: None,
                 keeps_budget: false,
                 tried_ticks: 0,
+                has_unanswered_renewal: false,
                 holding: Some(dispatcher.holdings.add(&grant.key, limit)),
                 is_capped: false,
                 is_renewing: false,
@@ -271,6 +274,10 @@ impl HeldLease {
         });
     }
 
+    pub(super) fn begin_renewal(&self) {
+        self.lock().has_unanswered_renewal = true;
+    }
+
     pub(crate) fn set_renewing(&self, is_renewing: bool) {
         self.lock().is_renewing = is_renewing;
     }
@@ -327,6 +334,7 @@ impl HeldLease {
             }
             state.renewals += 1;
             state.tried_ticks = 0;
+            state.has_unanswered_renewal = false;
         });
     }
 
@@ -420,8 +428,10 @@ impl HeldLease {
         state.loss = Some(loss);
         if let Some(holding) = state.holding.take() {
             let (key, token) = (&holding.1, self.token);
-            // An obstacle explains only a lease that was to be renewed.
-            let obstacle = self.dispatcher.obstacle().filter(|_| state.is_renewing);
+            // An obstacle explains the loss only if a renewal has failed. After a pause of this
+            // process, none was tried.
+            let obstacle = self.dispatcher.obstacle();
+            let obstacle = obstacle.filter(|_| state.has_unanswered_renewal);
             let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));
             let advice = match loss == Loss::Expired && !state.is_renewing {
                 true if !self.is_renewable => " (an old server cannot renew it)",

@@ -75,6 +75,7 @@ impl RenewableGrant {
         if held.loss().is_some() {
             return Err(Error::LockLost);
         }
+        held.begin_renewal();
         let lease = held.next_lease(self.lease);
         let permit = match held.has_running_job() {
             true => dispatcher.limits.admit_for_job()?,

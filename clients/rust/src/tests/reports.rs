@@ -242,6 +242,32 @@ async fn a_lease_that_expires_between_two_renewals_does_not_blame_the_cluster() 
 
 #[cfg(feature = "tracing")]
 #[tokio::test(start_paused = true)]
+async fn a_loss_names_an_obstacle_only_if_a_renewal_was_tried() {
+    let logged = capture_log();
+    for (key, is_paused) in [("log-paused", true), ("log-blocked", false)] {
+        let (_server, client, mut peer) = connected4().await;
+        let (ticket, ()) = tokio::join!(client.lock(key, ms(0)).renew(), async {
+            let attempt = peer.attempt().await;
+            peer.grant_attempt(7, &attempt).await;
+        });
+        let redirected = client.lock("other", ms(0)).wait(ms(500));
+        let _ = tokio::join!(redirected, async {
+            peer.attempt().await;
+            peer.say(Reply::Moved("b:1".into())).await;
+        });
+        assert!(client.obstacle().is_some());
+        if is_paused {
+            tokio::time::advance(ms(40_000)).await;
+        }
+        ticket.unwrap().lost().await;
+        let said = logged(key).join(" ");
+        assert!(said.contains("lock lost"), "{said}");
+        assert_eq!(said.contains("b:1"), !is_paused, "{said}");
+    }
+}
+
+#[cfg(feature = "tracing")]
+#[tokio::test(start_paused = true)]
 async fn only_a_release_by_name_is_advised_to_repeat_it() {
     let logged = capture_log();
     let (_server, client, mut peer) = connected4().await;
