@@ -79,7 +79,10 @@ func TestABlockOutlastsItsLeaseAndKeepsRivalsOut(t *testing.T) {
 					}
 					return nil
 				})
-			return err == nil && !hasRivalEntered
+			if err == nil && hasRivalEntered {
+				t.Fatal("a rival entered, and the block reported no loss")
+			}
+			return err == nil
 		})
 	}})
 }

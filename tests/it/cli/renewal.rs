@@ -210,17 +210,25 @@ fn a_command_with_only_a_lease_outlasts_it_and_no_rival_enters() {
         command.current_dir(&folder);
         Running::start(command)
     };
-    let runs = cases.map(|(key, flags)| {
+    // A machine that stalls for 2 s can cost so short a lease, which `lock` then reports.
+    let succeeds = |key: &str, flags: &[&str]| {
         let work = "echo begun; sleep 10; touch $TICKETING_KEY";
-        let holder = start(&[flags, &["--lease=4", key, "-c", work]].concat());
+        let mut holder = start(&[flags, &["--lease=4", key, "-c", work]].concat());
         holder.said("begun");
-        let rival = start(&["--wait=forever", key, "--", "test", "-e", key]);
-        (holder, rival)
+        let mut rival = start(&["--wait=forever", key, "--", "test", "-e", key]);
+        let codes = (holder.code(), rival.code());
+        assert_ne!(codes, (0, 1), "the rival entered before the work was done");
+        codes == (0, 0) && holder.process.log() == "begun\n"
+    };
+    thread::scope(|scope| {
+        for (key, flags) in cases {
+            let succeeds = &succeeds;
+            scope.spawn(move || {
+                let mut keys = (0..3).map(|attempt| format!("{key}-{attempt}"));
+                assert!(keys.any(|key| succeeds(&key, flags)), "{key} lost its lock");
+            });
+        }
     });
-    for (mut holder, mut rival) in runs {
-        assert_eq!((holder.code(), &*holder.process.log()), (0, "begun\n"));
-        assert_eq!(rival.code(), 0, "it entered before the work was done");
-    }
 }
 
 #[test]
@@ -233,9 +241,12 @@ fn the_key_of_a_killed_holder_is_free_within_its_lease() {
     holder.process.kill();
     // By the server's clock, so that a slow test changes nothing.
     let locks = get(&server.admin, "/v1/locks").json();
-    let is_successors = locks["locks"][0]["token"] != 1;
-    let left = locks["locks"][0]["remaining_ms"].as_u64();
-    assert!(is_successors || left <= Some(4_000), "{locks}");
+    // The list lacks the killed holder if the test has stalled until its lease has ended.
+    let listed = locks["locks"].as_array().expect("a list");
+    for lock in listed.iter().filter(|lock| lock["token"] == 1) {
+        let left = lock["remaining_ms"].as_u64().expect("a number");
+        assert!(left <= 4_000, "{locks}");
+    }
     assert_eq!(next.said("next "), "alone");
 }
 

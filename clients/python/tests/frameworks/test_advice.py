@@ -86,7 +86,7 @@ def test_a_call_that_keeps_the_gil_loses_a_short_lease_and_both_remedies_keep_th
     """The call takes a ninth of the README's 45 s, and the leases are shortened likewise."""
     longer = changed(readme_text('client.lock("model"'), "135", "15")
     (tmp_path / "train.py").write_text(KEEP_GIL)
-    wrapped = changed(readme_text("ticketing lock model"), " model ", " --lease 4 --renew wrapped ")
+    wrapped = changed(readme_text("ticketing lock model"), " model ", " --lease 4 wrapped ")
     short = python(f'{CLIENT}with client.lock("short", lease=3): {KEEP_GIL}')
     remedies = [python(f"{CLIENT}with {longer} as ticket: {KEEP_GIL}; assert not ticket.loss"), shell(wrapped)]
     lost = "LockLost: the lock was lost before the work was done: the lease was not renewed in time\n"
@@ -98,7 +98,7 @@ def test_a_call_that_keeps_the_gil_loses_a_short_lease_and_both_remedies_keep_th
 def test_a_check_straight_after_such_a_call_succeeds(python: Start) -> None:
     """The call ends 11 s after the grant, within the last third of the lease."""
     keep_gil = changed(KEEP_GIL, "sleep(5)", "sleep(11)")
-    block = 'client.lock("a", lease=16, renew=True)'
+    block = 'client.lock("a", lease=16)'
     finish(python(f"{CLIENT}with {block} as ticket: {keep_gil}; assert not ticket.loss"))
 
 
