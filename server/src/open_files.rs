@@ -7,7 +7,8 @@
 //!
 //! Regular client connections have priority over the *extra* ones: spare and closing connections,
 //! and those of the admin and peer ports. Those are sized for floods, and ordinary use needs only a
-//! few. So they shrink first, all by the same percentage, but keep a sixth of the descriptors.
+//! few. So they shrink first, all by the same percentage, but keep a quarter of the descriptors.
+//! Admin requests shrink less than the others, because scripts send dozens of them at once.
 
 use raft::node::STORAGE_FILES_MAX;
 use raft::transport::PeerPortLimits;
@@ -34,7 +35,10 @@ const CONNECTIONS_PER_PEER: usize = 6;
 const NEW_MEMBERS: usize = 2;
 
 /// The extra connections keep one in this many of the descriptors that are left for connections.
-const EXTRA_DIVISOR: usize = 6;
+const EXTRA_DIVISOR: usize = 4;
+
+/// A node answers at least one admin request at a time for every this many of those descriptors.
+const FILES_PER_ADMIN_REQUEST: usize = 36;
 
 /// The number of clients that a node admits however low its limit is.
 const CLIENTS_MIN: usize = 16;
@@ -91,7 +95,7 @@ struct Demand {
 impl Demand {
     /// Returns the lowest limit on open files under which no port is restricted.
     fn files_needed(self) -> usize {
-        self.reserved_files() + self.extra_files(self.scaled(100)) + self.clients
+        self.reserved_files() + self.extra_files(self.scaled(100, 0)) + self.clients
     }
 
     /// Returns the largest connection limits that need at most `open_files` descriptors. If even
@@ -99,20 +103,21 @@ impl Demand {
     fn fit(self, open_files: usize) -> PortLimits {
         let room = open_files.saturating_sub(self.reserved_files());
         let extra_max = room.saturating_sub(self.clients).max(room / EXTRA_DIVISOR);
-        let fits = |percent: &usize| self.extra_files(self.scaled(*percent)) <= extra_max;
-        let mut limits = self.scaled((0..=100).rev().find(fits).unwrap_or(0));
+        let scaled = |percent| self.scaled(percent, room / FILES_PER_ADMIN_REQUEST);
+        let fits = |percent: &usize| self.extra_files(scaled(*percent)) <= extra_max;
+        let mut limits = scaled((0..=100).rev().find(fits).unwrap_or(0));
         let left = room.saturating_sub(self.extra_files(limits));
         limits.client.connections = left.max(CLIENTS_MIN).min(self.clients);
         limits
     }
 
     /// Returns the limits with `percent` of the extra connections. Each kind has a minimum that is
-    /// enough for ordinary use.
-    fn scaled(self, percent: usize) -> PortLimits {
+    /// enough for ordinary use, and `admin_requests` can raise that of the admin port.
+    fn scaled(self, percent: usize, admin_requests: usize) -> PortLimits {
         let scale = |full: usize, min: usize| (full * percent / 100).max(min).min(full);
         let client = ClientPortLimits::new(self.clients);
         let (admin, peer) = (AdminPortLimits::default(), PeerPortLimits::default());
-        let other_answers = scale(admin.other_answers, 4);
+        let other_answers = scale(admin.other_answers, admin_requests.max(4));
         // A follower opens a connection to the leader for each admin request that it relays. Those
         // must not take the slots that replication and elections need.
         let from_peers = self.peers() * (CONNECTIONS_PER_PEER + other_answers);
@@ -124,7 +129,8 @@ impl Demand {
             },
             admin: AdminPortLimits {
                 heads: scale(admin.heads, 8),
-                answers: scale(admin.answers, 8),
+                // Health checks keep some slots to themselves.
+                answers: scale(admin.answers, other_answers + 4),
                 other_answers,
             },
             peer: PeerPortLimits {
@@ -209,6 +215,13 @@ mod tests {
                 assert_eq!(demand.fit(limit), full, "{demand:?} under {limit}");
             }
             assert_ne!(demand.fit(demand.files_needed() - 1), full, "{demand:?}");
+        }
+    }
+
+    #[test]
+    fn the_limit_of_most_logins_covers_twenty_admin_requests_at_once() {
+        for demand in demands().filter(|demand| demand.has_admin) {
+            assert!(demand.fit(1024).admin.other_answers >= 20, "{demand:?}");
         }
     }
 
