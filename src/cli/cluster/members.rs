@@ -297,7 +297,7 @@ fn plan(change: MemberChange, member: &MemberStatus, members: &[MemberStatus]) -
                 MemberKind::Voter => (" for good", ""),
                 MemberKind::Learner => (
                     "",
-                    "\nA learner can join again when its process restarts, so disable its service",
+                    "\nA learner can join again if its process runs or restarts, so disable it",
                 ),
             };
             format!(
