@@ -127,12 +127,13 @@ func insertPayment(tx *sql.Tx, payment string, changes []change) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	inserted, err := column(tx.Query("INSERT INTO payments VALUES ($1, $2) ON CONFLICT DO NOTHING RETURNING id", payment, string(entry)))
+	insert := "INSERT INTO payments (id, changes) VALUES ($1, $2) ON CONFLICT DO NOTHING RETURNING id"
+	inserted, err := column(tx.Query(insert, payment, string(entry)))
 	if err != nil || len(inserted) == 1 {
 		return err == nil, err
 	}
-	same, err := column(tx.Query("SELECT id FROM payments WHERE id = $1 AND changes = $2", payment, string(entry)))
-	if err == nil && len(same) == 0 {
+	different, err := column(tx.Query("SELECT id FROM payments WHERE id = $1 AND changes <> $2", payment, string(entry)))
+	if err == nil && len(different) == 1 {
 		return false, fmt.Errorf("%w: this id belongs to another payment", errRefused)
 	}
 	return false, err

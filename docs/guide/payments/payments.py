@@ -58,8 +58,8 @@ def fenced(tokens: Mapping[str, int]) -> Iterator[psycopg.Connection]:
 def book(payment: str, tokens: Mapping[str, int], changes: list[tuple[str, int]]) -> None:
     with fenced(tokens) as db:
         entry = [payment, json.dumps(changes)]
-        if db.execute("INSERT INTO payments VALUES (%s, %s) ON CONFLICT DO NOTHING", entry).rowcount == 0:
-            if db.execute("SELECT FROM payments WHERE id = %s AND changes = %s", entry).rowcount == 0:
+        if db.execute("INSERT INTO payments (id, changes) VALUES (%s, %s) ON CONFLICT DO NOTHING", entry).rowcount == 0:
+            if db.execute("SELECT FROM payments WHERE id = %s AND changes <> %s", entry).rowcount == 1:
                 raise Refused("this id belongs to another payment")
             return  # An earlier attempt has booked it.
         for account, change in changes:
