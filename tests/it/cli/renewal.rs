@@ -216,9 +216,13 @@ fn a_command_with_only_a_lease_outlasts_it_and_no_rival_enters() {
         let mut holder = start(&[flags, &["--lease=4", key, "-c", work]].concat());
         holder.said("begun");
         let mut rival = start(&["--wait=forever", key, "--", "test", "-e", key]);
-        let codes = (holder.code(), rival.code());
-        assert_ne!(codes, (0, 1), "the rival entered before the work was done");
-        codes == (0, 0) && holder.process.log() == "begun\n"
+        let (own, rivals) = (holder.code(), rival.code());
+        if [code::LEASE_OVER, code::LOCK_LOST].contains(&own) {
+            return false;
+        }
+        assert_eq!((own, &*holder.process.log()), (0, "begun\n"));
+        assert_eq!(rivals, 0, "it entered before the work was done");
+        true
     };
     thread::scope(|scope| {
         for (key, flags) in cases {
