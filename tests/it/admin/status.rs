@@ -1,15 +1,29 @@
 //! `ticketing status` and `ticketing locks`: a picture of a cluster from outside.
 
+use std::process::Output;
+
 use serde_json::Value;
 
 use crate::harness::http::get;
 use crate::harness::process::{binary, output};
 use crate::harness::{Cluster, PATIENCE, SETTLE, Server, acquire, eventually};
 
-fn run(arguments: &[&str], environment: &[(&str, &str)]) -> (Option<i32>, String) {
+fn execute(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut command = binary();
     command.args(arguments).envs(environment.iter().copied());
-    let said = output(command, 2 * PATIENCE);
+    output(command, 2 * PATIENCE)
+}
+
+/// Parses only stdout, because a report may come with an error on stderr.
+fn run_json(arguments: &[&str], environment: &[(&str, &str)]) -> (Option<i32>, Value) {
+    let said = execute(&[arguments, &["--output", "json"]].concat(), environment);
+    let report = serde_json::from_slice(&said.stdout);
+    let report = report.unwrap_or_else(|error| panic!("{error}: {said:?}"));
+    (said.status.code(), report)
+}
+
+fn run(arguments: &[&str], environment: &[(&str, &str)]) -> (Option<i32>, String) {
+    let said = execute(arguments, environment);
     let text = [said.stdout, said.stderr].concat();
     (
         said.status.code(),
@@ -66,9 +80,7 @@ fn a_cluster_is_one_picture_and_a_node_that_is_gone_is_seen() {
         ["1", "default", "at"],
         "one waiter and the holder, which only the leader knows: {text}"
     );
-    let json = ["locks", "--output", "json"];
-    let (_, text) = run(&json, &[("TICKETING_ADMIN_ADDRS", &admins)]);
-    let list: Value = serde_json::from_str(&text).expect("JSON");
+    let (_, list) = run_json(&["locks"], &[("TICKETING_ADMIN_ADDRS", &admins)]);
     assert_eq!(list["locks"].as_array().map(Vec::len), Some(2));
 
     let gone = cluster.others(leader)[0];
@@ -77,9 +89,8 @@ fn a_cluster_is_one_picture_and_a_node_that_is_gone_is_seen() {
     assert_eq!(code, Some(1), "{text}");
     let line = format!("admin {}  unreachable", cluster.nodes[gone].admin);
     assert!(text.contains(&line), "{text}");
-    let (code, text) = run(&["status", "--admin", &admins, "--output", "json"], &[]);
+    let (code, nodes) = run_json(&["status", "--admin", &admins], &[]);
     assert_eq!(code, Some(1));
-    let nodes: Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(nodes["nodes"][leader]["status"]["active"], true);
     assert!(nodes["nodes"][gone]["status"].is_null());
     assert!(nodes["nodes"][gone]["error"].is_string());
@@ -140,9 +151,7 @@ fn flags_win_over_variables_and_empty_variables_count_as_not_set() {
         }
     }
     // Without addresses the default ones are asked, whether or not a node is there.
-    let nobody = ["--timeout-ms", "1", "--output", "json"];
-    let (_, text) = run(&[&["status"], nobody.as_slice()].concat(), &[(ADDRS, "")]);
-    let nodes: Value = serde_json::from_str(&text).expect("JSON");
+    let (_, nodes) = run_json(&["status", "--timeout-ms", "1"], &[(ADDRS, "")]);
     let asked = nodes["nodes"].as_array().expect("a list");
     assert_eq!(
         (asked.len(), &asked[0]["admin"]),
