@@ -25,17 +25,11 @@ from servers import BINARY, ROOT, await_that, free_port, read_metric, running
 CLIENTS = ROOT / "clients"
 LICENCES = ("LICENSE-APACHE", "LICENSE-MIT")
 
-#: The commit of the last release, 0.8.0.
-RELEASED = "1d87a8e5"
+#: The commit of the last release, 0.9.0.
+RELEASED = "3d0cdc61"
 
 #: The text in its examples that no longer works, and its replacement. Each has an upgrade step in the changelog.
-DIFFERENCES: dict[str, dict[str, str]] = {
-    "rust": {
-        "signal(SignalKind::terminate())?": "signal(SignalKind::terminate()).map_err(Error::Io)?",
-        '"host-7", Duration::from_secs(30), Duration::ZERO)': '"host-7").lease(Duration::from_secs(30))',
-        "() = term.lost()": "_ = term.lost()",
-    },
-}
+DIFFERENCES: dict[str, dict[str, str]] = {}
 
 #: Seconds that a command, or one test of a suite, may take: the machine may be busy.
 COMMAND_TIMEOUT = 300
