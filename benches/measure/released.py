@@ -26,7 +26,7 @@ from . import callers, compare, report
 from .processes import figures, program
 from .ticketing import Cluster, ClusterOf, Single
 
-RELEASE = "1d87a8e5"
+RELEASE = "3d0cdc61"
 
 ERROR_WANTED = 0.03
 PAIRS_MIN, PAIRS_MAX = 7, 61

@@ -6,7 +6,7 @@
 
   <groupId>ticketing</groupId>
   <artifactId>ticketing-client</artifactId>
-  <version>0.9.0</version>
+  <version>0.10.0</version>
   <packaging>jar</packaging>
   <name>Ticketing client</name>
   <description>Client of Ticketing, a clustered lock service with fencing tokens</description>

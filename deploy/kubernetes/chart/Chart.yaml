@@ -3,6 +3,6 @@
 apiVersion: v2
 name: ticketing
 description: "A clustered lock service: named locks with leases and fencing tokens"
-version: 0.9.0
-appVersion: 0.9.0
+version: 0.10.0
+appVersion: 0.10.0
 kubeVersion: ">=1.30.0-0"

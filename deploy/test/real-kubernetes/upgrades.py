@@ -8,7 +8,7 @@ import image
 import page
 from shell import run, write
 
-RELEASE = "1d87a8e5"
+RELEASE = "3d0cdc61"
 UPDATE = 'deploy/kubernetes/update.sh "$namespace"'
 
 

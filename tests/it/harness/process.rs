@@ -37,7 +37,7 @@ pub(crate) fn next_version() -> PathBuf {
 
 /// The path of the server of the last release.
 pub(crate) fn released_version() -> PathBuf {
-    release_of("1d87a8e5")
+    release_of("3d0cdc61")
 }
 
 /// The path of the last command line that speaks protocol levels 2 and 3.

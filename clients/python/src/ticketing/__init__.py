@@ -37,7 +37,7 @@ from ._errors import (
 )
 from ._lease.grant import Loss
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
 
 __all__ = [
     "AuthRefused",
