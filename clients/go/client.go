@@ -194,7 +194,7 @@ func (c *Client) TryAcquire(ctx context.Context, key string, options Options) (*
 // The error also matches any error that the work returned.
 //
 // If the lock was not lost, WithLock returns exactly what the work returned. That holds even if ctx has ended meanwhile,
-// or if the release gets no reply within 5 s.
+// if the release gets no reply within 5 s, or if an outage delays the release until the lease has expired.
 //
 // The work's context also ends with ctx, so a deadline of ctx limits both the wait and the work. To limit only the wait,
 // use options.Wait. The lock stays held and renewed until the work has returned.

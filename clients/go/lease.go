@@ -205,14 +205,39 @@ func (t *holding) releaseOnce() (release *pendingRelease, isFirst bool) {
 		}
 		t.end(nil)
 		t.firstRelease = startRelease(t.client.backend, isLost, func() (ReleaseOutcome, error) {
-			outcome, err := t.client.backend.release(t.grant, isLost)
-			if outcome == NotCurrent && !isLost {
+			if isLost {
+				return t.client.backend.release(t.grant, true)
+			}
+			outcome, err := t.releaseHeld(false)
+			if outcome == NotCurrent {
 				t.logLoss(ErrLockLost)
 			}
 			return outcome, err
 		})
 	}
 	return t.firstRelease, isFirst
+}
+
+// releaseHeld sends the release of a ticket that was not lost when its first release began. isExpired is true if the
+// lease has expired since then.
+//
+// Handles: work that ends in time, and whose release is delayed by an outage until the lease has expired. The server
+// then replies "not current" whether or not the lock was held throughout the work, so the reply is no proof of a loss.
+// Only the lease counts here. The server keeps the grant through the lost signal and the caller's maximum hold, so an
+// earlier "not current" still means that someone else ended the grant.
+func (t *holding) releaseHeld(isExpired bool) (ReleaseOutcome, error) {
+	outcome, err := t.client.backend.release(t.grant, isExpired)
+	if outcome == NotCurrent && t.isExpired() {
+		return Over, nil
+	}
+	return outcome, err
+}
+
+// isExpired reports whether the lease has expired by the client's clock.
+func (t *holding) isExpired() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.renewed.remaining() == 0
 }
 
 // endedContextWait is long enough for a healthy cluster to answer a release, and delays a shutdown little in an outage.
