@@ -34,6 +34,53 @@ func TestRenewIsAdvisedOnlyIfItIsMissing(t *testing.T) {
 	}
 }
 
+func TestRenewIsNotAdvisedAfterARenewalByHand(t *testing.T) {
+	client, log := loggedInMemory(t)
+	ticket, _ := client.Acquire(background, "k", Options{Lease: longLease})
+	set, _ := client.LockAll(background, []string{"a", "b"}, Options{Lease: longLease})
+	expectError(t, ticket.Renew(background), nil)
+	expectError(t, set.Renew(background), nil)
+	for _, stalled := range append(set.owned, ticket) {
+		age(stalled, longLease)
+		expectError(t, stalled.Err(), ErrLeaseOver)
+	}
+	expect(t, log.count("the lease was not renewed in time"), 3)
+	expect(t, log.count("Options.Renew"), 0)
+}
+
+func TestRenewIsStillAdvisedIfTheFirstRenewalByHandIsTooLate(t *testing.T) {
+	client, log := loggedInMemory(t)
+	ticket, _ := client.Acquire(background, "k", Options{Lease: longLease})
+	age(ticket, longLease)
+	expectError(t, ticket.Renew(background), ErrLeaseOver)
+	expect(t, log.count("Options.Renew"), 1)
+}
+
+func TestRenewIsStillAdvisedIfOnlyLockAllHasRenewed(t *testing.T) {
+	// LockAll renews the first key while it waits for the second, or at the end to cover the work budget.
+	for _, c := range []struct{ waited, budget time.Duration }{{longLease / 2, 0}, {longLease / 4, longLease * 7 / 8}} {
+		client, log := loggedInMemory(t)
+		set := &TicketSet{holdings: &holdings{lost: make(chan struct{}), ended: make(chan struct{})}}
+		blocker, _ := client.Acquire(background, "k", Options{Lease: longLease})
+		done := start(func() (any, error) {
+			asked := Options{Wait: patience, Lease: longLease, WorkBudget: c.budget}
+			return nil, set.acquire(background, client.Client, []string{"a", "k"}, asked)
+		})
+		awaitQueued(t, client.Client, 1)
+		first := set.owned[0]
+		age(first, c.waited)
+		if c.budget == 0 {
+			eventually(t, "the first key is renewed", func() bool { return first.Remaining() > longLease-c.waited })
+		}
+		_, _ = blocker.Release(background)
+		expectError(t, await(t, done).err, nil)
+		expect(t, first.Remaining() > longLease-c.waited, true)
+		age(first, longLease)
+		expectError(t, first.Err(), ErrLeaseOver)
+		expect(t, log.count("Options.Renew"), 1)
+	}
+}
+
 func TestRetryIsAdvisedOnlyIfItIsMissing(t *testing.T) {
 	for _, isSet := range []bool{false, true} {
 		t.Run(fmt.Sprint(isSet), func(t *testing.T) {

@@ -12,7 +12,7 @@ const (
 )
 
 // The reasons why a call did not do what was asked. Compare with errors.Is. If Options.Retry or Options.Renew would have
-// avoided an error, the log says so.
+// avoided an error, the log says so, unless the program has renewed the ticket by hand.
 var (
 	// ErrTimeout: the wait is over, and others held the lock. A server that leads said so. Once also fails with it
 	// after waiting for longer than Remember.

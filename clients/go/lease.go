@@ -61,6 +61,8 @@ type holding struct {
 	cancelWork func(cause error)
 	// isCapped is true once the server reported the identity's maximum hold.
 	isCapped bool
+	// wasRenewedByHand is true once the program's own call of Renew has succeeded.
+	wasRenewedByHand bool
 	// maxHold is 0 without one. It counts from heldSince.
 	maxHold   time.Duration
 	heldSince reading
@@ -187,7 +189,8 @@ func (t *holding) end(loss error) {
 func (t *holding) logLoss(loss error) {
 	details := []any{"key", t.grant.key, "token", t.grant.token, "error", loss}
 	// A block always asks for renewal, so it lacks that only on a server that would refuse the option.
-	if loss == ErrLeaseOver && !t.grant.renews && !t.grant.isBlock {
+	// A program that renews by hand wants to lose the lock when its work stalls, and automatic renewal would prevent that.
+	if loss == ErrLeaseOver && !t.grant.renews && !t.grant.isBlock && !t.wasRenewedByHand {
 		details = append(details, "remedy", renewRemedy)
 	}
 	t.client.log.Warn("ticketing: a lock was lost", details...)

@@ -36,7 +36,17 @@ func (g grant) renewalInterval() time.Duration {
 // Renew extends the lease to its full duration, under the same token. It is tried, on the next leader if necessary,
 // until ctx or the lease ends. If the server refuses, the lock is lost and Renew returns Err. After any other error the
 // lease is as it was. Near a maximum hold Renew succeeds without adding the full lease: see Remaining.
-func (t *holding) Renew(ctx context.Context) error {
+func (t *holding) Renew(ctx context.Context) error { return t.renew(ctx, byProgram) }
+
+// A renewer is who asked for a renewal.
+type renewer int
+
+const (
+	byLibrary renewer = iota
+	byProgram
+)
+
+func (t *holding) renew(ctx context.Context, by renewer) error {
 	t.mu.Lock()
 	// The server need not keep the lock beyond the maximum hold.
 	lease := wholeSeconds(shorter(t.grant.lease, t.holdLeft()))
@@ -62,6 +72,7 @@ func (t *holding) Renew(ctx context.Context) error {
 		return err
 	}
 	t.renewed, t.isCapped = t.renewed.after(renewed), renewed.lasts < lease
+	t.wasRenewedByHand = t.wasRenewedByHand || by == byProgram
 	return nil
 }
 
@@ -154,7 +165,7 @@ func (t *holding) renewIfDue() time.Duration {
 		t.triedAt = readClocks()
 	}
 	go func() {
-		err := t.Renew(t.renewals)
+		err := t.renew(t.renewals, byLibrary)
 		if err == ErrClosed {
 			t.stopRenewing()
 		} else if err != nil {
@@ -181,7 +192,7 @@ func (t *holding) watchKey(ctx context.Context) {
 				}
 			}
 			// The ticket records a refusal, and automatic renewal retries after any other error.
-			_ = t.Renew(ctx)
+			_ = t.renew(ctx, byLibrary)
 		})
 		if err != errNoRoomToWatch {
 			return

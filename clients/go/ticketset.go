@@ -110,8 +110,10 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 		}
 	}
 	// An earlier lease may be a third used.
-	if budget := options.WorkBudget; budget > 0 && s.Remaining() < budget && (s.Renew(ctx) != nil || s.Remaining() < budget) {
-		return ErrInsufficientLease
+	if budget := options.WorkBudget; budget > 0 && s.Remaining() < budget {
+		if s.renew(ctx, byLibrary) != nil || s.Remaining() < budget {
+			return ErrInsufficientLease
+		}
 	}
 	return nil
 }
@@ -198,12 +200,14 @@ func (s *holdings) Context(parent context.Context) context.Context {
 }
 
 // Renew renews each lock, and stops at the first error. See Ticket.Renew.
-func (s *holdings) Renew(ctx context.Context) error {
+func (s *holdings) Renew(ctx context.Context) error { return s.renew(ctx, byProgram) }
+
+func (s *holdings) renew(ctx context.Context, by renewer) error {
 	if loss := s.signalled(); loss != nil {
 		return loss
 	}
 	for _, ticket := range s.tickets {
-		if err := ticket.Renew(ctx); err != nil {
+		if err := ticket.renew(ctx, by); err != nil {
 			return fmt.Errorf("%s: %w", ticket.Key(), err)
 		}
 	}
