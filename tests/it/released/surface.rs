@@ -25,7 +25,7 @@ pub(super) type Facts = BTreeSet<String>;
 const FILE: &str = "surface.txt";
 
 /// The beginnings of the facts that were changed on purpose. The changelog has a step for each.
-const DIFFERENCES: &[&str] = &["ticketing lock --lease 4 --kill-after 1 f -- sleep 60: exits"];
+const DIFFERENCES: &[&str] = &[];
 
 /// Probes before a fact counts as missing: on a busy machine a command may meet an election.
 const ATTEMPTS_MAX: usize = 3;
