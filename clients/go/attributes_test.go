@@ -26,15 +26,15 @@ func slotOf(held interface{ Slot() (int, bool) }, err error) string {
 
 func aPermitHasTheLowestFreeSlot(t *testing.T, client *Client) {
 	first, _ := client.Acquire(background, "k", pool)
-	expect(t, slotOf(client.AcquireStickyPermit(background, "k", "h", pool)), "1 true")
+	expect(t, slotOf(client.AcquireSticky(background, "k", "h", pool)), "1 true")
 	set, _ := client.LockAll(background, []string{"k", "m"}, pool)
 	expect(t, fmt.Sprint(set.Slots()), "map[k:2 m:0]")
 	_, _ = first.Release(background)
-	expect(t, slotOf(client.AcquireStickyPermit(background, "k", "h", pool)), "1 true")
-	expect(t, slotOf(client.RenewStickyPermit(background, "k", "h", 0)), "1 true")
+	expect(t, slotOf(client.AcquireSticky(background, "k", "h", pool)), "1 true")
+	expect(t, slotOf(client.RenewSticky(background, "k", "h", 0)), "1 true")
 	expect(t, slotOf(client.Acquire(background, "k", pool)), "0 true")
 	expect(t, slotOf(client.Acquire(background, "one", options)), "0 true")
-	expect(t, slotOf(client.AcquireStickyPermit(background, "two", "h", options)), "0 true")
+	expect(t, slotOf(client.AcquireSticky(background, "two", "h", options)), "0 true")
 	expect(t, first.Run(), nil)
 }
 

@@ -366,7 +366,7 @@ func (c *connections) step(ctx context.Context, deadline time.Time, s step) (ste
 		return stepAnswer{}, err
 	}
 	done := stepAnswer{attributes: answer.replied, isVolatile: byte(answer.detail) == 0 && s.kind != stepNameRun}
-	done.StickyPermit = StickyPermit{StickyGrant{answer.second, Forever}, answer.replied.slot(s.limit)}
+	done.StickyGrant = StickyGrant{answer.second, Forever, answer.replied.slot(s.limit)}
 	_, done.label, _ = strings.Cut(answer.body, " ")
 	done.isRecorded = answer.detail>>8 == 1
 	if answer.leftMs != math.MaxUint64 {

@@ -303,11 +303,11 @@ func (t *memoryTable) stick(holder *memoryHolder, s step) stepAnswer {
 		t.keys[holder.key].version++
 	}
 	t.notify()
-	held := StickyPermit{StickyGrant{holder.token, Forever}, holder.slot}
+	held := StickyGrant{holder.token, Forever, holder.slot}
 	if holder.lasts != Forever {
 		held.Remaining = holder.remaining()
 	}
-	return stepAnswer{StickyPermit: held}
+	return stepAnswer{StickyGrant: held}
 }
 
 func (t *memoryTable) releaseName(_ context.Context, key, name string, token uint64) (ReleaseOutcome, error) {

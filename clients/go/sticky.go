@@ -24,16 +24,11 @@ type StickyGrant struct {
 	Token uint64
 	// Remaining is what was surely left of the lease when the call returned, or Forever.
 	Remaining time.Duration
-}
-
-// A StickyPermit is a sticky lock with its slot.
-type StickyPermit struct {
-	StickyGrant
-	slot slot
+	slot      slot
 }
 
 // Slot is as for a Ticket. A renewal and a repeated acquire keep it.
-func (p StickyPermit) Slot() (slot int, ok bool) { return p.slot.get() }
+func (g StickyGrant) Slot() (slot int, ok bool) { return g.slot.get() }
 
 // A step is a request about a sticky grant or a run's record that is safe to repeat.
 type step struct {
@@ -71,7 +66,7 @@ var runStepNumbers = map[stepKind]byte{stepNameRun: 1, stepBegin: 1, stepBeginAt
 func (k stepKind) isOfRun() bool { return runStepNumbers[k] != 0 }
 
 type stepAnswer struct {
-	StickyPermit
+	StickyGrant
 	attributes             attributes
 	isRecorded, isVolatile bool
 	label                  string
@@ -89,49 +84,43 @@ type stepAnswer struct {
 //
 // It always retries. After ErrIndeterminate the name may hold the key: repeat the call, or call ReleaseSticky.
 func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options Options) (StickyGrant, error) {
-	held, err := c.AcquireStickyPermit(ctx, key, holder, options)
-	return held.StickyGrant, err
-}
-
-// AcquireStickyPermit does what AcquireSticky does, and also returns the slot.
-func (c *Client) AcquireStickyPermit(ctx context.Context, key, holder string, options Options) (StickyPermit, error) {
 	lease := options.Lease
 	options.Lease, options.Retry = shortLease, true
 	if options.Renew || options.WorkBudget > 0 || lease == 0 {
-		return StickyPermit{}, invalid("a sticky lock needs a Lease, and takes neither Renew nor WorkBudget")
+		return StickyGrant{}, invalid("a sticky lock needs a Lease, and takes neither Renew nor WorkBudget")
 	}
 	byName, err := stickStep(key, holder, lease)
 	if err == nil {
 		err = options.check(key)
 	}
 	if err != nil {
-		return StickyPermit{}, err
+		return StickyGrant{}, err
 	}
 	r := options.request(key)
 	r.holder, r.needsLevel4, byName.label = holder, true, options.Label
 	byName.kind, byName.limit = stepAcquire, r.limit
 	if err := c.awaitReleases(ctx, r.deadline, stickyName{key, holder}); err != nil {
-		return StickyPermit{}, err
+		return StickyGrant{}, err
 	}
 	for deadline, isLate := r.deadline, false; ; deadline, isLate = r.stepDeadline(), !time.Now().Before(r.deadline) {
 		if held, err := c.step(ctx, deadline, byName); err == errHeldByName {
-			return StickyPermit{}, &subError{ErrForbidden, fmt.Sprintf(
+			return StickyGrant{}, &subError{ErrForbidden, fmt.Sprintf(
 				"%q already holds %q in a less strict mode (shared, or with more permits): release it first", holder, key)}
 		} else if err != errEnded {
-			return held.StickyPermit, err
+			return held.StickyGrant, err
 		} else if isLate {
-			return StickyPermit{}, ErrTimeout
+			return StickyGrant{}, ErrTimeout
 		}
 		convert := byName
 		convert.kind = stepStick
 		if convert.grant, err = c.acquireGrant(ctx, r); err == errHeldByName || err == ErrInsufficientLease {
 			continue
 		} else if err != nil {
-			return StickyPermit{}, err
+			return StickyGrant{}, err
 		}
 		held, err := c.step(ctx, r.stepDeadline(), convert)
 		if err == nil {
-			return held.StickyPermit, nil
+			return held.StickyGrant, nil
 		} else if err == errEnded {
 			continue
 		}
@@ -140,7 +129,7 @@ func (c *Client) AcquireStickyPermit(ctx context.Context, key, holder string, op
 		if !IsDefinitive(err) {
 			err = fmt.Errorf("%w: the name may hold the key; repeat the call, or release by name", err)
 		}
-		return StickyPermit{}, err
+		return StickyGrant{}, err
 	}
 }
 
@@ -155,18 +144,12 @@ func (r request) stepDeadline() time.Time {
 // RenewSticky makes the name's lock last at least lease from now; 0 is the grant's own lease. It is tried until the
 // deadline of ctx, or for 5 s if that has none. If the name does not hold the key, the error matches ErrLockLost.
 func (c *Client) RenewSticky(ctx context.Context, key, holder string, lease time.Duration) (StickyGrant, error) {
-	held, err := c.RenewStickyPermit(ctx, key, holder, lease)
-	return held.StickyGrant, err
-}
-
-// RenewStickyPermit does what RenewSticky does, and also returns the slot.
-func (c *Client) RenewStickyPermit(ctx context.Context, key, holder string, lease time.Duration) (StickyPermit, error) {
 	byName, err := stickStep(key, holder, lease)
 	if err != nil {
-		return StickyPermit{}, err
+		return StickyGrant{}, err
 	}
 	held, err := c.step(ctx, deadlineOf(ctx), byName)
-	return held.StickyPermit, err
+	return held.StickyGrant, err
 }
 
 // stickStep checks its arguments, and returns the step by name.

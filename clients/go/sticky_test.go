@@ -95,7 +95,8 @@ func aNameKeepsItsToken(t *testing.T, client *Client) {
 	expect(t, holdersOf(client, "k"), fmt.Sprintf("[{%d a b}] <nil>", first.Token))
 	endless, _ := client.AcquireSticky(background, "k", "h", Options{Lease: Forever, Label: "new"})
 	renewed, _ = client.RenewSticky(background, "k", "h", time.Hour)
-	expect(t, [2]StickyGrant{endless, renewed}, [2]StickyGrant{{first.Token, Forever}, {first.Token, Forever}})
+	expect(t, endless, StickyGrant{first.Token, Forever, slot{isKnown: true}})
+	expect(t, renewed, endless)
 	expect(t, holdersOf(client, "k"), fmt.Sprintf("[{%d new}] <nil>", first.Token))
 	_, err = client.AcquireSticky(background, "k", "other", Options{Lease: time.Hour})
 	expectError(t, err, ErrTimeout)
@@ -240,7 +241,7 @@ func TestAConversionIsRepeatedAndWithdrawnIfItFails(t *testing.T) {
 	convert().conn.Close()
 	repeated := node.next('s')
 	repeated.say('S', "k", repeated.owner(), uint64(7), uint64(math.MaxUint64), true)
-	expect(t, await(t, call).value, StickyGrant{7, Forever})
+	expect(t, await(t, call).value, StickyGrant{7, Forever, slot{isKnown: true}})
 }
 
 func TestAFinishIsRepeatedAndReleasesTheLock(t *testing.T) {

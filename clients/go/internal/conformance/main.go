@@ -249,15 +249,15 @@ func watch(ctx context.Context, client *ticketing.Client, told instruction) {
 }
 
 func stick(ctx context.Context, client *ticketing.Client, told instruction) {
-	var held ticketing.StickyPermit
+	var held ticketing.StickyGrant
 	var err error
 	if options := told.options(); told.Do == "renew_sticky" {
-		held, err = client.RenewStickyPermit(ctx, told.Key, told.Holder, options.Lease)
+		held, err = client.RenewSticky(ctx, told.Key, told.Holder, options.Lease)
 	} else {
 		if told.Lease == 0 {
 			options.Lease = ticketing.Forever
 		}
-		held, err = client.AcquireStickyPermit(ctx, told.Key, told.Holder, options)
+		held, err = client.AcquireSticky(ctx, told.Key, told.Holder, options)
 	}
 	said := outcome{Call: told.Call, Outcome: "granted", Token: strconv.FormatUint(held.Token, 10), Slot: optional(held.Slot())}
 	if held.Remaining != ticketing.Forever {
