@@ -38,6 +38,9 @@ final class Lease {
     /** Null unless it is renewed automatically. */
     private Renewer renewer;
 
+    /** True once the program has asked for a renewal while it held the lock, whatever the reply. */
+    private boolean isRenewedByHand;
+
     /** True once the server reported the identity's maximum hold. */
     private boolean isCapped;
 
@@ -128,12 +131,33 @@ final class Lease {
             end();
             if (!isLost && signalsRelease) loss.complete(Loss.RELEASED);
             CompletableFuture<ReleaseOutcome> answer = backend.release(grant, isLost);
-            released = isLost ? answer.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : answer;
-            answer.thenAccept(
-                    outcome -> {
-                        if (!isLost && outcome == ReleaseOutcome.NOT_CURRENT) warnOfLoss();
-                    });
+            if (isLost) released = answer.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT);
+            else released = answer.thenApply(this::judgeRelease);
             return released;
+        }
+    }
+
+    /**
+     * Returns the outcome of a release that began while the lock was held, and logs a loss.
+     *
+     * <p>Handles: work that ends in time, during an outage that delays its release until the lease has expired. The
+     * reply is then "not current" whether or not the lock was held while the work ran, and a caller that took it for a
+     * loss would repeat finished work. The lost signal and the caller's maximum hold do not end a grant on the server,
+     * so only the end of the lease counts.
+     */
+    private ReleaseOutcome judgeRelease(ReleaseOutcome reply) {
+        if (reply != ReleaseOutcome.NOT_CURRENT) return reply;
+        if (grant.endsIn(backend.time.read()) <= 0) return ReleaseOutcome.OVER;
+        warnOfLoss();
+        return reply;
+    }
+
+    /** Starts a renewal that the program has asked for. */
+    CompletableFuture<Duration> renewByHand() {
+        synchronized (backend) {
+            // A first renewal that comes after the expiry does not count.
+            if (left() > 0) isRenewedByHand = true;
+            return startRenewal();
         }
     }
 
@@ -254,6 +278,8 @@ final class Lease {
     /** Returns the cause of an expiry or its remedy, or null if neither is known. */
     private String explainExpiry() {
         if (renewer == null && isBlock) return "the leader cannot renew a lease: finish upgrading the servers";
+        // A program may renew by hand so that a stall frees the key. Automatic renewal would defeat that.
+        if (renewer == null && isRenewedByHand) return null;
         if (renewer == null) return "use AcquireOptions.withRenew() for work that can outlast its lease";
         // After a pause or a close, a node that happens to be down is not the cause.
         TicketingException obstacle = renewer.isUnanswered() ? backend.obstacle() : null;

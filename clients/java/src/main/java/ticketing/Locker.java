@@ -59,7 +59,8 @@ public interface Locker {
      * last renewal that succeeded, which leaves the work 10 s to stop. The call waits for the work to end, and then throws a
      * {@link LockLostException}, even if the work returned normally. An exception from the work is attached as a suppressed
      * one. The call also throws a {@code LockLostException} if the release shows that the lock had ended already. A release
-     * that gets no reply is not an error, because the lease then frees the key.
+     * that gets no reply is not an error, because the lease then frees the key. Nor is one whose reply arrives after
+     * the end of the lease, because that reply does not show whether the lock was held while the work ran.
      *
      * <p>If the work returns a {@code Future} or a {@code CompletionStage}, or a list, set or array of them, the call waits for
      * all of them under the lock, and returns them with their errors. A loss or an interrupt ends that wait and cancels the

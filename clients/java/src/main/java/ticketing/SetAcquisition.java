@@ -77,7 +77,7 @@ final class SetAcquisition extends Pending<TicketSet> {
         TicketSet set = new TicketSet(backend, held);
         // An earlier lease may be a third used. If its renewal fails, the lease is insufficient.
         if (isUsable(set)) deliver(set);
-        else set.startRenewal().whenComplete((remaining, failure) -> deliver(set));
+        else set.startRenewal(Lease::startRenewal).whenComplete((remaining, failure) -> deliver(set));
     }
 
     private void deliver(TicketSet set) {

@@ -102,17 +102,18 @@ public final class Ticket implements AutoCloseable {
      *     other reason the lease is as it was
      */
     public Duration renew() throws InterruptedException {
-        return lease.lost.await(lease.startRenewal());
+        return lease.lost.await(lease.renewByHand());
     }
 
     /** Renews the lease as {@link #renew} does, without waiting. */
     public CompletableFuture<Duration> renewAsync() {
-        return lease.lost.async(lease.startRenewal());
+        return lease.lost.async(lease.renewByHand());
     }
 
     /**
      * Releases the lock and waits for the answer. This is tried for 5 s, over new connections if necessary.
-     * Further calls return the same outcome. After a loss that is {@code NOT_CURRENT}.
+     * Further calls return the same outcome. After a loss that is {@code NOT_CURRENT}. If the release begins in time,
+     * but an outage delays it until the lease has expired, the outcome is {@link ReleaseOutcome#OVER}.
      *
      * @throws TicketingException if it failed. With {@link AcquireOptions#withRetry} the release continues in the
      *     background, and otherwise the lease ends the grant

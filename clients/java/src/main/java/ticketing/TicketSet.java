@@ -7,6 +7,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
 
 /** Several locks that are held together. It is lost when any of them is; the others are then no longer renewed. */
 public final class TicketSet implements AutoCloseable {
@@ -62,12 +63,12 @@ public final class TicketSet implements AutoCloseable {
 
     /** Renews each lock, see {@link Ticket#renew}. */
     public Duration renew() throws InterruptedException {
-        return lost.await(startRenewal());
+        return lost.await(startRenewal(Lease::renewByHand));
     }
 
     /** Renews the locks as {@link #renew} does, without waiting. */
     public CompletableFuture<Duration> renewAsync() {
-        return lost.async(startRenewal());
+        return lost.async(startRenewal(Lease::renewByHand));
     }
 
     /** Releases all locks, see {@link Ticket#release}. {@code RELEASED} means that each was held until then. */
@@ -91,9 +92,9 @@ public final class TicketSet implements AutoCloseable {
         return "TicketSet" + tickets;
     }
 
-    CompletableFuture<Duration> startRenewal() {
+    CompletableFuture<Duration> startRenewal(Function<Lease, CompletableFuture<Duration>> renew) {
         CompletableFuture<?>[] renewals =
-                tickets.stream().map(ticket -> ticket.lease.startRenewal()).toArray(CompletableFuture[]::new);
+                tickets.stream().map(ticket -> renew.apply(ticket.lease)).toArray(CompletableFuture[]::new);
         return CompletableFuture.allOf(renewals).thenApply(renewed -> shortestRemaining());
     }
 

@@ -1,5 +1,6 @@
 package ticketing;
 
+import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 
@@ -36,6 +37,59 @@ public class RemedyTest {
         Lease lease = new Lease(asked.answer.join(), cluster.dispatcher);
         cluster.time.passMs(30_000);
         checkFailsWith(lease.startRenewal(), "withRenew()");
+    }
+
+    private static Ticket hold(Cluster cluster, Peer peer) {
+        Call.Acquire asked = cluster.ask("k", 60);
+        peer.grant(7, peer.next('a'));
+        return new Ticket(asked.answer.join(), cluster.dispatcher);
+    }
+
+    public void testATicketThatWasRenewedByHandGetsNoAdvice() {
+        for (boolean isAnswered : List.of(true, false)) {
+            Cluster cluster = new Cluster(1, 4);
+            Peer peer = cluster.connect(0);
+            Ticket ticket = hold(cluster, peer);
+            ticket.renewAsync();
+            if (isAnswered) peer.renewed(peer.next('r'), 30_000);
+            cluster.time.passMs(30_000);
+            String message = Check.thrown(LockLostException.class, ticket::renew).getMessage();
+            Check.equal(message, "the lock k was lost: its lease was not renewed in time");
+        }
+    }
+
+    public void testASetThatWasRenewedByHandGetsNoAdvice() {
+        Cluster cluster = new Cluster(1, 4);
+        Peer peer = cluster.connect(0);
+        TicketSet set = new TicketSet(cluster.dispatcher, List.of(hold(cluster, peer)));
+        set.renewAsync();
+        peer.renewed(peer.next('r'), 30_000);
+        cluster.time.passMs(30_000);
+        String message = Check.thrown(LockLostException.class, set::close).getMessage();
+        Check.equal(message, "the lock k was lost: its lease was not renewed in time");
+    }
+
+    public void testAFirstRenewalAfterTheExpiryKeepsTheAdvice() {
+        Cluster cluster = new Cluster(1, 4);
+        Ticket ticket = hold(cluster, cluster.connect(0));
+        cluster.time.freezeMs(30_000);
+        checkFailsWith(ticket.renewAsync(), "withRenew()");
+    }
+
+    public void testTheClientsOwnRenewalOfASetKeepsTheAdvice() {
+        Cluster cluster = new Cluster(1, 4);
+        Peer peer = cluster.connect(0);
+        AcquireOptions options = AcquireOptions.DEFAULT.withWorkBudget(Duration.ofSeconds(28));
+        SetAcquisition acquisition = new SetAcquisition(cluster.dispatcher, List.of("a", "b"), options);
+        peer.grant(7, peer.next('a'));
+        Request second = peer.next('a');
+        cluster.time.freezeMs(3000);
+        peer.grant(8, second, 3000);
+        List<Request> renewals = peer.take().stream().filter(request -> request.op() == 'r').toList();
+        Check.equal(renewals.stream().map(Request::key).toList(), List.of("a", "b"));
+        renewals.forEach(renewal -> peer.renewed(renewal, 30_000));
+        cluster.time.passMs(30_000);
+        checkFailsWith(acquisition.answer.join().tickets.get(1).renewAsync(), "withRenew()");
     }
 
     public void testOnlyAnUnreachableHostNamePointsToTheDnsCache() {

@@ -18,6 +18,7 @@ public final class RunTests {
                     ClaimTest.class,
                     BacklogTest.class,
                     RenewalTest.class,
+                    LateReleaseTest.class,
                     HeartbeatTest.class,
                     RemedyTest.class,
                     SocketTest.class,
