@@ -24,7 +24,8 @@ export interface Holders {
  * - `released`: the release ended the grant: the lock was held until then.
  * - `not_current`: the grant had ended before: its lease was over, or its token had been released.
  * - `over`: the grant has ended, but it is unknown whether the lock was held until now. An earlier try
- *   of this release may have ended the grant; its answer was lost.
+ *   of this release may have ended the grant; its answer was lost. Or a ticket's release began in time, and the reply
+ *   that the grant had ended arrived only after the end of its lease.
  */
 export type ReleaseOutcome = "released" | "not_current" | "over";
 

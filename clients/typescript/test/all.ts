@@ -14,6 +14,7 @@ import "./imports.test.js";
 import "./input.test.js";
 import "./ipv6.test.js";
 import "./jobs.test.js";
+import "./late-release.test.js";
 import "./levels.test.js";
 import "./max-hold.test.js";
 import "./memory.test.js";

@@ -61,13 +61,38 @@ async function held(options: AcquireOptions, level = 4) {
   return { time: cluster.time, peer, ticket: await entered };
 }
 
-test("a loss after a renewal that succeeded does not blame the cluster", async () => {
+test("a loss after a renewal that succeeded neither blames the cluster nor names renew", async () => {
   const { time, peer, ticket } = await held({ leaseMs: 3000, renew: false });
   const renewed = ticket.renew();
   peer.renew(peer.next("r"));
   await renewed;
   time.pass(4000);
+  await assert.rejects(ticket.renew(), { message: /renewed in time$/ });
+});
+
+test("a renewal by hand that comes after the loss leaves the advice", async () => {
+  const { time, ticket } = await held({ leaseMs: 3000, renew: false });
+  time.pass(4000);
   await assert.rejects(ticket.renew(), { message: /renewed in time: set `renew: true`/ });
+});
+
+test("a set names renew unless its holder has renewed it, whatever lockAll has renewed", async () => {
+  for (const [isRenewed, message] of [[false, /in time: set `renew: true`/], [true, /renewed in time$/]] as const) {
+    const cluster = new Cluster(1, 4);
+    const peer = cluster.connect(0);
+    const asked = cluster.client.lockAll(["a", "b"], { leaseMs: 30_000, workBudgetMs: 28_000 });
+    const renewBoth = () => assert.equal(peer.take().map((request) => peer.renew(request)).length, 2);
+    peer.grant(1n, peer.next("a"));
+    const second = peer.next("a");
+    // Less than the budget is then left, so lockAll renews both keys.
+    cluster.time.freeze(3000);
+    peer.grant(2n, second);
+    renewBoth();
+    const set = await asked;
+    if (isRenewed) await Promise.all([set.renew(), renewBoth()]);
+    cluster.time.freeze(30_000);
+    await assert.rejects(set.renew(), { message });
+  }
 });
 
 test("a loss in a stall does not blame the cluster, even with a renewal in flight", async () => {

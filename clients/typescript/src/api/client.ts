@@ -118,7 +118,7 @@ export class BaseClient {
    * that happens 20 s after the last renewal that succeeded, which leaves the work 10 s. The call waits for the work to
    * end. If the work returns, or throws an `AbortError`, the call is then rejected with a {@link LockLostError}. Any
    * other error of the work is passed on. A release that gets no reply is not an error, because the lease then frees
-   * the key.
+   * the key. Neither is one that an outage delays until the lease has ended.
    *
    * If the work returns an array of promises, the lock is held until all have settled, and the call fails if one of
    * them does. A generator, a lazy iterator, an observable or an unfinished stream is refused with a `RangeError`, and

@@ -68,9 +68,11 @@ export interface AcquireOptions {
    */
   readonly renew?: boolean;
   /**
-   * The time after the grant at which a renewed lock ends, even if its work hangs. The ticket's signal is aborted one
-   * work budget earlier. Outside `withLock` and `withLocks`, this option needs `renew: true`. If it is shorter than the
-   * lease, the key of work that hangs is free only when the first lease ends.
+   * The time after the grant beyond which the client does not renew the lock, even if its work hangs. The ticket's
+   * signal is aborted one work budget earlier. The key of work that hangs is free when the last lease ends, which is
+   * never before the end of the first: with a hold of 6 s and the default lease, it is free after 30 s.
+   *
+   * Outside `withLock` and `withLocks`, this option needs `renew: true`.
    */
   readonly maxHoldMs?: number;
   /** Shares the lock with other callers that set this, as readers do. */

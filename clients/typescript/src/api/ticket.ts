@@ -129,6 +129,8 @@ export class Hold {
    */
   async renew(): Promise<void> {
     const timeoutMs = Math.min(RENEW_TIMEOUT_MS, this.leftMs());
+    // A holder that renews by hand wants a stall to end its lock, and `renew: true` would keep the lock through it.
+    if (timeoutMs > 0) for (const grant of this.grants) grant.remedy = undefined;
     const renew = (grant: Grant) => promised<undefined>((answer) => this.backend.renew(grant, timeoutMs, answer));
     const results = await Promise.allSettled(timeoutMs > 0 ? this.grants.map(renew) : []);
     if (this.leftMs() === 0) {
@@ -140,15 +142,16 @@ export class Hold {
   /**
    * Releases the lock. This is tried for 5 s, over new connections if necessary. If it fails, the lease
    * ends the grant, or with `retry` the release continues in the background. A lock that was already lost is
-   * `not_current`, whatever the server replies. Further calls return the same promise.
+   * `not_current`, whatever the server replies. If it was not lost, and the server no longer has the grant, the result
+   * is `not_current` while the lease lasts, and `over` if the reply arrives after the lease has ended. Further calls
+   * return the same promise.
    *
    * While the work of `withLock`, `withLocks` or `once` runs, this is rejected with a `RangeError`, whoever calls it,
    * and the lock stays held. So are {@link finish} and `await using`.
    */
   release(): Promise<ReleaseOutcome> {
-    const { backend } = this;
     if (this[isInWork]) return Promise.reject(new RangeError(ENDS_WITH_WORK));
-    return this[releaseBy]((grant) => promised((answer) => backend.release(grant.key, grant.token, answer, grant)));
+    return this[releaseBy]((grant) => releaseGrant(grant, this.backend));
   }
 
   [releaseBy](send: (grant: Grant) => Promise<ReleaseOutcome>): Promise<ReleaseOutcome> {
@@ -176,8 +179,9 @@ export class Hold {
   }
 
   /**
-   * Releases the lock unless that was done already. Is rejected with `lock_lost` if another client may
-   * have held it before the release. A release that fails within the lease is no error.
+   * Releases the lock unless that was done already. Is rejected with `lock_lost` if the lock was lost before this
+   * call, or if the release finds, within the lease, that the grant has ended. A release that began in time is no error
+   * if it gets no reply, or gets one only after the lease has ended.
    */
   async finish(): Promise<void> {
     if (this[isInWork]) throw new RangeError(ENDS_WITH_WORK);
@@ -340,6 +344,20 @@ export class Leadership extends Ticket {
     if (this.hasResigned) this[abortWork](new LockLostError("lease_over", undefined, LOSSES.released));
     return super.release();
   }
+}
+
+/**
+ * Releases the grant of a ticket.
+ *
+ * A release that an outage has delayed past the lease finds no grant, even if the work ended in time. That reply says
+ * nothing about the time of the work, so it counts as `over`. Each reply is judged as it arrives: while a set waits for
+ * its slowest key, the lease of a key that was released by force may end too.
+ */
+export function releaseGrant(grant: Grant, backend: Backend): Promise<ReleaseOutcome> {
+  return promised((answer) => {
+    const judge: typeof answer = (reply) => answer(reply === "not_current" && grant.hasLeaseEnded() ? "over" : reply);
+    backend.release(grant.key, grant.token, judge, grant);
+  });
 }
 
 /** Returns the outcome of several releases: the worst among them. */

@@ -87,7 +87,10 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
    * budget is a third of the lease, but at most half of `maxHoldMs`.
    */
   readonly workBudgetMs?: number;
-  /** The time after which the run is lost and its lease is no longer renewed, to bound work that hangs. */
+  /**
+   * The time after which the run is lost and its lease is no longer renewed, to bound work that hangs. A standby takes
+   * over from such work when the last lease ends: with a hold of 6 s and the default lease, that is after 30 s.
+   */
   readonly maxHoldMs?: number;
 }
 

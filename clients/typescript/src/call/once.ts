@@ -14,7 +14,7 @@
 
 import { IMMEDIATE_TIMEOUT_MS, type Plan, checkKey, checkWork } from "../api/options.js";
 import { LazyResultError, remainderOf } from "../api/result.js";
-import { type Run, Ticket, abortWork, grantsOf, releaseBy } from "../api/ticket.js";
+import { type Run, Ticket, abortWork, grantsOf, releaseBy, releaseGrant } from "../api/ticket.js";
 import type { Attributes, Backend, Cancel, Command, ReleaseOutcome, StepReply } from "../backend.js";
 import { DETAILS, FINISH_TIMEOUT_MS, LEADER_CHECK_KEY, Step, promised } from "../backend.js";
 import { numberOf } from "../connection/frames.js";
@@ -236,7 +236,7 @@ async function reportForRetry(finish: Command, grant: Grant, backend: Backend): 
   } catch (error) {
     // An earlier try of this step may have ended the grant.
     if (error instanceof LockLostError) return "over";
-    return promised((answer) => backend.release(grant.key, grant.token, answer, grant));
+    return releaseGrant(grant, backend);
   }
 }
 

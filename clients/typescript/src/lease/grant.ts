@@ -54,7 +54,7 @@ export class Grant {
   hasFullGrace = false;
   /** True while the default margin is suspended: no renewal has had its chance, and the holder has not asked. */
   awaitsTry = false;
-  /** The advice after an expiry, if nothing renews the lease in the background. */
+  /** The advice after an expiry, if nothing renews the lease, in the background or by hand. */
   remedy: string | undefined;
   /** Returns why the latest renewal has not succeeded. It is unset after a success. */
   obstacle: (() => string) | undefined;
@@ -87,7 +87,15 @@ export class Grant {
     return Math.max(0, ms - this.marginMs, Math.min(ms, this.graceLeftMs()));
   }
 
-  /** Ends the lease after this time from now at the latest, however it is renewed. */
+  /**
+   * Returns whether the server may have let the lease expire. Neither the margin nor the caller's maximum hold counts,
+   * because the server knows neither.
+   */
+  hasLeaseEnded(): boolean {
+    return this.msLeftOf(this.term) <= 0;
+  }
+
+  /** Makes the lock lost after this time from now at the latest. The server keeps it until the last lease ends. */
   limitHold(ms: number): void {
     if (ms !== Infinity) this.hold = { since: this.time.read(), ms };
   }
