@@ -36,5 +36,6 @@ rest_of_full_gate() {
         "documentation benchmarks macos fuzzing" \
         "aarch64 publishing"
     # Each of these needs the machine to itself.
-    in_turn aliases timed_faults programs machines recipes_on_machines real_kubernetes newcomer release planted_bugs
+    in_turn aliases timed_faults service_faults programs machines recipes_on_machines
+    in_turn real_kubernetes newcomer release planted_bugs
 }

@@ -37,9 +37,10 @@ part_style() {
     run "$target/tidy" --quiet
 }
 
-# Python, Go, TypeScript and shell files, wherever they are.
+# Python, Go, TypeScript, Java and shell files, wherever they are.
 part_lint() {
     install go golang-go
+    install javac default-jdk-headless
     install shellcheck shellcheck
     conda_tool biome biome=2.4.10 || true
     python_tools lint ruff==0.17.8 mypy==2.5.0 pytest==9.2.0
@@ -243,8 +244,14 @@ install_maven() {
     install /usr/share/doc/libsurefire-java/copyright libsurefire-java || true
 }
 
+# For the scheduled job in the README.
+install_spring() {
+    install /usr/share/java/spring3-context.jar libspring-context-java || true
+}
+
 part_java_client() {
     install_maven
+    install_spring
     client java
 }
 
@@ -517,9 +524,18 @@ part_dependencies() {
     fi
 }
 
+# For the examples that are services. Call it last, because the tests run in its Python.
+install_service_tools() {
+    install pg_ctlcluster postgresql || true
+    install go golang-go || true
+    install /usr/share/gocode/src/github.com/lib/pq/go.mod golang-github-lib-pq-dev || true
+    install /usr/share/gocode/src/github.com/robfig/cron/go.mod golang-github-robfig-cron-dev || true
+    install /usr/share/zoneinfo/UTC tzdata
+    python_tools documents boto3==1.43.11 confluent-kafka==2.16.2 'psycopg[binary]==3.3.11' apscheduler==3.11.4 pytest==9.2.0
+}
+
 # A test whose tool is missing fails if CI is set, and is reported as skipped otherwise.
 part_recipes() {
-    install pg_ctlcluster postgresql || true
     conda_tool mysqld,mysql mysql-server=9.6 mysql-client=9.6 || true
     conda_tool minio minio-server=2025.01.20 || true
     conda_tool tofu opentofu=1.11 || true
@@ -528,17 +544,23 @@ part_recipes() {
     install jq jq || true
     install faketime faketime || true
     install sqlite3 sqlite3 || true
-    install go golang-go || true
-    install /usr/share/gocode/src/github.com/lib/pq/go.mod golang-github-lib-pq-dev || true
-    install /usr/share/gocode/src/github.com/robfig/cron/go.mod golang-github-robfig-cron-dev || true
     install javac default-jdk-headless || true
     install node nodejs || true
     install tsc node-typescript || true
-    install /usr/share/zoneinfo/UTC tzdata
     python_tools django django==5.2.20 'psycopg[binary]==3.3.11'
-    # Last, because the tests run in its Python.
-    python_tools documents boto3==1.43.11 confluent-kafka==2.16.2 'psycopg[binary]==3.3.11' apscheduler==3.11.4 pytest==9.2.0
+    install_service_tools
     run env SERVER_BINARY="$server" SEED="$seed" python3 -B -m unittest discover --verbose --start-directory tests/documents
+}
+
+# Each example that is a service, under each of five faults.
+part_service_faults() {
+    install javac default-jdk-headless || true
+    install_spring
+    install node nodejs || true
+    install tsc node-typescript || true
+    install faketime faketime || true
+    install_service_tools
+    run env SERVER_BINARY="$server" python3 -B tests/documents/service_table.py
 }
 
 # They are compiled here, and not run: no figure of a shared machine is a verdict.
