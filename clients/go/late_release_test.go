@@ -59,7 +59,8 @@ func TestNotCurrentIsALossUnlessOnlyTheReleaseWasLate(t *testing.T) {
 			c, hold := c, hold
 			t.Run(name+"/"+way, func(t *testing.T) {
 				node, client, log := logged(t)
-				ticket, release := hold(node, client, Options{Wait: patience, Lease: longLease, Renew: true, MaxHold: c.maxHold})
+				asked := Options{Wait: patience, Lease: longLease, Renew: true, MaxHold: c.maxHold}
+				ticket, release := hold(node, client, asked)
 				age(ticket, c.work)
 				released := start(func() (bool, error) { return release(), nil })
 				request := node.next('w')
@@ -90,7 +91,8 @@ func TestARenewalMovesTheTimeFromWhichAReleaseIsLate(t *testing.T) {
 
 func TestEachKeyOfASetIsLateByItsOwnLease(t *testing.T) {
 	// The lease of "a" expires during the release, and that of "b" does not.
-	for wanted, answerB := range map[ReleaseOutcome]func(received){Over: received.released, NotCurrent: received.withdrawn} {
+	answers := map[ReleaseOutcome]func(received){Over: received.released, NotCurrent: received.withdrawn}
+	for wanted, answerB := range answers {
 		node, log := newScript(t, 4, make(chan received, 16)), &warnings{}
 		client := newClient(t, Config{Addresses: []string{node.address}, Logger: log})
 		locked := start(func() (*TicketSet, error) {

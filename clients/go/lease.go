@@ -189,7 +189,7 @@ func (t *holding) end(loss error) {
 func (t *holding) logLoss(loss error) {
 	details := []any{"key", t.grant.key, "token", t.grant.token, "error", loss}
 	// A block always asks for renewal, so it lacks that only on a server that would refuse the option.
-	// A program that renews by hand wants to lose the lock when its work stalls, and automatic renewal would prevent that.
+	// A program that renews by hand wants a stall to end its lock, and automatic renewal would prevent that.
 	if loss == ErrLeaseOver && !t.grant.renews && !t.grant.isBlock && !t.wasRenewedByHand {
 		details = append(details, "remedy", renewRemedy)
 	}

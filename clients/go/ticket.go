@@ -16,7 +16,7 @@ const (
 	// NotCurrent: the grant had ended before. The lock was lost, or its token had been released.
 	NotCurrent
 	// Over: the grant has ended, but it is unknown whether the lock was held until now. An earlier try of this
-	// release may have ended it. Or a ticket's release began in time, and got its reply only after the lease had expired.
+	// release may have ended it. Or a ticket's release began in time, and its reply came after the lease had expired.
 	Over
 )
 
@@ -111,8 +111,8 @@ func (t *holding) Context(parent context.Context) context.Context {
 // Release releases the lock. It is tried for 5 s, in the background if ctx ends earlier. If ctx has already ended, Release
 // still waits a second for the answer, so `defer ticket.Release(ctx)` works with a cancelled context. After an error the
 // lock ends with its lease at the latest; with Options.Retry the release continues in the background. After a loss the
-// outcome is NotCurrent. If the release begins in time, but an outage delays it until the lease has expired, the outcome
-// is Over.
+// outcome is NotCurrent. If the release begins in time, but an outage delays it until the lease has expired, the
+// outcome is Over.
 //
 // The lock of WithLock or Once ends only with its work. Until then Release fails with ErrInvalidInput, and afterwards it
 // returns NotCurrent. Neither changes anything.
