@@ -32,7 +32,6 @@ class Arguments(unittest.TestCase):
             (partial(client.leader, "k"), "timeout"),
             (client.wait_ready, "timeout"),
             (ticket.wait_lost, "timeout"),
-            (ticket.wait_lease_over, "timeout"),
         ]
         for call, names in calls:
             for name in names.split():

@@ -62,7 +62,7 @@ class Locks(unittest.IsolatedAsyncioTestCase):
         def work(address):
             with ticketing.blocking.Client([address]) as client:
                 with client.lock("a") as ticket:
-                    self.assertFalse(ticket.wait_lease_over(0.01))
+                    self.assertIsNone(ticket.wait_lost(0.01))
                 ticket = client.acquire("b", lease=30)
                 return ticket.release(), client.release("b", ticket.token)
 

@@ -34,6 +34,7 @@ from ticketing.testing import BlockingMemoryClient, MemoryClient
 
 from .proxy import OutageProxy
 from .server import start_server, until
+from .test_messages import warnings_logged
 from .test_renewal import clock_at
 
 PROTOCOL = Path(__file__).resolve().parents[3] / "docs/reference/PROTOCOL.md"
@@ -440,7 +441,7 @@ class Cases:
         self.patch(renewal.Renewal, "_start_renewal", lambda _: None)
         checks = [lambda: self.ticket.loss, lambda: self.ticket.remaining() == 0]
         if self.is_blocking:
-            checks += [lambda: self.ticket.wait_lost(0), lambda: self.ticket.wait_lease_over(0)]
+            checks += [lambda: self.ticket.wait_lost(0)]
         for check in checks:
             for _ in self.each((*FORMS, "lock_all", "elect")):
                 call = await self.start(returns)
@@ -747,6 +748,54 @@ class Outages:
 
     async def test_outage_returns(self) -> None:
         await self.outage(FORMS, returns, "done", "ok")
+
+    async def return_without_a_connection(self, **options: Any) -> asyncio.Future[Any]:
+        """Ends the work once the client has noticed the outage, so that no try of its release goes unanswered."""
+        call = await self.start(returns, **options)
+        sessions = tuple(self.hold._binding._bound[1]._connections._sessions)
+        self.proxy.cut()
+        await until(lambda: all(session.end_reason for session in sessions))
+        self.gate.set()
+        await until(lambda: self.ticket.remaining() == 0)
+        return call
+
+    async def restore_without_the_grants(self, seconds: float) -> None:
+        """Ends the grants at the server, whose clock is real, and ends the outage ``seconds`` into their leases."""
+        for grant in self.hold._grants:
+            await self.observer.release(grant.key.decode(), grant.token)
+        self.now.return_value += seconds
+        self.proxy.restore()
+
+    async def test_outage_returns__until_the_lease_has_expired(self) -> None:
+        for form in self.each((*BLOCKS, "lock_all", "elect")):
+            with warnings_logged() as warnings:
+                call = await self.return_without_a_connection()
+                await self.restore_without_the_grants(30)
+                await self.expect(call, "done", None)
+            self.assertEqual(warnings, [], form)
+
+    async def test_outage_returns__a_forced_release_is_a_loss_until_the_deadline(self) -> None:
+        # Neither the lost signal nor the maximum hold ends a grant at the server.
+        for forms, options in ((("with", "elect"), {}), (("lock_all",), {"max_hold": 10})):
+            for _ in self.each(forms):
+                with warnings_logged() as warnings:
+                    call = await self.return_without_a_connection(**options)
+                    await self.restore_without_the_grants(29.75)
+                    await self.expect(call, ticketing.LockLost, None)
+                self.assertIn("the server no longer had the grant", "".join(warnings))
+
+    async def test_outage_returns__work_that_outlasts_its_lease_is_a_loss(self) -> None:
+        for _ in self.each(("with",)):
+            call = await self.start(returns, renew=False)
+            self.proxy.cut()
+            await self.restore_without_the_grants(30)
+            await self.expect(call, ticketing.LockLost, None)
+
+    async def test_outage_returns__a_late_finish_is_not_recorded(self) -> None:
+        for _ in self.each(("once",)):
+            call = await self.return_without_a_connection()
+            await self.restore_without_the_grants(30)
+            await self.expect(call, ticketing.NotRecorded, None)
 
     async def test_release__while_the_record_is_resent(self) -> None:
         for _ in self.each(("once",)):

@@ -112,7 +112,6 @@ class ChecksAfterAStall(unittest.TestCase):
             (lambda ticket: ticket.loss, None),
             (lambda ticket: ticket.remaining(), 30),
             (lambda ticket: ticket.wait_lost(0), None),
-            (lambda ticket: ticket.wait_lease_over(0), False),
         ]
         blocks = (
             lambda: self.client.lock("a"),

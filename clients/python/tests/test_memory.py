@@ -213,13 +213,13 @@ class Cases:
 
     async def test_a_sticky_lock_is_repeated_renewed_and_released_by_its_name(self):
         async with await self.client() as client:
-            token, remaining = await client.acquire_sticky("a", "me", 7200, label="first")
+            token, remaining, _ = await client.acquire_sticky("a", "me", 7200, label="first")
             self.assertTrue(7000 < remaining <= 7200, remaining)
             self.assertEqual((await client.acquire_sticky("a", "me", 60, wait=0)).token, token)
             self.assertGreater((await client.renew_sticky("a", "me")).remaining, 7000)
-            self.assertEqual(await client.renew_sticky("a", "me", math.inf), (token, None))
+            self.assertEqual(await client.renew_sticky("a", "me", math.inf), (token, None, 0))
             self.assertEqual(await client.holders("a"), [(token, "first")])
-            self.assertEqual(await client.acquire_sticky("a", "me", 60, label=""), (token, None))
+            self.assertEqual(await client.acquire_sticky("a", "me", 60, label=""), (token, None, 0))
             self.assertEqual(await client.holders("a"), [(token, "")])
             with self.assertRaises(ticketing.LockTimeout):
                 await client.acquire_sticky("a", "other", 60, wait=0)
@@ -234,7 +234,7 @@ class Cases:
         async with await self.client() as client:
             for held, mode in enumerate(modes):
                 key = f"k{held}"
-                token, _ = await client.acquire_sticky(key, "me", 600, label="first", **mode)
+                token = (await client.acquire_sticky(key, "me", 600, label="first", **mode)).token
                 for looser in modes[: held + 1]:
                     self.assertEqual((await client.acquire_sticky(key, "me", 600, **looser)).token, token)
                 for stricter in modes[held + 1 :]:
@@ -503,7 +503,7 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
                 await until(lambda: proxy.held)
                 abandoned.cancel()
                 self.assertIs(await client.release_sticky("a", "me"), RELEASED)
-                token, _ = await client.acquire_sticky("a", "me", 600)
+                token = (await client.acquire_sticky("a", "me", 600)).token
                 await proxy.deliver()
             self.assertEqual(await client.holders("a"), [(token, "")])
 
@@ -631,7 +631,7 @@ class Blocking(unittest.TestCase):
             @client.locked("a")
             def work():
                 client.expire("a")
-                self.assertTrue(ticketing.blocking.current_ticket().wait_lease_over(60))
+                self.assertIs(ticketing.blocking.current_ticket().wait_lost(60), ticketing.Loss.EXPIRED)
 
             self.assertRaises(ticketing.LockLost, work)
             self.assertRaises(TypeError, client.locked("a"), asyncio.sleep)

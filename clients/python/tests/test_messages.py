@@ -103,8 +103,36 @@ class Losses(unittest.IsolatedAsyncioTestCase):
                 ticket = await client.acquire("a", wait=60, lease=100)
                 await ticket.renew()
                 now.return_value = 101.0
-                with self.assertRaisesRegex(ticketing.LockLost, "not renewed in time: pass renew=True for work"):
+                with self.assertRaisesRegex(ticketing.LockLost, "the lease was not renewed in time$"):
                     await ticket.renew()
+
+    async def test_only_a_holder_that_never_renewed_by_hand_is_told_to_renew(self) -> None:
+        advice = ": pass renew=True for work that can outlast its lease"
+        for renews, ending in ((True, ""), (False, advice)):
+            words = f"the lease was not renewed in time{ending}$"
+            with BlockingMemoryClient() as client, clock_at(0.0) as now, warnings_logged() as warnings:
+                for block in (client.lock("a", renew=False), client.lock_all(["b", "c"], renew=False)):
+                    with self.assertRaisesRegex(ticketing.LockLost, words), block as ticket:
+                        if renews:
+                            ticket.renew()
+                        now.return_value += 30
+                    self.assertRegex(warnings.pop(), words)
+
+    async def test_the_renewal_that_ends_the_acquire_of_a_set_is_not_one_by_hand(self) -> None:
+        async with Server(level=4) as server, ticketing.Client([server.address]) as client:
+            with clock_at(0.0) as now:
+                serve = server._level_4
+
+                def grant_slowly(writer: object, op: str, header: bytes, key: bytes) -> None:
+                    now.return_value += 10 * (op == "a")
+                    serve(writer, op, header, key)
+
+                server._level_4 = grant_slowly
+                tickets = await client.acquire_all(["a", "b"], wait=60, lease=100, work_budget=95)
+                self.assertEqual(tickets.remaining(), 100)
+                now.return_value += 100
+                with self.assertRaisesRegex(ticketing.LockLost, "not renewed in time: pass renew=True"):
+                    await tickets.renew()
 
     async def test_a_pause_does_not_blame_the_cluster_even_after_an_outage_that_has_ended(self) -> None:
         async with Server(level=4) as server, ticketing.Client([server.address]) as client:

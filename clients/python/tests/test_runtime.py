@@ -159,7 +159,7 @@ class Closing(unittest.IsolatedAsyncioTestCase):
                 while True:
                     client.release("b", 0)
 
-            calls = [in_thread(lambda: ticket.wait_lease_over(250))]
+            calls = [in_thread(lambda: ticket.wait_lost(250))]
             calls += [in_thread(call_until_closed) for _ in range(8)]
             await in_thread(lambda: client.release("b", 0))
             self.assertEqual(await asyncio.gather(in_thread(client.close), in_thread(client.close)), [None, None])

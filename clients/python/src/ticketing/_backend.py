@@ -23,8 +23,8 @@ class ReleaseOutcome(enum.Enum):
     RELEASED = "released"
     #: The grant had ended before: its lease was over, or its token had been released.
     NOT_CURRENT = "not current"
-    #: The grant has ended, but it is unknown whether the lock was held until now. An earlier try of this
-    #: release may have ended it.
+    #: The grant has ended, but it is unknown whether the lock was held until now. An earlier try of this release may
+    #: have ended it. Or a ticket's release began in time, and its lease expired before the reply arrived.
     OVER = "over"
 
 
@@ -36,18 +36,15 @@ class Holder(NamedTuple):
     label: str
 
 
-class _StickyPair(NamedTuple):
+class StickyGrant(NamedTuple):
+    """A lock that belongs to a name. Nothing renews or releases it by itself."""
+
     #: The fencing token.
     token: int
     #: The seconds that were surely left when the call returned; None if the lease has no end.
     remaining: float | None
-
-
-class StickyGrant(_StickyPair):
-    """A lock that belongs to a name: the pair ``token, remaining``. Nothing renews or releases it by itself."""
-
-    #: See :attr:`Ticket.slot`. It is not an item of the tuple, because programs unpack that.
-    slot: int | None = None
+    #: See :attr:`Ticket.slot`.
+    slot: int | None
 
 
 #: The version of a key's holders, which is never 0, and the holders in the order of their tokens.

@@ -444,7 +444,7 @@ class _Hold:
     def wait_lost(self, timeout: float | None = None) -> Loss | None:
         """Waits until the lock is lost or released, for at most ``timeout`` seconds. Then it checks and returns
         :attr:`loss`. Use it in place of ``time.sleep`` between the steps of a loop."""
-        self._runner.run(lambda: _wait(self._ticket.lost, timeout))
+        self._runner.run(lambda: _wait_lost(self._ticket, timeout))
         return self.loss
 
     def renew(self) -> None:
@@ -464,11 +464,6 @@ class _Hold:
             pause, _ = _threads.latch()
             pause(timeout=_RENEWAL_POLL)
         return left
-
-    def wait_lease_over(self, timeout: float) -> bool:
-        """Waits until the lease is over, for at most ``timeout`` seconds. Returns whether it is."""
-        self._runner.run(lambda: _wait(self._ticket.lease_over, timeout))
-        return self.remaining() == 0 and self._ticket._lease_left(True) == 0
 
     def release(self) -> ReleaseOutcome:
         """Releases the lock, see :meth:`ticketing.Ticket.release`. While a block or a job runs under the ticket, this
@@ -545,13 +540,13 @@ def current_ticket() -> Ticket:
     return ticket
 
 
-async def _wait(until: Callable[[], Coroutine[Any, Any, object]], timeout: float | None) -> None:
+async def _wait_lost(ticket: _ticket.Hold, timeout: float | None) -> None:
     if timeout is not None:
         check_seconds("timeout", timeout)
 
     async def wait() -> None:
         with contextlib.suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(until(), timeout)
+            await asyncio.wait_for(ticket.lost(), timeout)
 
     # From Python 3.12 on, `wait_for` needs a task.
     await asyncio.ensure_future(wait())

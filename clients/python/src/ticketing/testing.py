@@ -214,9 +214,7 @@ class _Table:
         request = old.request if command.label is None else old.request._replace(label=command.label)
         self._held[key][self._held[key].index(old)] = _Entry(old.grant, lease, request, command.name)
         self._notify()
-        sticky = StickyGrant(lease.token, None if lease.lease_s == FOREVER else lease.remaining())
-        sticky.slot = old.grant.slot
-        return sticky
+        return StickyGrant(lease.token, None if lease.lease_s == FOREVER else lease.remaining(), old.grant.slot)
 
     async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
         named = self._find(key, name)

@@ -141,6 +141,26 @@ print(client.renew_sticky(record, "once", 1).remaining)
     assert float(finish(python(monthly + check))[0].split()[-1]) > 32 * 86_400
 
 
+@pytest.mark.parametrize(("name", "after_a_change"), [('f"report at {SCHEDULE}"', False), ('"report"', True)])
+def test_beat_makes_up_a_missed_tick_but_not_the_tick_of_a_new_schedule(
+    python: Start, name: str, after_a_change: bool
+) -> None:
+    def is_due_at_start(schedule: str, now: str) -> bool:
+        recipe = changed(changed(readme_example("Celery"), "0 * * * *", schedule), 'f"report at {SCHEDULE}"', name)
+        start = f"""
+import celery.beat, freezegun
+with freezegun.freeze_time("{now}"):
+    beat = celery.beat.PersistentScheduler(app, schedule_filename="beat")
+    print(any(entry.is_due().is_due for entry in beat.schedule.values()))
+    beat.close()
+"""
+        return finish(python(recipe + start))[0] == "True\n"
+
+    assert not is_due_at_start("30 1 * * *", "2027-03-01 02:00")
+    assert is_due_at_start("30 4 * * *", "2027-03-01 12:00") == after_a_change
+    assert is_due_at_start("30 4 * * *", "2027-03-02 12:00")
+
+
 def test_a_backfill_reports_a_failed_date_and_repeats_only_that_one(python: Start) -> None:
     recipe = readme_example("def backfill")
     output, errors = finish(python(changed(recipe, '    print("l', '    assert day.day != 2\n    print("l')), 1)

@@ -145,7 +145,8 @@ def work_off_a_backlog(start, folder, hold="max_hold=660"):
     """Runs the README's recipe, with seconds for hours. Two schedulers fill the queue before a worker starts.
     Returns the time of each task."""
     recipe = f"def hours(): return (int(time.time()) - {int(time.time())}) * 3600\n{celery_recipe()}"
-    changes = {"crontab(minute=0)": "1", "(time.time)": "(hours)", "delay=60": "delay=1", "max_hold=660": hold}
+    changes = {"crontab.from_string(SCHEDULE)": "1", "(time.time)": "(hours)", "delay=60": "delay=1"}
+    changes["max_hold=660"] = hold
     for old, new in changes.items():
         assert old in recipe
         recipe = recipe.replace(old, new)

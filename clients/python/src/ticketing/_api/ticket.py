@@ -89,13 +89,13 @@ class Hold:
         Suppose that the process is paused, and resumes with 8 s of its lease left. With the default work budget, the
         client first tries to renew for half of that time, and gives the signal only if 4 s pass without an answer.
         """
-        await self._wait_while(self._until_lost_or_released)
+        ended = asyncio.Event()
+        alarm = Alarm(self._binding.call_later, self._grants, self._until_lost_or_released, ended.set)
+        try:
+            await ended.wait()
+        finally:
+            alarm.cancel()
         return self.loss
-
-    async def lease_over(self) -> None:
-        """Returns when the lease has expired or the lock is lost, on a clock that continues while the machine sleeps.
-        A release does not end this wait."""
-        await self._wait_while(self._until_lost)
 
     async def renew(self) -> None:
         """Starts a new lease under the same token. It is tried for 5 s. :class:`LockLost` is raised if the lock is no
@@ -108,6 +108,9 @@ class Hold:
             for error in await asyncio.gather(*renewals, return_exceptions=True):
                 if error is not None and self._time_left() > 0:
                     raise error
+            # Automatic renewal would defeat a holder that renews by hand as a watchdog, so a loss must not advise it.
+            for grant in self._grants:
+                grant.is_renewed = True
         if self._time_left() == 0:
             raise LockLost(self._explain("the lock is no longer held", ": it was released"))
 
@@ -116,6 +119,9 @@ class Hold:
         with its lease, or with ``retry`` the release continues in the background. A lock that was already lost is
         ``NOT_CURRENT``, whatever the server replies. A forked child gets :class:`Closed`: to hand a lock over to it,
         let it release by key and token.
+
+        Suppose that you release in time, but an outage delays the request until the lease has expired. The server's
+        reply then says nothing about the time of your work, so the outcome is ``OVER``, and no loss is logged.
 
         While a block or a job runs under the ticket, this raises ``RuntimeError``, and the lock stays held."""
         self._check_release()
@@ -130,12 +136,16 @@ class Hold:
             )
 
     async def _end(self) -> ReleaseOutcome:
+        has_ended = self._release is not None and _has_outcome(self._release)
         try:
             outcome = await (self._release_now() if self._release is None else asyncio.shield(self._release_all()))
         except Error:
             if not self._lapse():
                 raise
-        return ReleaseOutcome.NOT_CURRENT if self._lapse() else outcome
+        # After an answered release, a second one is in no doubt, however late it comes.
+        if self._lapse() or (has_ended and outcome is ReleaseOutcome.OVER):
+            return ReleaseOutcome.NOT_CURRENT
+        return outcome
 
     def _enter_block(self) -> None:
         self._is_in_block = True
@@ -173,14 +183,6 @@ class Hold:
 
     def _until_lost_or_released(self) -> float:
         return self._until_lost() if self._release is None else 0.0
-
-    async def _wait_while(self, seconds_left: Callable[[], float]) -> None:
-        ended = asyncio.Event()
-        alarm = Alarm(self._binding.call_later, self._grants, seconds_left, ended.set)
-        try:
-            await ended.wait()
-        finally:
-            alarm.cancel()
 
     def _deliver(self) -> None:
         """From now on a loss is logged."""
@@ -258,7 +260,7 @@ class Hold:
         return self._release
 
     def _released(self, release: asyncio.Future[ReleaseOutcome]) -> None:
-        if not release.cancelled() and not release.exception() and release.result() is ReleaseOutcome.NOT_CURRENT:
+        if _has_outcome(release) and release.result() is ReleaseOutcome.NOT_CURRENT:
             _log.warning("lost %r: the server no longer had the grant when it was released", self)
 
     def _release_all(self, *, is_awaited: bool = False) -> asyncio.Future[ReleaseOutcome]:
@@ -383,6 +385,10 @@ class Leadership(Ticket):
         super()._start_renewing(request)
         if self._binding.standby is not None:
             self._binding.standby.start(Watchdog(self._grants[0], self._wants_renewal, self._binding.loop))
+
+
+def _has_outcome(release: asyncio.Future[ReleaseOutcome]) -> bool:
+    return release.done() and not release.cancelled() and not release.exception()
 
 
 async def _combine(releases: list[asyncio.Future[ReleaseOutcome]]) -> ReleaseOutcome:

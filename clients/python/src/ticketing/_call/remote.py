@@ -195,22 +195,29 @@ class Remote:
         return task
 
     async def _release(self, key: bytes, token: int, grant: Grant | None, deadline: float) -> ReleaseOutcome:
+        """Returns ``NOT_CURRENT`` only if the reply shows that something else ended the grant. A loss that came before
+        the release is for the ticket to report."""
         # True if an earlier try may have ended the grant.
         was_sent = False
         while True:
             if grant is not None and not grant.claim.is_stored and _level1.must_not_release(grant):
-                return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
+                return ReleaseOutcome.OVER
             try:
                 session = await self._connections.route(deadline, is_cleanup=True)
             except Error as error:
                 if was_sent:
                     raise Indeterminate(f"there was no answer to the release, and then: {error}") from error
                 raise
-            answer = await self._release_at(session, key, token, grant, deadline)
+            is_by_claim = grant is not None and grant.claim.is_stored and not session.level1.is_needed
+            if grant is not None and not is_by_claim and _level1.must_not_release(grant):
+                return ReleaseOutcome.OVER
+            answer = await self._release_at(session, key, token, grant if is_by_claim else None, deadline)
             if answer is ReleaseAnswer.RELEASED:
                 return ReleaseOutcome.RELEASED
             if answer is ReleaseAnswer.NOT_CURRENT:
-                return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
+                # The lease may have expired while an outage delayed this release, long after the work had ended.
+                is_late = grant is not None and grant.has_expired()
+                return ReleaseOutcome.OVER if was_sent or is_late else ReleaseOutcome.NOT_CURRENT
             was_sent |= answer is ReleaseAnswer.UNANSWERED
             if self._left(deadline) <= 0:
                 raise Indeterminate("there was no answer to the release")
@@ -218,13 +225,12 @@ class Remote:
     async def _release_at(
         self, session: Session, key: bytes, token: int, grant: Grant | None, deadline: float
     ) -> ReleaseAnswer:
-        if grant is not None and grant.claim.is_stored and not session.level1.is_needed:
+        """Sends one release: by the claim of ``grant``, or without one by the token alone."""
+        if grant is not None:
             reply = await self._answer(session.queries.withdraw(grant.claim, token), deadline, None)
             if reply is None:
                 return session.unanswered_release()
             return ReleaseAnswer.RELEASED if reply.op == "d" and reply.numbers[1] else ReleaseAnswer.NOT_CURRENT
-        if grant is not None and _level1.must_not_release(grant):
-            return ReleaseAnswer.NOT_CURRENT
         return await self._answer(session.release(key, token), deadline, ReleaseAnswer.UNANSWERED)
 
     def _withdraw_in_background(self, claim: Claim) -> None:
@@ -350,9 +356,8 @@ class Remote:
     async def stick(self, command: wire.Command, deadline: float) -> StickyGrant:
         reply, sent_at, _ = await self._command(command, deadline)
         _, token, left_ms, _ = reply.numbers
-        grant = StickyGrant(token, None if left_ms == wire.NO_END else max(0, left_ms / 1000 - clock.passed(sent_at)))
-        grant.slot = wire.number(reply.attributes, "slot")
-        return grant
+        remaining = None if left_ms == wire.NO_END else max(0, left_ms / 1000 - clock.passed(sent_at))
+        return StickyGrant(token, remaining, wire.number(reply.attributes, "slot"))
 
     async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
         reply = await self._read(wire.look_up(key, name), deadline)

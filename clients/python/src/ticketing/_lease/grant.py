@@ -64,7 +64,7 @@ class Grant:
         self.has_block = False
         #: True once a wait of the same client behind it is logged.
         self.has_warned = False
-        #: False once its caller has got it without automatic renewal.
+        #: False once its caller has got it without automatic renewal, until the caller renews it by hand.
         self.is_renewed = True
         #: Returns what keeps renewals from a leader. It is empty unless one has failed since the last answer.
         self.obstacle: Callable[[], str] = str
@@ -93,6 +93,11 @@ class Grant:
         if left <= self.margin and self._until_signal(left, is_asked) <= 0:
             self._lose(Loss.EXPIRED if self.is_extendable() else Loss.MAX_HOLD)
         return left if self._loss is None else 0.0
+
+    def has_expired(self) -> bool:
+        """Returns whether the deadline has passed. Neither the margin nor the caller's maximum hold counts, because the
+        server keeps the grant through both."""
+        return _left(self._term) <= 0
 
     def until_lost(self) -> float:
         """Returns the seconds for which the lock is not lost even without a renewal; 0 once it is lost."""
