@@ -1,18 +1,20 @@
-"""Takes three replicas of a payment service through deploys, crashes and an outage, and then checks its books.
+"""Takes four replicas of a payment service through deploys, crashes and an outage, and then checks its books.
 
 The service runs unchanged, with a night every minute. Each night gets a fault in the middle of its job:
 
 | night | fault | what must follow |
 |---|---|---|
-| the one at the start | TERM for the runner and a standby | the standby exits at once; the runner finishes, and nobody repeats it |
-| the next | KILL for the runner and the leader | a standby takes over, and gets TERM likewise |
-| the next | two of the three nodes are down | nobody leads; afterwards the night is completed, and the leader stands again |
+| the first | KILL for the runner and the leader | a standby takes over |
+| the same | TERM for the new runner | it finishes, and nobody repeats it |
+| the next | TERM for a standby | it exits at once |
+| the same | two of three nodes are down | nobody leads; later the night is completed, and the leader stands again |
 
 In between, the nodes' leader is killed, and replicas get TERM at random moments. Callers pay all the time.
 
 The job is held in its middle by a lock on one account's row, so no fault depends on the machine's speed.
-On a slow machine a fault can outlast its minute. So each spares one replica, whose calls for the nights since then keep waiting.
-A record of a job that runs every minute lasts five minutes, so no call may wait longer than that.
+A replica that starts after a tick is no standby for that night. So each night spares one replica, which takes over if a
+slow machine costs the runner its lock. A record of a job that runs every minute lasts five minutes, so no call may wait
+longer than that.
 """
 
 import contextlib
@@ -38,8 +40,6 @@ BUSY_ACCOUNTS, HELD_ACCOUNT = ["ann", "bob", "yan", "zoe"], "max"
 ACCOUNTS = [*BUSY_ACCOUNTS, HELD_ACCOUNT]
 OPENING_BALANCE = 1_000_000
 CALLERS = 3
-# Seconds by which a call may come before the tick that it belongs to.
-EARLY_MAX = 15
 RUN_ID = "%Y-%m-%dT%H:%MZ"
 
 
@@ -73,7 +73,7 @@ class Trial:
 
         self.cluster, self.seed, self.random = cluster, seed, random.Random(seed)
         environment = environment | {"TICKETING_ADDRS": ",".join(cluster.addresses), "FEE_SCHEDULE": "* * * * *"}
-        self.replicas = [Replica(f"{name}-{number}", command, environment, folder) for number in range(3)]
+        self.replicas = [Replica(f"{name}-{number}", command, environment, folder) for number in range(4)]
         address = {"host": environment["PGHOST"], "user": environment["PGUSER"], "dbname": environment["PGDATABASE"]}
         self.db, self.holder = psycopg.connect(**address, autocommit=True), psycopg.connect(**address)
         self.operator = {"TICKETING_ADMIN_ADDRS": ",".join(f"127.0.0.1:{port}" for port in cluster.admin_ports)}
@@ -94,21 +94,24 @@ class Trial:
         self.db.execute("DELETE FROM accounts")
         self.db.execute("INSERT INTO accounts SELECT unnest(%s::text[]), %s", [ACCOUNTS, OPENING_BALANCE])
         self.hold_the_job()
+        started = time.time()
         for replica in self.replicas:
             replica.start()
-        started = time.time()
         with self.callers():
-            first = self.deploy_during_the_job()
-            assert tick_of(first) <= started + EARLY_MAX, f"the night before {first} was not made up at the start"
-
             self.kill_the_leading_node()
-            self.catch_up(first)
-            self.hold_the_job()
             self.crash_during_the_job()
             self.deploy_during_the_job()
-
+            first = min(night for replica in self.replicas for night in replica.nights_begun())
+            assert tick_of(first) > started, f"{first} was run at a start"
             self.catch_up(first)
+            if not self.begun_at_term:
+                self.hold_the_job()
+                self.await_night_with_standbys()
+                self.deploy_during_the_job()
+                self.catch_up(first)
+
             self.hold_the_job()
+            self.replace_a_standby()
             former_leader = self.outage_during_the_job()
             self.catch_up(first)
         self.await_leader()
@@ -132,6 +135,17 @@ class Trial:
         names = self.column(query, self.holder.info.backend_pid)
         return next((replica for replica in self.replicas if replica.name in names), None)
 
+    def await_night_with_standbys(self) -> Replica:
+        """Returns the runner of a held night. Lets a night pass whose tick came before all replicas had started."""
+        while True:
+            runner = await_that("a scheduler starts the job", self.runner, pause=0.2)
+            night = runner.nights_begun()[-1]
+            if all(replica.ready < tick_of(night) for replica in self.replicas):
+                return runner
+            self.holder.rollback()
+            await_that(f"{night} is recorded as ok", lambda night=night: self.is_recorded(night), pause=1)
+            self.hold_the_job()
+
     def leaders(self) -> list[Replica]:
         return [replica for replica in self.replicas if replica.leads()]
 
@@ -149,18 +163,21 @@ class Trial:
         self.terms += 1
         replica.process.terminate()
 
-    def deploy_during_the_job(self) -> str:
-        """Replaces the runner and a standby, and returns the night that was running."""
+    def replace_a_standby(self) -> None:
+        runner = self.await_night_with_standbys()
+        standby = self.random.choice([replica for replica in self.replicas if replica is not runner])
+        self.pause(1)
+        self.terminate(standby)
+        standby.await_clean_exit()
+        standby.start()
+
+    def deploy_during_the_job(self) -> None:
         runner = await_that("a job is held", self.runner, pause=0.2)
         night = runner.nights_begun()[-1]
         times_begun = self.times_begun(night)
         self.terminate(runner)
         await_that("the runner has begun its shutdown", lambda: not listens(runner.port))
-        standby = max((replica for replica in self.replicas if replica is not runner), key=lambda replica: replica.started)
         self.pause(1)
-        self.terminate(standby)
-        standby.await_clean_exit()
-        standby.start()
         has_waited = not runner.has_ended()
         self.holder.rollback()
         runner.await_clean_exit()
@@ -169,10 +186,9 @@ class Trial:
             assert has_waited, f"{runner.name} did not wait for its job"
             self.begun_at_term[night] = times_begun
         runner.start()
-        return night
 
-    def restart_until_a_job_is_held(self, replicas: list[Replica]) -> Replica:
-        """Returns the runner, which may just have got TERM. Stops at the next tick, or a late night could lose all its callers."""
+    def restart_until_a_job_is_held(self, replicas: list[Replica]) -> None:
+        """The runner may just have got TERM. Stops at the next tick, or a late night could lose all its callers."""
         tick = time.time() // 60 * 60 + 60
         while not self.runner() and time.time() < tick:
             replica = self.random.choice(replicas)
@@ -182,7 +198,6 @@ class Trial:
                 replica.await_clean_exit()
                 replica.start()
             self.pause(3)
-        return await_that("a job is held", self.runner, pause=0.2)
 
     def kill_the_leading_node(self) -> None:
         node = self.cluster.leader()
@@ -192,7 +207,7 @@ class Trial:
         self.cluster.start(node)
 
     def crash_during_the_job(self) -> None:
-        runner = self.restart_until_a_job_is_held(self.replicas)
+        runner = self.await_night_with_standbys()
         leader = self.await_leader()
         killed = [replica for replica in self.replicas if replica in (runner, leader)]
         for replica in killed:
@@ -202,12 +217,11 @@ class Trial:
         await_that("the killed runner's statement has ended", lambda: self.runner() is not runner)
         for replica in killed:
             replica.start()
-        # The others are spared, so that the call that takes over is the scheduler's.
+        # The others are spared, because they are the standbys.
         self.restart_until_a_job_is_held(killed)
 
     def outage_during_the_job(self) -> Replica:
         """Returns the replica that led before."""
-        await_that("a scheduler starts the job", self.runner, pause=0.2)
         leader, nodes = self.await_leader(), self.random.sample(self.cluster.indexes, 2)
         self.cluster.kill(*nodes)
         self.holder.rollback()

@@ -10,7 +10,7 @@ import sys
 import time
 from pathlib import Path
 
-from harness import PATIENCE, ROOT, await_that, free_port, require, said
+from harness import PATIENCE, ROOT, await_that, free_port, require, run, said
 
 SOURCES = ROOT / "docs/guide/payments"
 PYTHON_ENVIRONMENT = {"PYTHONPATH": str(ROOT / "clients/python/src"), "PYTHONDONTWRITEBYTECODE": "1"}
@@ -59,14 +59,19 @@ class Replica:
         self.command = [*command, str(self.port)]
         self.environment = environment | PYTHON_ENVIRONMENT | {"PGAPPNAME": name}
         self.process: subprocess.Popen[bytes] | None = None
-        self.started = 0.0
+        # The Unix time from which its scheduler is sure to call.
+        self.ready = 0.0
 
     def start(self) -> None:
-        self.started = time.monotonic()
         with self.log.open("a") as log:
             self.process = subprocess.Popen(self.command, env=self.environment, stdout=log, stderr=log)
         await_that(f"{self.name} answers", lambda: self.has_ended() or self.request("GET", "/leads"))
         assert not self.has_ended(), self.log.read_text()
+        self.ready = time.time()
+
+    def make_up(self) -> subprocess.CompletedProcess[str]:
+        """Calls the job by hand, in this replica's environment."""
+        return run(*self.command[:-1], "fees", env=self.environment)
 
     def has_ended(self) -> bool:
         return self.process.poll() is not None

@@ -5,10 +5,12 @@ import importlib.util
 import itertools
 import os
 import re
+import shlex
 import shutil
 import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 
 import transcript
 from harness import (
@@ -38,6 +40,7 @@ from payment_replicas import (
 PAGE = (ROOT / "docs/guide/SERVICES.md").read_text()
 SEED = int(os.environ.get("SEED", "1"))
 TOTAL = "SELECT sum(balance) FROM accounts"
+NIGHT = re.compile(r"[\d-]+T\d\d:30Z")
 
 # Lines of each replica's log that are shown after a failure.
 LAST_LINES = 30
@@ -71,10 +74,13 @@ class Services(FolderTest):
         return said(*self.psql, "-c", statement, database)
 
     def start_dev(self, stack: contextlib.ExitStack) -> dict[str, str]:
-        """Returns the variable that leads to it."""
+        """Returns the variables that lead to it."""
         port = free_port([first + node for first, node in itertools.product((0, 1000, 2000, 3000), range(3))])
         stack.enter_context(running(BINARY, "dev", f"--port={port}", env={"TMPDIR": str(self.folder)}))
-        settings = {"TICKETING_ADDRS": ",".join(f"127.0.0.1:{port + node}" for node in range(3))}
+        settings = {
+            name: ",".join(f"127.0.0.1:{first + node}" for node in range(3))
+            for name, first in (("TICKETING_ADDRS", port), ("TICKETING_ADMIN_ADDRS", port + 2000))
+        }
         await_that("dev grants a lock", lambda: run(BINARY, "lock", "demo", "--", "/bin/true", env=settings).returncode == 0)
         return settings
 
@@ -83,23 +89,27 @@ class Services(FolderTest):
         for name, command in self.commands.items():
             with self.subTest(name), contextlib.ExitStack() as stack:
                 environment = self.environment | self.start_dev(stack) | create_database(self.psql, name)
+                environment["FEE_SCHEDULE"] = f"30 {(datetime.now(UTC).hour + 12) % 24} * * *"
                 replica = Replica(name, command, environment, self.folder)
                 stack.callback(replica.kill)
                 replica.start()
-                await_that("it has charged the fees", lambda name=name: int(self.sql(name, TOTAL)) < 200)
                 for step in transcript.parse(PAGE):
-                    self.check_output(step.text.replace("localhost:8001", f"127.0.0.1:{replica.port}"), step.output)
+                    typed = step.text.replace("localhost:8001", f"127.0.0.1:{replica.port}")
+                    self.check_output(typed.replace("python payments.py", shlex.join(command)), step.output, replica)
+                # Ann has paid 30, and both have paid one fee.
+                self.assertEqual(self.sql(name, TOTAL), "168")
                 self.check_refusals(replica)
                 replica.stop()
 
-    def check_output(self, typed: str, output: list[str]) -> None:
+    def check_output(self, typed: str, output: list[str], replica: Replica) -> None:
         """Retries as a caller would, because `dev` can lose its leader on a busy machine."""
 
         def reply() -> str | None:
-            text = said("sh", "-c", typed, env=self.environment)
+            text = said("sh", "-c", f"{typed} 2>&1".replace("curl", "curl -s"), env=replica.environment)
             return None if text == "no" or "retry" in text else text
 
-        self.assertEqual(await_that(f"{typed} has a final reply", reply).splitlines(), output)
+        lines = await_that(f"{typed} has a final reply", reply).splitlines()
+        self.assertEqual([NIGHT.sub("", line) for line in lines], [NIGHT.sub("", line) for line in output])
 
     def check_refusals(self, replica: Replica) -> None:
         def status(query: str) -> int:
@@ -117,7 +127,7 @@ class Services(FolderTest):
         orders = self.sql(replica.name, "SELECT id FROM payments WHERE id NOT LIKE 'fee/%' ORDER BY id")
         self.assertEqual(orders.split(), ["order-1", "order-2"])
 
-    def test_three_replicas_of_each_keep_their_books_through_deploys_crashes_and_an_outage(self) -> None:
+    def test_four_replicas_of_each_keep_their_books_through_deploys_crashes_and_an_outage(self) -> None:
         trials = {}
         for name, command in self.commands.items():
             # Without TLS, whose handshakes can time out for minutes on an overloaded machine.

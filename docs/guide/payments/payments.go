@@ -4,6 +4,8 @@
 //
 //	go mod tidy && go build && ./payments PORT
 //
+// `./payments fees` makes up the latest night, if that was missed.
+//
 // The PG variables name a database with the tables of schema.sql. Without TLS, it needs PGSSLMODE=disable.
 package main
 
@@ -19,7 +21,6 @@ import (
 	"os/signal"
 	"sort"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -30,8 +31,9 @@ import (
 	"ticketing"
 )
 
-// In a zone with summer time, the schedule must avoid the hour in which the clocks change.
-const zone = "UTC"
+// Give a day of the month or a weekday, not both.
+// In a zone with summer time, avoid the hour in which the clocks change.
+const defaultSchedule, zone = "30 1 * * *", "UTC"
 
 var (
 	errRefused  = errors.New("refused")
@@ -173,11 +175,17 @@ func (s *service) chargeFees(ctx context.Context, ticket *ticketing.Ticket) erro
 	return nil
 }
 
-// nightly runs the job for the schedule's latest tick, unless that run has a record.
+// runFees runs the job for the schedule's latest tick, unless that run has a record.
+func (s *service) runFees() (ticketing.OnceResult, error) {
+	options := ticketing.OnceOptions{
+		Schedule: s.schedule, TZ: zone, Wait: 3 * time.Hour, MaxHold: 2 * time.Hour, RetryFailed: true,
+	}
+	// The shutdown must not cancel this context: a cancelled job gets no record, and would run again on a standby.
+	return s.jobs.Once(context.Background(), "fees", options, s.chargeFees)
+}
+
 func (s *service) nightly(stopping context.Context) {
-	options := ticketing.OnceOptions{Schedule: s.schedule, TZ: zone, Wait: 3 * time.Hour, MaxHold: 2 * time.Hour, RetryFailed: true}
-	// Not stopping: a cancelled job gets no record, and would run again on a standby.
-	result, err := s.jobs.Once(context.Background(), "fees", options, s.chargeFees)
+	result, err := s.runFees()
 	// The shutdown ends a standby's wait with an error.
 	if err != nil && (result.Ran || stopping.Err() == nil) {
 		log.Print("the fees failed: ", err)
@@ -217,11 +225,11 @@ func (s *service) serveTerm(stopping context.Context, name string) error {
 	log.Print("leading")
 	ctx := term.Context(context.Background())
 	for stopping.Err() == nil && term.Err() == nil {
-		sent, err := s.sendReceipts(ctx, map[string]uint64{term.Key(): term.Token()})
+		wasDue, err := s.tryNextReceipt(ctx, map[string]uint64{term.Key(): term.Token()})
 		if err != nil {
 			return err
 		}
-		if sent == 0 {
+		if !wasDue {
 			select {
 			case <-stopping.Done():
 			case <-time.After(time.Second):
@@ -231,23 +239,36 @@ func (s *service) serveTerm(stopping context.Context, name string) error {
 	return term.Err()
 }
 
-// sendReceipts sends a small batch, because a transaction that is rolled back has all its receipts sent again.
-func (s *service) sendReceipts(ctx context.Context, tokens map[string]uint64) (sent int, err error) {
-	err = s.fenced(ctx, tokens, func(tx *sql.Tx) error {
-		batch, err := column(tx.Query("SELECT id FROM payments WHERE NOT receipt_sent LIMIT 10"))
-		if err != nil {
-			return err
-		}
-		for _, payment := range batch {
-			log.Printf("receipt for %q", payment) // A real service would send mail.
-			if _, err := tx.Exec("UPDATE payments SET receipt_sent = true WHERE id = $1", payment); err != nil {
-				return err
-			}
-		}
-		sent = len(batch)
-		return nil
+// claimReceipt postpones a receipt before it is tried, so one that fails in any way does not hold up the others.
+const claimReceipt = `
+	UPDATE payments
+	SET receipt_attempts = receipt_attempts + 1, receipt_due = now() + interval '1 minute' * 2 ^ receipt_attempts
+	WHERE id = (SELECT id FROM payments WHERE NOT receipt_sent AND receipt_due <= now() ORDER BY receipt_due LIMIT 1)
+	RETURNING id`
+
+// tryNextReceipt reports whether a receipt was due. It fails only if the database does.
+func (s *service) tryNextReceipt(ctx context.Context, tokens map[string]uint64) (bool, error) {
+	var claimed []string
+	err := s.fenced(ctx, tokens, func(tx *sql.Tx) (err error) {
+		claimed, err = column(tx.Query(claimReceipt))
+		return err
 	})
-	return sent, err
+	if err != nil || len(claimed) == 0 {
+		return false, err
+	}
+	payment := claimed[0]
+	if err := mail(ctx, payment); err != nil {
+		log.Printf("could not mail %q: %q", payment, err)
+		return true, nil
+	}
+	// Without ctx or the fence, because the mail has left even if the term has ended since.
+	_, err = s.db.Exec("UPDATE payments SET receipt_sent = true WHERE id = $1", payment)
+	return true, err
+}
+
+func mail(ctx context.Context, payment string) error {
+	log.Printf("receipt for %q", payment) // A real service would send mail, with ctx and a timeout.
+	return nil
 }
 
 // column reads the result of a query for one column of text.
@@ -303,34 +324,13 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func main() {
-	log.SetFlags(0)
-	if len(os.Args) != 2 {
-		log.Fatal("usage: payments PORT")
-	}
+func (s *service) serve(port string) {
 	stopping, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
-	port, config := os.Args[1], must(ticketing.ConfigFromEnv())
-	s := &service{
-		db:       must(sql.Open("postgres", "")),
-		locks:    must(ticketing.New(config)),
-		jobs:     must(ticketing.New(config)),
-		schedule: os.Getenv("FEE_SCHEDULE"),
-	}
-	if s.schedule == "" {
-		s.schedule = "30 1 * * *"
-	}
-
 	scheduler := s.startScheduler(stopping)
-	var background sync.WaitGroup
-	background.Add(2)
+	resigned := make(chan struct{})
 	go func() {
-		defer background.Done()
-		// Makes up a night that no replica was there for, or joins it as a standby.
-		s.nightly(stopping)
-	}()
-	go func() {
-		defer background.Done()
+		defer close(resigned)
 		s.lead(stopping, must(os.Hostname())+":"+port)
 	}()
 	server := &http.Server{Addr: "127.0.0.1:" + port, Handler: s, ReadTimeout: 10 * time.Second}
@@ -344,6 +344,33 @@ func main() {
 	s.jobs.Close()                        // Ends a standby's wait. A running job keeps its lock.
 	server.Shutdown(context.Background()) // Waits for the requests in progress.
 	<-scheduler.Stop().Done()             // Waits for a running job and its record.
-	background.Wait()                     // The same for the call at the start, and for the leader to resign.
+	<-resigned                            // A leader finishes its step first.
 	s.locks.Close()
+}
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) != 2 {
+		log.Fatal("usage: payments PORT|fees")
+	}
+	config := must(ticketing.ConfigFromEnv())
+	s := &service{
+		db:       must(sql.Open("postgres", "")),
+		locks:    must(ticketing.New(config)),
+		jobs:     must(ticketing.New(config)),
+		schedule: os.Getenv("FEE_SCHEDULE"),
+	}
+	if s.schedule == "" {
+		s.schedule = defaultSchedule
+	}
+	if os.Args[1] == "fees" {
+		_, err := s.runFees()
+		s.jobs.Close()
+		s.locks.Close()
+		if err != nil {
+			log.Fatal("the fees failed: ", err)
+		}
+		return
+	}
+	s.serve(os.Args[1])
 }

@@ -1,6 +1,7 @@
 """One replica of the payment service that ../SERVICES.md explains.
 
-    python payments.py PORT
+    python payments.py PORT    serves until TERM
+    python payments.py fees    makes up the latest night, if that was missed
 
 It needs ticketing-client, psycopg and APScheduler 3. The PG variables name a database with the tables of schema.sql.
 """
@@ -22,7 +23,8 @@ import ticketing.blocking
 from apscheduler.schedulers.background import BackgroundScheduler
 from apscheduler.triggers.cron import CronTrigger
 
-# Write weekdays as names, such as mon-fri. In a zone with summer time, avoid the hour in which the clocks change.
+# Give a day of the month or a weekday, not both. Write weekdays as names, such as mon-fri.
+# In a zone with summer time, avoid the hour in which the clocks change.
 SCHEDULE = os.environ.get("FEE_SCHEDULE", "30 1 * * *")
 ZONE = "UTC"
 
@@ -95,7 +97,7 @@ def charge_fees() -> None:
         accounts = db.execute("SELECT name FROM accounts ORDER BY name").fetchall()
     for (account,) in accounts:
         if ticket.loss:
-            return  # The call raises LockLost, and a standby takes over.
+            return  # The call raises LockLost, and the run gets no record.
         with contextlib.suppress(Refused):  # An empty account pays no fee.
             pay(f"fee/{ticket.run.id}/{account}", account, 1, wait=60)
 
@@ -110,9 +112,8 @@ def nightly() -> None:
 
 def start_scheduler() -> BackgroundScheduler:
     scheduler = BackgroundScheduler(timezone=ZONE, job_defaults={"misfire_grace_time": None, "max_instances": 3})
-    scheduler.start()
     scheduler.add_job(nightly, CronTrigger.from_crontab(SCHEDULE, ZONE))
-    scheduler.add_job(nightly)  # Runs now.
+    scheduler.start()
     return scheduler
 
 
@@ -130,7 +131,7 @@ def lead(name: str) -> None:
             with locks.elect("receipts", name) as term:
                 log.info("leading")
                 while not stopping.is_set() and not term.loss:
-                    if send_receipts({term.key: term.token}) == 0:
+                    if not try_next_receipt({term.key: term.token}):
                         stopping.wait(1)
         except Exception:
             if not stopping.is_set():
@@ -138,13 +139,32 @@ def lead(name: str) -> None:
                 stopping.wait(1)
 
 
-def send_receipts(tokens: Mapping[str, int]) -> int:
+CLAIM_RECEIPT = """
+    UPDATE payments
+    SET receipt_attempts = receipt_attempts + 1, receipt_due = now() + interval '1 minute' * 2 ^ receipt_attempts
+    WHERE id = (SELECT id FROM payments WHERE NOT receipt_sent AND receipt_due <= now() ORDER BY receipt_due LIMIT 1)
+    RETURNING id"""
+
+
+def try_next_receipt(tokens: Mapping[str, int]) -> bool:
+    """Returns False if no receipt is due."""
     with fenced(tokens) as db:
-        batch = db.execute("SELECT id FROM payments WHERE NOT receipt_sent LIMIT 10").fetchall()
-        for (payment,) in batch:
-            log.info("receipt for %r", payment)  # A real service would send mail.
+        claimed = db.execute(CLAIM_RECEIPT).fetchone()
+    if claimed is None:
+        return False
+    (payment,) = claimed
+    try:
+        mail(payment)
+    except Exception as error:
+        log.warning("could not mail %r: %r", payment, error)
+    else:
+        with psycopg.connect() as db:
             db.execute("UPDATE payments SET receipt_sent = true WHERE id = %s", [payment])
-    return len(batch)
+    return True
+
+
+def mail(payment: str) -> None:
+    log.info("receipt for %r", payment)  # A real service would send mail, with a timeout.
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -211,6 +231,10 @@ def main(port: int) -> None:
 if __name__ == "__main__":
     logging.basicConfig(format="%(message)s")
     log.setLevel(logging.INFO)
-    if len(sys.argv) != 2 or not sys.argv[1].isdecimal():
-        sys.exit("usage: python payments.py PORT")
-    main(int(sys.argv[1]))
+    if sys.argv[1:] == ["fees"]:
+        with locks, jobs:
+            charge_fees()
+    elif len(sys.argv) == 2 and sys.argv[1].isdecimal():
+        main(int(sys.argv[1]))
+    else:
+        sys.exit("usage: python payments.py PORT|fees")

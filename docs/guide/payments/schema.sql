@@ -1,6 +1,12 @@
 CREATE TABLE accounts (name text PRIMARY KEY, balance bigint NOT NULL);
-CREATE TABLE payments (id text PRIMARY KEY, changes jsonb NOT NULL, receipt_sent boolean NOT NULL DEFAULT false);
-CREATE INDEX ON payments (id) WHERE NOT receipt_sent;
+CREATE TABLE payments (
+    id text PRIMARY KEY,
+    changes jsonb NOT NULL,
+    receipt_sent boolean NOT NULL DEFAULT false,
+    receipt_attempts int NOT NULL DEFAULT 0,
+    receipt_due timestamptz NOT NULL DEFAULT now()
+);
+CREATE INDEX ON payments (receipt_due) WHERE NOT receipt_sent;
 INSERT INTO accounts VALUES ('ann', 100), ('bob', 100);
 
 CREATE TABLE fence (key text PRIMARY KEY, token bigint NOT NULL);
