@@ -11,7 +11,7 @@
  * one that was answered.
  */
 
-import { type AcquireCall, type Call, QueryCall, ReleaseCall } from "./call/calls.js";
+import { type AcquireAttempt, type Call, QueryCall, ReleaseCall } from "./call/calls.js";
 import { Claim } from "./call/claim.js";
 import { type Reply, type WireReply, emptyFrame } from "./connection/frames.js";
 import type { Grant } from "./lease/grant.js";
@@ -26,7 +26,7 @@ type Release = (key: string, token: bigint) => void;
 export interface Connection {
   readonly level: number;
   /** The time at which the newest answered release was sent. */
-  readonly answered: ClockReading | undefined;
+  readonly answeredSentAt: ClockReading | undefined;
   /** Sends a release of token 0, unless a release is in flight. */
   checkLeader(): void;
 }
@@ -36,15 +36,15 @@ class Unclaimed extends Claim {
   override readonly isStored = false;
 
   constructor(
-    private readonly call: Claim,
+    private readonly callClaim: Claim,
     private readonly release: Release,
   ) {
-    super(call.key, () => {});
-    call.strayAttempts += 1;
+    super(callClaim.key, () => {});
+    callClaim.openLevel1Attempts += 1;
   }
 
-  override refused(): void {
-    this.call.strayAttempts -= 1;
+  override attemptRefused(): void {
+    this.callClaim.openLevel1Attempts -= 1;
   }
 
   override grantUnused(token: bigint): void {
@@ -77,20 +77,20 @@ export class Adapter {
   }
 
   /** Returns the frame for an attempt. Its label is dropped. */
-  acquire(call: AcquireCall, wait: number, at: ClockReading): Buffer {
-    call.sentUnder = new Unclaimed(call.claim, this.release);
-    this.sentAt.set(call.owner, at);
+  acquire(attempt: AcquireAttempt, wait: number, at: ClockReading): Buffer {
+    attempt.sentUnder = new Unclaimed(attempt.claim, this.release);
+    this.sentAt.set(attempt.owner, at);
     this.timer ??= this.time.after(PROBE_INTERVAL_MS, () => this.probe());
-    return acquireFrame(wait, call.request.leaseSeconds, call.owner, call.request.key);
+    return acquireFrame(wait, attempt.request.leaseSeconds, attempt.owner, attempt.request.key);
   }
 
   /** Returns the reply in its form with claims. */
   translate(reply: WireReply): Reply {
     if (reply.op !== "A" && reply.op !== "B" && reply.op !== "T") return reply;
-    const [at, { answered }] = [this.sentAt.get(reply.owner), this.connection];
+    const [at, { answeredSentAt }] = [this.sentAt.get(reply.owner), this.connection];
     this.sentAt.delete(reply.owner);
     if (reply.op !== "A") return reply.op === "T" ? reply : { ...reply, op: "b", cause: undefined };
-    return { ...reply, op: "g", waitedMs: at && answered ? Math.max(0, answered.awake - at.awake) : 0 };
+    return { ...reply, op: "g", waitedMs: at && answeredSentAt ? Math.max(0, answeredSentAt.awake - at.awake) : 0 };
   }
 
   end(): void {

@@ -1,6 +1,6 @@
 /** The client of one server or cluster: its settings are checked here, and its calls begin here. */
 
-import { acquire, holding, retryIfLate } from "../call/acquiring.js";
+import { acquire, runAndRelease, retryIfLate } from "../call/acquiring.js";
 import type { OnceOptions } from "../call/job.js";
 import { type OnceOutcome, once } from "../call/once.js";
 import { type StickyOptions, acquireSticky, byName } from "../call/sticky.js";
@@ -133,7 +133,7 @@ export class BaseClient {
     checkWork(work);
     const { backend, time } = this;
     const planned = plan(options, time.now(), "block");
-    return holding(await acquire(Ticket, [checkKey(key)], planned, backend, time), work);
+    return runAndRelease(await acquire(Ticket, [checkKey(key)], planned, backend, time), work);
   }
 
   /**
@@ -155,7 +155,7 @@ export class BaseClient {
     checkWork(work);
     const { backend, time } = this;
     const planned = plan(options, time.now(), "block");
-    return holding(await acquire(TicketSet, checkKeys(keys), planned, backend, time), work);
+    return runAndRelease(await acquire(TicketSet, checkKeys(keys), planned, backend, time), work);
   }
 
   /**

@@ -50,7 +50,7 @@ export class MemoryClient extends BaseClient {
 
   /** Ends the leases on `key` now, as if their time had passed. Returns whether the lock was held. */
   expire(key: string): boolean {
-    return this.table.end(key, "expired");
+    return this.table.endGrants(key, "expired");
   }
 
   /**
@@ -58,7 +58,7 @@ export class MemoryClient extends BaseClient {
    * exclusive ticket notices at once; any other does at its next renewal or its release.
    */
   forceRelease(key: string): boolean {
-    return this.table.end(key, "refused");
+    return this.table.endGrants(key, "refused");
   }
 
   /** Makes the next attempt to acquire fail with this code. Failures queue up, and retries consume them. */
@@ -153,24 +153,24 @@ class MemoryTable implements Backend {
     }
     const lock = this.lock(request.key);
     const waitMs = request.deadline - systemTime.now();
-    const leave = (code: "timeout" | "closed") => {
+    const stopWaiting = (code: "timeout" | "closed") => {
       if (!lock.waiters.delete(waiter)) return;
       waiter.timer.cancel();
       answer(new TicketingError(code));
       this.serve(lock);
     };
-    const waiter = { request, answer, timer: systemTime.after(waitMs, () => leave("timeout")) };
+    const waiter = { request, answer, timer: systemTime.after(waitMs, () => stopWaiting("timeout")) };
     lock.waiters.add(waiter);
     this.serve(lock);
-    if (request.isImmediate) leave("timeout");
-    return () => leave("closed");
+    if (request.isImmediate) stopWaiting("timeout");
+    return () => stopWaiting("closed");
   }
 
   renew(grant: Grant, _timeoutMs: number, answer: Answer<undefined>): Cancel {
     if (this.isClosing && !this.jobs.has(grant)) return refuseAsClosed(answer);
     const [entry, now, ms] = [this.entry(grant.key, grant.token), systemTime.read(), grant.nextLeaseSeconds() * 1000];
     if (entry) for (const each of [entry.lease, grant]) each.extend(now, ms, ms);
-    else grant.end("refused");
+    else grant.endAsLost("refused");
     answer(undefined);
     return () => {};
   }
@@ -263,7 +263,7 @@ class MemoryTable implements Backend {
     answer({ attributes: { attempt, ...(lock.lastSuccess && { last_success: lock.lastSuccess }) } });
   }
 
-  end(key: string, loss: Loss): boolean {
+  endGrants(key: string, loss: Loss): boolean {
     const entries = [...this.lock(checkKey(key)).holders];
     if (entries.length > 0) this.free(this.lock(key), entries, loss);
     return entries.length > 0;
@@ -303,7 +303,7 @@ class MemoryTable implements Backend {
     }
     for (const { grant, request } of entries) {
       const watches = request.renews && request.limit === 1;
-      if (loss === "expired" || (loss && watches)) grant.end(loss);
+      if (loss === "expired" || (loss && watches)) grant.endAsLost(loss);
     }
     if (!this.serve(lock)) lock.changed();
   }

@@ -71,8 +71,8 @@ export class Credentials {
   private readonly caFile: string | undefined;
 
   constructor({ authToken, tls, tokenFile, caFile }: ClientOptions) {
-    const token = tokenFile ? naming("tokenFile", () => readToken(tokenFile)) : undefined;
-    const ca = caFile ? naming("caFile", () => readAuthorities(caFile)) : undefined;
+    const token = tokenFile ? withErrorPrefix("tokenFile", () => readToken(tokenFile)) : undefined;
+    const ca = caFile ? withErrorPrefix("caFile", () => readAuthorities(caFile)) : undefined;
     this.authToken = authToken || (token ?? "");
     this.tls = ca ? { ...tls, ca: tls?.ca || ca } : tls;
     // A program may override a value of `optionsFromEnv`, and may change its directory.
@@ -117,7 +117,7 @@ export function checkOptions(options: ClientOptions): void {
   // Node.js takes more options than the type lists, and ignores unknown ones. It would trust its own authorities.
   const misplaced = Object.keys(tls ?? {}).find((name) => /^ca_?file$/i.test(name));
   if (misplaced) throw new RangeError(`unknown option "tls.${misplaced}": set caFile beside tls`);
-  if (tls) naming("tls is invalid", () => checkTls(tls));
+  if (tls) withErrorPrefix("tls is invalid", () => checkTls(tls));
 }
 
 /** Returns whether only a cluster will do: single servers share no locks. The default list also serves for one. */
@@ -139,7 +139,7 @@ export function isAddress(address: string): boolean {
 export function optionsFromEnv(env: Environment = process.env): ClientOptions {
   const read = <T>(name: string, parse: (value: string) => T): T | undefined => {
     const value = env[name];
-    return value ? naming(`${name} is ${JSON.stringify(value)}`, () => parse(value)) : undefined;
+    return value ? withErrorPrefix(`${name} is ${JSON.stringify(value)}`, () => parse(value)) : undefined;
   };
   const token = clean(env.TICKETING_AUTH_TOKEN ?? "");
   const tokenInFile = read("TICKETING_AUTH_TOKEN_FILE", (path) => {
@@ -209,7 +209,7 @@ function readToken(path: string): Uint8Array {
 }
 
 /** Runs `step`, and puts `subject` before the message of what it throws. */
-function naming<T>(subject: string, step: () => T): T {
+function withErrorPrefix<T>(subject: string, step: () => T): T {
   try {
     return step();
   } catch (cause) {

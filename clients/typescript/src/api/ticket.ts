@@ -28,7 +28,7 @@ const ENDS_WITH_WORK =
 const forgotten = new FinalizationRegistry<readonly [Backend, readonly Grant[]]>(([backend, grants]) => {
   for (const grant of grants) {
     backend.held.delete(grant);
-    grant.report("its ticket was garbage collected without a release, so it ends with its lease");
+    grant.logLoss("its ticket was garbage collected without a release, so it ends with its lease");
   }
 });
 
@@ -43,7 +43,7 @@ export const stopRenewing = Symbol("stopRenewing");
 
 /** One or more locks that this client holds until {@link remainingMs} is zero. */
 export class Hold {
-  private over: AbortController | undefined;
+  private controller: AbortController | undefined;
   private isSignalled = false;
   private timer: Timer | undefined;
   private renewals: Renewal[] = [];
@@ -52,7 +52,7 @@ export class Hold {
   [isInWork] = false;
   private released: Promise<ReleaseOutcome> | undefined;
   /** The grant that was lost first, before any release. */
-  private lost: Grant | undefined;
+  private lostGrant: Grant | undefined;
   private readonly check = () => this.checkLease();
 
   /** Tickets come from `Client.acquire`. */
@@ -70,8 +70,8 @@ export class Hold {
    * machine sleeps.
    */
   remainingMs(): number {
-    this.ask();
-    return this.leftMs();
+    this.noteCheck();
+    return this.peekRemainingMs();
   }
 
   /**
@@ -87,14 +87,14 @@ export class Hold {
    * does not make that late try.
    */
   get loss(): Loss | undefined {
-    this.ask();
-    return this.lapse;
+    this.noteCheck();
+    return this.lossBeforeRelease;
   }
 
   /** The loss that came before any release. Unlike {@link loss}, it leaves a renewal its try after a stall. */
-  protected get lapse(): Loss | undefined {
-    if (!this.released) this.lost ??= this.grants.find((grant) => grant.loss);
-    return this.lost?.loss;
+  protected get lossBeforeRelease(): Loss | undefined {
+    if (!this.released) this.lostGrant ??= this.grants.find((grant) => grant.loss);
+    return this.lostGrant?.loss;
   }
 
   /**
@@ -106,9 +106,9 @@ export class Hold {
    * a call, because the call reads `aborted`. A listener for `abort` is not a check.
    */
   get signal(): AbortSignal {
-    if (!this.over) {
-      this.over = new AbortController();
-      const { signal } = this.over;
+    if (!this.controller) {
+      this.controller = new AbortController();
+      const { signal } = this.controller;
       const isAborted = () => {
         if (this.loss) this.checkLease();
         return Reflect.get(AbortSignal.prototype, "aborted", signal) as boolean;
@@ -120,7 +120,7 @@ export class Hold {
       for (const grant of this.grants) grant.listeners.add(this.check);
       this.checkLease();
     }
-    return this.over.signal;
+    return this.controller.signal;
   }
 
   /**
@@ -128,12 +128,12 @@ export class Hold {
    * lock is no longer held. After any other error the current lease still counts.
    */
   async renew(): Promise<void> {
-    const timeoutMs = Math.min(RENEW_TIMEOUT_MS, this.leftMs());
+    const timeoutMs = Math.min(RENEW_TIMEOUT_MS, this.peekRemainingMs());
     // A holder that renews by hand wants a stall to end its lock, and `renew: true` would keep the lock through it.
     if (timeoutMs > 0) for (const grant of this.grants) grant.remedy = undefined;
     const renew = (grant: Grant) => promised<undefined>((answer) => this.backend.renew(grant, timeoutMs, answer));
     const results = await Promise.allSettled(timeoutMs > 0 ? this.grants.map(renew) : []);
-    if (this.leftMs() === 0) {
+    if (this.peekRemainingMs() === 0) {
       throw new LockLostError("lock_lost", this.lossText() ?? "it was released", "the lock is no longer held");
     }
     for (const result of results) if (result.status === "rejected") throw result.reason;
@@ -156,7 +156,7 @@ export class Hold {
 
   [releaseBy](send: (grant: Grant) => Promise<ReleaseOutcome>): Promise<ReleaseOutcome> {
     if (!this.released) {
-      const { backend, grants, lapse: loss } = this;
+      const { backend, grants, lossBeforeRelease: loss } = this;
       // A job's work has ended when its record is sent.
       this[isInWork] = false;
       const release = (grant: Grant) => {
@@ -167,7 +167,9 @@ export class Hold {
       this.released = Promise.allSettled(grants.map(release)).then((results) => {
         const outcome = loss ? "not_current" : combine(results);
         if (outcome === "not_current" && !loss) {
-          backend.logger?.warn(`ticketing: lost ${this.locks()}: the server no longer had the grant at its release`);
+          backend.logger?.warn(
+            `ticketing: lost ${this.describeLocks()}: the server no longer had the grant at its release`,
+          );
         }
         return outcome;
       });
@@ -196,7 +198,7 @@ export class Hold {
 
   /** What `console.log` shows instead of the internals. */
   [Symbol.for("nodejs.util.inspect.custom")](): string {
-    return `${this.constructor.name} { ${this.locks()}, remainingMs: ${Math.floor(this.leftMs())} }`;
+    return `${this.constructor.name} { ${this.describeLocks()}, remainingMs: ${Math.floor(this.peekRemainingMs())} }`;
   }
 
   get [grantsOf](): readonly Grant[] {
@@ -205,7 +207,7 @@ export class Hold {
 
   /** Aborts {@link signal} although the lock is still held. */
   [abortWork](reason: unknown): void {
-    if (!this.signal.aborted) this.over?.abort(reason);
+    if (!this.signal.aborted) this.controller?.abort(reason);
   }
 
   /** From now on a loss is logged. */
@@ -225,10 +227,10 @@ export class Hold {
       grant.marginMs = Math.min(budgetMs, grant.leaseMs / 2, maxHoldMs / 2);
       grant.grace = { since: time.read(), ms: graceMs };
       grant.hasFullGrace = isScoped && !hasDefaultMargin;
-      grant.awaitsTry = hasDefaultMargin;
+      grant.isMarginSuspended = hasDefaultMargin;
     }
     const start = () => {
-      this.renewals = grants.map((grant) => new Renewal(backend, grant, time, () => this.leftMs() > 0));
+      this.renewals = grants.map((grant) => new Renewal(backend, grant, time, () => this.peekRemainingMs() > 0));
     };
     if (request.plainBudgetMs === undefined || request.leaseSeconds * 1000 < SOON_LEASE_MS_MIN) start();
     else this.renewalDelay = soon(backend, time, start);
@@ -242,12 +244,12 @@ export class Hold {
     for (const renewal of this.renewals.splice(0)) renewal.stop();
   }
 
-  private ask(): void {
-    if (!this.released) for (const grant of this.grants) grant.holderAsks();
+  private noteCheck(): void {
+    if (!this.released) for (const grant of this.grants) grant.holderChecks();
   }
 
   /** Like {@link remainingMs}, but it leaves a renewal its try after a stall. */
-  private leftMs(): number {
+  private peekRemainingMs(): number {
     return this.released ? 0 : Math.min(...this.grants.map((grant) => grant.remainingMs()));
   }
 
@@ -255,17 +257,17 @@ export class Hold {
     this.timer?.cancel();
     const ms = this.released ? 0 : Math.min(LEASE_CHECK_MS, ...this.grants.map((grant) => grant.untilLostMs()));
     if (ms > 0) this.timer = this.time.after(ms, this.check, "background");
-    if (!this.over || this.isSignalled || !this.lapse) return;
+    if (!this.controller || this.isSignalled || !this.lossBeforeRelease) return;
     // First, because aborting reads `aborted`.
     this.isSignalled = true;
-    this.over.abort(new LockLostError("lease_over", this.lossText()));
+    this.controller.abort(new LockLostError("lease_over", this.lossText()));
   }
 
   private lossText(): string | undefined {
-    return this.lapse && this.lost?.explanation;
+    return this.lossBeforeRelease && this.lostGrant?.explanation;
   }
 
-  private locks(): string {
+  private describeLocks(): string {
     return this.grants.map(({ key, token }) => `${JSON.stringify(key)}: ${token}n`).join(", ");
   }
 }
@@ -339,7 +341,7 @@ export class Leadership extends Ticket {
   }
 
   override release(): Promise<ReleaseOutcome> {
-    this.hasResigned ||= !this.lapse;
+    this.hasResigned ||= !this.lossBeforeRelease;
     // The lost signal comes first, so that no work continues beside the next leader.
     if (this.hasResigned) this[abortWork](new LockLostError("lease_over", undefined, LOSSES.released));
     return super.release();

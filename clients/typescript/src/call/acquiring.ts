@@ -35,24 +35,24 @@ export function acquire<H extends Hold>(
     let holdTimer: Timer | undefined;
     let isEnded = false;
 
-    const end = () => {
+    const stopWaiting = () => {
       isEnded = true;
       holdTimer?.cancel();
       signal?.removeEventListener("abort", abort);
       earlier?.[stopRenewing]();
     };
-    const giveUp = () => {
-      end();
+    const giveBackAll = () => {
+      stopWaiting();
       for (const grant of grants) grant.giveBack();
       cancel?.();
     };
     const fail = (error: unknown) => {
       if (isEnded) return;
-      giveUp();
+      giveBackAll();
       reject(error);
     };
     const startOver = async () => {
-      giveUp();
+      giveBackAll();
       if (request.isImmediate || time.now() >= request.deadline) throw timeoutError(keys[grants.length] as string);
       return acquire(kind, keys, plan, backend, time);
     };
@@ -66,13 +66,13 @@ export function acquire<H extends Hold>(
       const plainBudgetMs = grants.at(-1)?.claim.isStored ? undefined : request.plainBudgetMs;
       const [budgetMs, renews] = [plainBudgetMs ?? plan.budgetMs, request.renews && plainBudgetMs === undefined];
       if (remainingMs === 0 || remainingMs < budgetMs) return fail(new TicketingError("insufficient_lease"));
-      end();
+      stopWaiting();
       hold[markDelivered]();
       if (renews) hold[startRenewing](plan);
       else for (const grant of grants) grant.remedy = request.renews ? CANNOT_RENEW : SET_RENEW;
       resolve(hold);
     };
-    const next = () => {
+    const acquireNextKey = () => {
       const key = keys[grants.length];
       earlier?.[stopRenewing]();
       if (key === undefined) {
@@ -81,9 +81,9 @@ export function acquire<H extends Hold>(
         return void hold.renew().then(() => deliver(hold), () => deliver(hold));
       }
       // The key comes first, because V8 is slow to add a property to a copy.
-      let each: AcquireRequest = { key, ...request };
+      let keyRequest: AcquireRequest = { key, ...request };
       // The earlier keys need a leader that can renew them.
-      if (key !== keys.at(-1)) each = { ...each, renews: true, plainBudgetMs: undefined };
+      if (key !== keys.at(-1)) keyRequest = { ...keyRequest, renews: true, plainBudgetMs: undefined };
       if (grants.length > 0) {
         const hold = new Hold([...grants], backend, time);
         earlier = hold;
@@ -93,22 +93,24 @@ export function acquire<H extends Hold>(
         hold.signal.addEventListener("abort", earlierLost);
         // The last grant may have come in the second by which its wait was rounded up.
         const now = time.now();
-        if (now >= each.deadline) each = { ...each, isImmediate: true, deadline: now + IMMEDIATE_TIMEOUT_MS };
+        if (now >= keyRequest.deadline) {
+          keyRequest = { ...keyRequest, isImmediate: true, deadline: now + IMMEDIATE_TIMEOUT_MS };
+        }
       }
       const index = grants.length;
       const answered = (answer: Grant | TicketingError) => {
         if (answer instanceof TicketingError) return fail(forCaller(answer));
         answer.limit = request.limit;
         grants.push(answer);
-        next();
+        acquireNextKey();
       };
-      const cancelThis = acquireKey(each, answered, backend, time);
+      const cancelThis = acquireKey(keyRequest, answered, backend, time);
       // The answer may have come already, and with it the call for the next key.
       if (grants.length === index) cancel = cancelThis;
     };
 
     signal?.addEventListener("abort", abort);
-    next();
+    acquireNextKey();
   });
 }
 
@@ -125,7 +127,7 @@ export async function retryIfLate<H>(start: () => Promise<H>, { request }: Plan,
 }
 
 /** Does `work`, and releases the locks. It ends as the work did, unless they were lost. */
-export async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
+export async function runAndRelease<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
   let done: T;
   hold[isInWork] = true;
   try {

@@ -32,7 +32,7 @@ export class Backlog {
 
   /** `ask` repeats a query until it is answered. */
   constructor(
-    private readonly ask: (query: Query, timeoutMs: number) => void,
+    private readonly submitQuery: (query: Query, timeoutMs: number) => void,
     private readonly time: Time,
     private readonly logger: Logger | undefined,
   ) {}
@@ -72,7 +72,7 @@ export class Backlog {
       },
     };
     this.inFlight += 1;
-    this.ask(query, Math.max(0, next.deadline - this.time.now()));
+    this.submitQuery(query, Math.max(0, next.deadline - this.time.now()));
   }
 }
 

@@ -19,7 +19,7 @@ export interface Carrier {
 }
 
 /** One attempt of an acquire, without an answer. */
-export class AcquireCall {
+export class AcquireAttempt {
   state: AcquireState = "unsent";
   /** The connection that has it, and the time at which its frame was made. */
   sent: { readonly session: Carrier; readonly at: ClockReading } | undefined;
@@ -114,4 +114,4 @@ export class QueryCall {
   constructor(readonly query: Query) {}
 }
 
-export type Call = AcquireCall | ReleaseCall | QueryCall;
+export type Call = AcquireAttempt | ReleaseCall | QueryCall;

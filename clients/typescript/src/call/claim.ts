@@ -13,14 +13,14 @@ let pool: Uint8Array = new Uint8Array(0);
 export class Claim {
   /** True if the server stores the claim, and so replaces, renews and releases by it. */
   readonly isStored: boolean = true;
-  attempt = 0;
+  attemptNumber = 0;
   /** The number of attempts that were sent and not refused. */
   openAttempts = 0;
   /** The same for attempts that no withdrawal reaches. */
-  strayAttempts = 0;
+  openLevel1Attempts = 0;
   /** True from the start of a withdrawal until its answer, which covers every grant until then. */
   isWithdrawing = false;
-  private isAbandoned = false;
+  private isUnwanted = false;
   /** A private field, so that logging a ticket does not show it. */
   #secret: Uint8Array | undefined;
 
@@ -40,13 +40,13 @@ export class Claim {
   }
 
   /** Notes that an attempt holds nothing, and never will. */
-  refused(): void {
+  attemptRefused(): void {
     this.openAttempts -= 1;
   }
 
   /** The call has ended without a ticket: withdraws whatever may have been granted. */
-  abandon(): void {
-    this.isAbandoned = true;
+  withdrawIfOpen(): void {
+    this.isUnwanted = true;
     if (this.openAttempts === 0 || this.isWithdrawing) return;
     this.isWithdrawing = true;
     this.withdraw(this);
@@ -54,6 +54,6 @@ export class Claim {
 
   /** No caller took a grant. While the call lasts, its next attempt or its end takes care of that. */
   grantUnused(_token: bigint): void {
-    if (this.isAbandoned) this.abandon();
+    if (this.isUnwanted) this.withdrawIfOpen();
   }
 }

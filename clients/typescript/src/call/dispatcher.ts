@@ -8,10 +8,10 @@
  */
 
 import { type AcquireEvent, react } from "./acquire-state.js";
-import { Acquisition, type Attempts } from "./acquisition.js";
+import { Acquisition, type AttemptDispatcher } from "./acquisition.js";
 import { type AcquireRequest, type Answer, type Cancel, FINISH_TIMEOUT_MS, type ReleaseOutcome } from "../backend.js";
 import { Backlog, failureText } from "./backlog.js";
-import { AcquireCall, type Call, type Query, QueryCall, ReleaseCall } from "./calls.js";
+import { AcquireAttempt, type Call, type Query, QueryCall, ReleaseCall } from "./calls.js";
 import { type DisconnectReason, InvalidArgumentError, TicketingError, isDistrust, unsentError } from "../errors.js";
 import type { QueryReply } from "../connection/frames.js";
 import type { Claim } from "./claim.js";
@@ -62,14 +62,14 @@ export interface DispatcherOptions {
   readonly reread?: () => boolean;
 }
 
-export class Dispatcher implements SessionEvents, Attempts {
+export class Dispatcher implements SessionEvents, AttemptDispatcher {
   readonly routes: Routes<Session>;
   /** The calls that no connection has, in the order of their arrival. */
   private queue = new Set<Call>();
   private readonly queryQueue = new Set<QueryCall>();
   private readonly acquisitions = new Set<Acquisition>();
   private readonly queries = new Set<QueryCall>();
-  private readonly acquires = new Set<AcquireCall>();
+  private readonly attempts = new Set<AcquireAttempt>();
   private readonly releases = new Set<ReleaseCall>();
   private readonly backlog: Backlog;
   private nextOwner = 1n;
@@ -96,58 +96,58 @@ export class Dispatcher implements SessionEvents, Attempts {
     private readonly options: DispatcherOptions = {},
   ) {
     this.routes = new Routes(addresses, (former) => this.superseded(former), options.followedMax);
-    this.backlog = new Backlog((query, timeoutMs) => this.ask(query, timeoutMs), time, options.logger);
+    this.backlog = new Backlog((query, timeoutMs) => this.submitQuery(query, timeoutMs), time, options.logger);
     this.closed = new Promise((resolve) => (this.resolveClosed = resolve));
   }
 
   /** Asks for a lock. */
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
-    if (this.isClosing || Math.max(this.acquires.size, this.acquisitions.size) >= ACQUIRES_MAX) {
+    if (this.isClosing || Math.max(this.attempts.size, this.acquisitions.size) >= ACQUIRES_MAX) {
       answer(new TicketingError(this.isClosing ? "closed" : "too_many_calls"));
       return () => {};
     }
     const acquisition = new Acquisition(request, answer, this, this.time);
     this.acquisitions.add(acquisition);
-    acquisition.attempt();
-    return () => acquisition.abandon();
+    acquisition.startNextAttempt();
+    return () => acquisition.cancel();
   }
 
-  startAttempt(call: AcquireCall): void {
-    if (this.isClosing) return call.answer(new TicketingError("closed"));
-    call.owner = this.newOwner();
-    this.acquires.add(call);
-    this.setDeadline(call, call.request.deadline - this.time.now());
-    this.submit(call);
+  startAttempt(attempt: AcquireAttempt): void {
+    if (this.isClosing) return attempt.answer(new TicketingError("closed"));
+    attempt.owner = this.newOwner();
+    this.attempts.add(attempt);
+    this.setAttemptTimer(attempt, attempt.request.deadline - this.time.now());
+    this.submit(attempt);
   }
 
-  abandonAttempt(call: AcquireCall): void {
-    if (this.acquires.has(call)) this.happen(call, "abandoned");
+  abandonAttempt(attempt: AcquireAttempt): void {
+    if (this.attempts.has(attempt)) this.applyEvent(attempt, "abandoned");
   }
 
   acquisitionEnded(acquisition: Acquisition): void {
     this.acquisitions.delete(acquisition);
-    this.endIfIdle();
+    this.finishClosingIfIdle();
   }
 
   withdraw(claim: Claim): void {
-    this.ask(withdrawal(claim, this.backlog, this.options.logger), RELEASE_TIMEOUT_MS);
+    this.submitQuery(withdrawal(claim, this.backlog, this.options.logger), RELEASE_TIMEOUT_MS);
   }
 
   /** Sends a query to one leader after another, until it is answered. `timeoutMs` may be infinite. */
-  ask(query: Query, timeoutMs: number): Cancel {
+  submitQuery(query: Query, timeoutMs: number): Cancel {
     if (this.isClosed || (this.isClosing && !this.outlastsClosing(query))) {
       query.answer(new TicketingError("closed"));
       return () => {};
     }
     const call = new QueryCall(query);
     this.queries.add(call);
-    this.limit(call, this.isClosing ? Math.min(timeoutMs, FINISH_TIMEOUT_MS) : timeoutMs);
+    this.limitQuery(call, this.isClosing ? Math.min(timeoutMs, FINISH_TIMEOUT_MS) : timeoutMs);
     call.searchStart = this.time.now();
     this.awaitContact(call, call.searchStart);
     this.submit(call);
     return () => {
-      this.endQuery(call);
-      this.endIfIdle();
+      this.removeQuery(call);
+      this.finishClosingIfIdle();
     };
   }
 
@@ -159,15 +159,15 @@ export class Dispatcher implements SessionEvents, Attempts {
     }
     const call = new ReleaseCall(key, token, answer, grant);
     this.releases.add(call);
-    call.timer = this.time.after(timeoutMs, () => this.failRelease(call, this.unserved()));
+    call.timer = this.time.after(timeoutMs, () => this.failRelease(call, this.unservedError()));
     this.submit(call);
   }
 
   /** Returns why requests get no answer. */
-  unserved(): TicketingError {
+  unservedError(): TicketingError {
     // A node that is dialled again counts as connected until it has refused the token again.
     const isUnanswered = this.routes.sessions().every(({ replies }) => replies === 0);
-    return this.authRefusal && isUnanswered ? unsentError(this.authRefusal) : this.routes.unserved();
+    return this.authRefusal && isUnanswered ? unsentError(this.authRefusal) : this.routes.unservedError();
   }
 
   /** Returns whether the credentials have changed, and then dials the nodes that refused the former ones. */
@@ -178,7 +178,7 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   isIdle(): boolean {
-    return [this.acquisitions, this.acquires, this.releases, this.queries].every(({ size }) => size === 0);
+    return [this.acquisitions, this.attempts, this.releases, this.queries].every(({ size }) => size === 0);
   }
 
   keepOpenFor(job: Grant): () => void {
@@ -186,7 +186,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     this.jobs.add(job);
     return () => {
       this.jobs.delete(job);
-      if (this.isClosing) this.drain();
+      if (this.isClosing) this.startDraining();
     };
   }
 
@@ -200,14 +200,14 @@ export class Dispatcher implements SessionEvents, Attempts {
       this.options.closing?.();
       this.backlog.close();
       const why = "the client was closed while the call was waiting for the lock";
-      for (const acquisition of [...this.acquisitions]) acquisition.abandon(why);
+      for (const acquisition of [...this.acquisitions]) acquisition.cancel(why);
       // Calls that were abandoned earlier get less time now.
-      for (const call of [...this.acquires]) this.abandonAttempt(call);
+      for (const attempt of [...this.attempts]) this.abandonAttempt(attempt);
       for (const call of [...this.queries]) {
-        if (this.outlastsClosing(call.query)) this.limit(call, FINISH_TIMEOUT_MS);
+        if (this.outlastsClosing(call.query)) this.limitQuery(call, FINISH_TIMEOUT_MS);
         else this.queryAnswered(call, new TicketingError("closed"));
       }
-      this.drain();
+      this.startDraining();
     }
     return this.closed;
   }
@@ -226,34 +226,34 @@ export class Dispatcher implements SessionEvents, Attempts {
     this.sendQueued();
   }
 
-  acquireSent(call: AcquireCall): void {
-    if (!call.outlastsFrame) return;
-    const ms = call.waitEnd - this.time.now();
-    if (!call.sentUnder.isStored) return this.setDeadline(call, ms);
-    call.timer?.cancel();
-    call.timer = this.time.after(ms - REPEAT_AHEAD_MS, () => this.abandonAttempt(call));
+  attemptSent(attempt: AcquireAttempt): void {
+    if (!attempt.outlastsFrame) return;
+    const ms = attempt.waitEnd - this.time.now();
+    if (!attempt.sentUnder.isStored) return this.setAttemptTimer(attempt, ms);
+    attempt.timer?.cancel();
+    attempt.timer = this.time.after(ms - REPEAT_AHEAD_MS, () => this.abandonAttempt(attempt));
   }
 
-  acquireAnswered(call: AcquireCall, answer: Grant | TicketingError): void {
+  attemptAnswered(attempt: AcquireAttempt, answer: Grant | TicketingError): void {
     if (!(answer instanceof Grant)) {
-      if (answer.definitive) call.sentUnder.refused();
-      return this.happen(call, answer.code === "timeout" ? "timed_out" : "busy", answer);
+      if (answer.definitive) attempt.sentUnder.attemptRefused();
+      return this.applyEvent(attempt, answer.code === "timeout" ? "timed_out" : "busy", answer);
     }
-    if (react(call.state, "granted") === "deliver") {
-      this.endCall(call);
-      return call.answer(answer);
+    if (react(attempt.state, "granted") === "deliver") {
+      this.removeCall(attempt);
+      return attempt.answer(answer);
     }
     // First, so that a client that is being closed waits for it.
     answer.claim.grantUnused(answer.token);
-    this.failAcquire(call, new TicketingError("indeterminate"));
+    this.failAttempt(attempt, new TicketingError("indeterminate"));
   }
 
-  acquireDropped(call: AcquireCall): void {
-    call.wasQueued = true;
-    call.sentUnder.refused();
-    if (react(call.state, "session_refused") !== "reroute") return this.happen(call, "session_refused");
-    call.owner = this.newOwner();
-    this.submit(this.unsend(call));
+  attemptDropped(attempt: AcquireAttempt): void {
+    attempt.wasQueued = true;
+    attempt.sentUnder.attemptRefused();
+    if (react(attempt.state, "session_refused") !== "reroute") return this.applyEvent(attempt, "session_refused");
+    attempt.owner = this.newOwner();
+    this.submit(this.markUnsent(attempt));
   }
 
   querySent(call: QueryCall): void {
@@ -262,13 +262,13 @@ export class Dispatcher implements SessionEvents, Attempts {
 
   queryAnswered(call: QueryCall, answer: QueryReply | TicketingError): void {
     const isUnanswered = answer instanceof TicketingError && call.session !== undefined;
-    if (this.endQuery(call)) {
+    if (this.removeQuery(call)) {
       const mustReset = answer instanceof TicketingError && call.query.mustNotBeLate;
       if (mustReset) for (const session of this.routes.sessions()) session.endIfCarrying(call);
       call.query.answer(answer, call.wasTried || isUnanswered);
     }
     // Last, so that a client that is closing waits for the release that follows a look-up.
-    this.endIfIdle();
+    this.finishClosingIfIdle();
   }
 
   unsupported(call: Call): void {
@@ -276,7 +276,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     this.fail(call, new TicketingError("unsupported"));
   }
 
-  suspect(session: Session): void {
+  renewalOverdue(session: Session): void {
     for (const other of this.routes.sessions()) if (other !== session) other.askIfLeading();
   }
 
@@ -301,11 +301,11 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   releaseAnswered(call: ReleaseCall, outcome: ReleaseOutcome): void {
-    this.endCall(call);
+    this.removeCall(call);
     call.answer(outcome);
   }
 
-  strayGrant(key: string, token: bigint): void {
+  releaseStrayGrant(key: string, token: bigint): void {
     this.release(key, token, () => {});
   }
 
@@ -332,7 +332,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     const leader = this.routes.leaderAnnounced(session.index, address, this.time.now());
     if (leader !== undefined) this.dialNow(leader);
     const named = this.routes.leaderSession();
-    if (former && named && named !== former && named !== session) this.doubt(named, former);
+    if (former && named && named !== former && named !== session) this.checkFormerIfSilent(named, former);
   }
 
   singleServerError({ index }: Session): TicketingError | undefined {
@@ -348,7 +348,7 @@ export class Dispatcher implements SessionEvents, Attempts {
       this.options.logger?.warn(`ticketing: the leader is at ${address}, which ${UNLISTED}`);
     }
     this.follow(address);
-    const leader = this.routes.moved(session.index, address, this.time.now());
+    const leader = this.routes.redirected(session.index, address, this.time.now());
     if (leader !== undefined) this.dialNow(leader);
   }
 
@@ -362,12 +362,12 @@ export class Dispatcher implements SessionEvents, Attempts {
     if (reason.kind === "auth") this.authRefusal = reason;
     const event = endEvent(reason);
     const rerouted = new Set<Call>();
-    const failed: AcquireCall[] = [];
-    for (const call of session.acquires.values()) {
-      if (call.sent && session.hasAnsweredSince(call.sent.at)) call.wasQueued = true;
-      if (event !== "session_lost") call.sentUnder.refused();
-      if (react(call.state, event) === "reroute") rerouted.add(this.unsend(call));
-      else failed.push(call);
+    const failed: AcquireAttempt[] = [];
+    for (const attempt of session.attempts.values()) {
+      if (attempt.sent && session.hasAnsweredSince(attempt.sent.at)) attempt.wasQueued = true;
+      if (event !== "session_lost") attempt.sentUnder.attemptRefused();
+      if (react(attempt.state, event) === "reroute") rerouted.add(this.markUnsent(attempt));
+      else failed.push(attempt);
     }
     // A server that refuses the auth token has read nothing behind it, and one that does not lead has
     // done nothing.
@@ -377,18 +377,18 @@ export class Dispatcher implements SessionEvents, Attempts {
     this.queue = new Set([...rerouted, ...this.queue]);
     this.requeueQueries(session, mayBeDone);
     const error = new TicketingError("indeterminate", reason.detail);
-    for (const call of failed) if (this.acquires.has(call)) this.happen(call, event, error);
+    for (const attempt of failed) if (this.attempts.has(attempt)) this.applyEvent(attempt, event, error);
     this.sendQueued();
   }
 
-  private unsend(call: AcquireCall): AcquireCall {
-    call.state = "unsent";
-    this.setDeadline(call, call.request.deadline - this.time.now());
-    return call;
+  private markUnsent(attempt: AcquireAttempt): AcquireAttempt {
+    attempt.state = "unsent";
+    this.setAttemptTimer(attempt, attempt.request.deadline - this.time.now());
+    return attempt;
   }
 
   /** An outdated announcement may name a leader that has gone silent. The true one does not announce itself again. */
-  private doubt(named: Session, former: Session): void {
+  private checkFormerIfSilent(named: Session, former: Session): void {
     const { replies } = named;
     const check = () => {
       const isSilent = this.routes.leaderSession() === named && named.replies === replies;
@@ -401,14 +401,14 @@ export class Dispatcher implements SessionEvents, Attempts {
    * Fails a query after this time, unless it has an earlier limit. The timer also keeps the process running for a
    * finish, which the connections of a closed client do not.
    */
-  private limit(call: QueryCall, ms: number): void {
+  private limitQuery(call: QueryCall, ms: number): void {
     const deadline = this.time.now() + ms;
     if (deadline >= call.deadline) return;
     call.deadline = deadline;
     call.timer?.cancel();
     call.timer = this.time.after(ms, () => {
       const isUnknown = call.session !== undefined && !call.query.isReadOnly;
-      this.queryAnswered(call, isUnknown ? new TicketingError("indeterminate") : this.unserved());
+      this.queryAnswered(call, isUnknown ? new TicketingError("indeterminate") : this.unservedError());
     });
   }
 
@@ -417,7 +417,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     if (!call.query.contact) return;
     call.timer?.cancel();
     call.timer = this.time.after(Math.max(0, from + call.query.contact.ms - this.time.now()), () => {
-      this.queryAnswered(call, new TicketingError("no_leader", undefined, this.unserved().message));
+      this.queryAnswered(call, new TicketingError("no_leader", undefined, this.unservedError().message));
     });
   }
 
@@ -433,8 +433,10 @@ export class Dispatcher implements SessionEvents, Attempts {
   private superseded(former: Session): void {
     this.queue = new Set([...this.takeReleases(former, true), ...this.queue]);
     this.requeueQueries(former, true);
-    for (const call of [...former.acquires.values()]) {
-      if (call.sentUnder.isStored && call.request.retries && call.state === "sent") this.abandonAttempt(call);
+    for (const attempt of [...former.attempts.values()]) {
+      if (attempt.sentUnder.isStored && attempt.request.retries && attempt.state === "sent") {
+        this.abandonAttempt(attempt);
+      }
     }
   }
 
@@ -473,10 +475,10 @@ export class Dispatcher implements SessionEvents, Attempts {
    * withdrawal, and the failure may be what made it necessary. Renewals, watches and acquires that retry
    * outlast a rotation. A client that was never accepted is misconfigured, and fails at once.
    */
-  private outlasts(call: Call, failure: DisconnectReason): boolean {
+  private outlastsFailure(call: Call, failure: DisconnectReason): boolean {
     if (!this.wasAccepted) return false;
     if (call instanceof ReleaseCall) return call.token !== 0n;
-    if (call instanceof AcquireCall) return call.request.retries && isDistrust(failure);
+    if (call instanceof AcquireAttempt) return call.request.retries && isDistrust(failure);
     return call.query.isRelease || call.query.isBacklogged || (!call.query.failsOnDistrust && isDistrust(failure));
   }
 
@@ -487,7 +489,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     if ("session" in route) return route.session.write(this.queryQueue, this.queue);
     if ("failure" in route) {
       const queued = added ? [added] : [...this.queryQueue, ...this.queue];
-      const calls = queued.filter((call) => !this.outlasts(call, route.failure));
+      const calls = queued.filter((call) => !this.outlastsFailure(call, route.failure));
       if (calls.length === 0 || this.reread()) return;
       // An answer may start another call, which must not find these here again.
       for (const call of calls) (call instanceof QueryCall ? (this.queryQueue as Set<Call>) : this.queue).delete(call);
@@ -501,60 +503,60 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   /** Changes an acquire after an event that brings no grant. */
-  private happen(call: AcquireCall, event: AcquireEvent, error?: TicketingError): void {
-    const action = react(call.state, event);
+  private applyEvent(attempt: AcquireAttempt, event: AcquireEvent, error?: TicketingError): void {
+    const action = react(attempt.state, event);
     switch (action) {
       case "fail_unserved":
-        return this.failAcquire(call, this.unserved());
+        return this.failAttempt(attempt, this.unservedError());
       case "forget":
-        return this.endCall(call);
+        return this.removeCall(attempt);
       case "await_refusal": {
-        call.state = "late";
-        const roundTripMs = call.sent?.session.roundTripMs ?? 0;
-        return this.setDeadline(call, Math.min(roundTripMs, ROUND_TRIP_MS_MAX));
+        attempt.state = "late";
+        const roundTripMs = attempt.sent?.session.roundTripMs ?? 0;
+        return this.setAttemptTimer(attempt, Math.min(roundTripMs, ROUND_TRIP_MS_MAX));
       }
       case "cancel": {
-        call.state = "cancelled";
+        attempt.state = "cancelled";
         // A server's wait for the lock ends by itself. Closing does not take that long.
-        const waitMs = this.isClosing ? 0 : Math.max(0, call.waitEnd - this.time.now());
-        this.setDeadline(call, waitMs + LATE_ANSWER_TIMEOUT_MS);
-        return call.answer(new TicketingError("indeterminate"));
+        const waitMs = this.isClosing ? 0 : Math.max(0, attempt.waitEnd - this.time.now());
+        this.setAttemptTimer(attempt, waitMs + LATE_ANSWER_TIMEOUT_MS);
+        return attempt.answer(new TicketingError("indeterminate"));
       }
       case "close_session":
-        return call.sent?.session.end({ kind: "lost", detail: "no answer in time" });
+        return attempt.sent?.session.end({ kind: "lost", detail: "no answer in time" });
       case "deliver":
       case "give_back":
       case "reroute":
         throw new Error(`${event} is handled where it comes from`);
       default:
-        return this.failAcquire(call, error ?? new TicketingError(action.fail));
+        return this.failAttempt(attempt, error ?? new TicketingError(action.fail));
     }
   }
 
-  private setDeadline(call: AcquireCall, ms: number): void {
-    call.timer?.cancel();
+  private setAttemptTimer(attempt: AcquireAttempt, ms: number): void {
+    attempt.timer?.cancel();
     if (ms === Infinity) return;
-    call.timer = this.time.after(Math.max(0, ms), () => {
+    attempt.timer = this.time.after(Math.max(0, ms), () => {
       // The wait in the frame was rounded up, so the server may owe its answer only later.
-      const owedInMs = call.state === "sent" ? call.waitEnd - this.time.now() : 0;
-      if (owedInMs > 0) this.setDeadline(call, owedInMs);
-      else this.happen(call, "deadline");
+      const owedInMs = attempt.state === "sent" ? attempt.waitEnd - this.time.now() : 0;
+      if (owedInMs > 0) this.setAttemptTimer(attempt, owedInMs);
+      else this.applyEvent(attempt, "deadline");
     });
   }
 
   private fail(call: Call, error: TicketingError): void {
-    if (call instanceof AcquireCall) this.failAcquire(call, error);
+    if (call instanceof AcquireAttempt) this.failAttempt(call, error);
     else if (call instanceof ReleaseCall) this.failRelease(call, error);
     else this.queryAnswered(call, error);
   }
 
-  private failAcquire(call: AcquireCall, error: TicketingError): void {
-    this.endCall(call);
-    call.answer(error);
+  private failAttempt(attempt: AcquireAttempt, error: TicketingError): void {
+    this.removeCall(attempt);
+    attempt.answer(error);
   }
 
   private failRelease(call: ReleaseCall, error: TicketingError): void {
-    this.endCall(call);
+    this.removeCall(call);
     // Token 0 changes nothing, so its outcome is never unknown.
     if (call.token === 0n) return call.answer(error);
     const failure = call.wasTried || call.session ? new TicketingError("indeterminate") : error;
@@ -564,16 +566,16 @@ export class Dispatcher implements SessionEvents, Attempts {
     this.options.logger?.warn(failureText(release, failure, continues));
   }
 
-  private endCall(call: AcquireCall | ReleaseCall): void {
+  private removeCall(call: AcquireAttempt | ReleaseCall): void {
     call.timer?.cancel();
     this.queue.delete(call);
-    if (call instanceof AcquireCall) this.acquires.delete(call);
+    if (call instanceof AcquireAttempt) this.attempts.delete(call);
     else this.releases.delete(call);
-    this.endIfIdle();
+    this.finishClosingIfIdle();
   }
 
   /** Returns whether the query was still in progress. */
-  private endQuery(call: QueryCall): boolean {
+  private removeQuery(call: QueryCall): boolean {
     call.timer?.cancel();
     this.queryQueue.delete(call);
     return this.queries.delete(call);
@@ -584,25 +586,25 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   /** Gives the last requests their time. */
-  private drain(): void {
+  private startDraining(): void {
     if (this.isClosed) return;
     this.closeTimer?.cancel();
-    this.closeTimer = this.time.after(CLOSE_TIMEOUT_MS, () => this.drained());
-    this.endIfIdle();
+    this.closeTimer = this.time.after(CLOSE_TIMEOUT_MS, () => this.finishClosing());
+    this.finishClosingIfIdle();
   }
 
-  private endIfIdle(): void {
-    if (this.isClosing && this.isIdle()) this.drained();
+  private finishClosingIfIdle(): void {
+    if (this.isClosing && this.isIdle()) this.finishClosing();
   }
 
-  private drained(): void {
+  private finishClosing(): void {
     this.closeTimer?.cancel();
-    if (this.jobs.size === 0) this.endAll();
+    if (this.jobs.size === 0) this.shutDown();
     this.resolveClosed();
   }
 
   /** Ends all calls and connections. */
-  private endAll(): void {
+  private shutDown(): void {
     if (this.isClosed) return;
     this.isClosed = true;
     this.routeTimer?.cancel();

@@ -135,7 +135,7 @@ export function planRun(key: string, options: OnceOptions, now: number): [RunRec
   if (atMostOnce && retryFailed) throw new RangeError("atMostOnce and retryFailed exclude each other");
   if (schedule) refuseNull("waitMs", holds.waitMs);
   const record = recordOf(key, options);
-  const label = holds.label || cut(`${hostname()}:${process.pid}`, "");
+  const label = holds.label || fitLabel(`${hostname()}:${process.pid}`, "");
   const waitMs = holds.waitMs ?? (schedule ? NAMING_WAIT_MS : Infinity);
   const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now, "block");
   // The default wait is one period, which may be longer than any valid `waitMs`.
@@ -144,7 +144,7 @@ export function planRun(key: string, options: OnceOptions, now: number): [RunRec
 }
 
 /** Completes a record with the reply to its request `naming`. Also returns the default wait, until the next tick. */
-export function named(record: RunRecord, options: OnceOptions, reply: Attributes = {}): [RunRecord, number] {
+export function withRunName(record: RunRecord, options: OnceOptions, reply: Attributes = {}): [RunRecord, number] {
   const [remember, due] = [numberOf(reply.remember), numberOf(reply.due)];
   const { id, tick, next } = reply;
   if (!id || !tick || !next || !remember || !due || remember > STICKY_SECONDS_MAX || due > TIME_SECONDS_MAX) {
@@ -236,7 +236,7 @@ function checkTime(at: OnceOptions["at"]): number | undefined {
 }
 
 /** Returns a label of the first characters of `who` and all of `outcome`. */
-export function cut(who: string, outcome: string): string {
+export function fitLabel(who: string, outcome: string): string {
   const { read } = new TextEncoder().encodeInto(who, new Uint8Array(LABEL_BYTES_MAX - outcome.length));
   return who.slice(0, read) + outcome;
 }

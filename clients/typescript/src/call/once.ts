@@ -21,9 +21,9 @@ import { numberOf } from "../connection/frames.js";
 import { LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { type Time, type Timer, elapsed } from "../lease/time.js";
-import { acquire, holding, retryIfLate } from "./acquiring.js";
+import { acquire, runAndRelease, retryIfLate } from "./acquiring.js";
 import { BUSY_PAUSE_MS_FIRST, BUSY_PAUSE_MS_MAX } from "./acquisition.js";
-import { type OnceOptions, type RunRecord, cut, named, planRun } from "./job.js";
+import { type OnceOptions, type RunRecord, fitLabel, withRunName, planRun } from "./job.js";
 
 /** The time for which the finish is still sent after the call's signal is aborted. */
 const FINISH_GRACE_MS = 5000;
@@ -74,13 +74,13 @@ export async function once<T>(
   const ticket = await retryIfLate(acquireJob, planned, time, LATE_GRANTS_MAX).finally(stopChecking);
   const grant = ticket[grantsOf][0] as Grant;
   /** True from the begin until the outcome is recorded. */
-  let isOpen = false;
+  let isUnfinished = false;
   let allowClosing: (() => void) | undefined;
 
   /** Returns whether a record that was written since the wait began may have expired. */
   const isTooLate = () => elapsed(calledAt, time.read()) >= record.earlyMs + record.seconds * 1000;
   const step = (step: Step, outcome: RunOutcome | undefined, attributes: Attributes) => {
-    const label = outcome && cut(planned.request.label, ` ${outcome}`);
+    const label = outcome && fitLabel(planned.request.label, ` ${outcome}`);
     return { ...record, step, label, attributes, token: grant.token, claim: grant.claim.secret };
   };
   /** Work that will not be recorded must be told to stop, because the next caller repeats it. */
@@ -106,7 +106,7 @@ export async function once<T>(
       const timeoutMs = Math.max(FINISH_TIMEOUT_MS, planned.request.deadline - started - record.earlyMs);
       try {
         await sendFinish(backend, time, command, timeoutMs, signal).finally(() => warning.cancel());
-        isOpen = false;
+        isUnfinished = false;
         return "released";
       } catch (error) {
         const released = new Promise((resolve) => backend.release(key, grant.token, resolve, grant));
@@ -126,7 +126,7 @@ export async function once<T>(
     // Its due time is outdated too, and would replace that of a later run.
     const added = isPeek ? { peek: "" } : timeAttributes(record);
     const begin = writes ? step(Step.BeginAtMostOnce, "started", added) : step(Step.Begin, undefined, added);
-    const { label, attributes = {} } = await send(backend, begin, grant.remainingMs(), signal);
+    const { label, attributes = {} } = await sendStep(backend, begin, grant.remainingMs(), signal);
     if (attributes.warning) warnOnce(backend, nameOf(record), attributes.warning);
     if (label !== undefined) {
       const outcome = OUTCOMES.find((each) => each === attributes.outcome) ?? "failed";
@@ -135,10 +135,10 @@ export async function once<T>(
       return { ran: false, label, outcome };
     }
     if (isTooLate()) {
-      isOpen = writes;
+      isUnfinished = writes;
       throw tooLateError(record);
     }
-    isOpen = true;
+    isUnfinished = true;
     if (grant.loss) throw new LockLostError("lock_lost", grant.explanation, "the lock was lost before the work began");
     signal?.throwIfAborted();
     Object.assign(ticket, { run: runOf(record, attributes) });
@@ -161,17 +161,17 @@ export async function once<T>(
       await finish("ok");
       return { ran: true, value, outcome: "ok" } as const;
     };
-    return await holding(ticket, workAndFinish);
+    return await runAndRelease(ticket, workAndFinish);
   } finally {
     await ticket.release().catch(() => {});
     allowClosing?.();
     const run = `ticketing: the run ${nameOf(record)}`;
-    if (isOpen && atMostOnce) logger?.warn(`${run} stays recorded as started; ${howToRepeat(record)}`);
-    else if (isOpen) logger?.warn(`${run} ended without a record, and may be repeated`);
+    if (isUnfinished && atMostOnce) logger?.warn(`${run} stays recorded as started; ${howToRepeat(record)}`);
+    else if (isUnfinished) logger?.warn(`${run} ended without a record, and may be repeated`);
   }
 }
 
-function send(backend: Backend, command: Command, timeoutMs: number, signal?: AbortSignal): Promise<StepReply> {
+function sendStep(backend: Backend, command: Command, timeoutMs: number, signal?: AbortSignal): Promise<StepReply> {
   return promised((answer) => backend.step(command, timeoutMs, answer), signal);
 }
 
@@ -184,7 +184,7 @@ async function sendFinish(backend: Backend, time: Time, finish: Command, timeout
   };
   signal?.addEventListener("abort", startGrace);
   try {
-    await send(backend, finish, timeoutMs, late.signal);
+    await sendStep(backend, finish, timeoutMs, late.signal);
   } finally {
     signal?.removeEventListener("abort", startGrace);
     timer?.cancel();
@@ -203,7 +203,7 @@ async function nameRun(unnamed: RunRecord, planned: Plan, options: OnceOptions, 
   const [started, { request }] = [time.now(), planned];
   const stopChecking = warnWithoutLeader(unnamed, request.deadline, backend, time);
   const reply = await sendWhileBusy(unnamed.naming as Command, planned, backend, time).finally(stopChecking);
-  const [record, untilDueMs] = named(unnamed, options, reply.attributes);
+  const [record, untilDueMs] = withRunName(unnamed, options, reply.attributes);
   const waitEnd = record.earlyMs + (options.waitMs === undefined ? started + untilDueMs : request.deadline);
   // A call that has spent its wait on the name still gets one try.
   const isImmediate = request.isImmediate || time.now() >= waitEnd;
@@ -215,7 +215,7 @@ async function sendWhileBusy(command: Command, { request, signal }: Plan, backen
   const leftMs = () => Math.max(0, request.deadline - time.now());
   for (let pauseMs = BUSY_PAUSE_MS_FIRST; ; pauseMs = Math.min(2 * pauseMs, BUSY_PAUSE_MS_MAX)) {
     try {
-      return await send(backend, command, leftMs(), signal);
+      return await sendStep(backend, command, leftMs(), signal);
     } catch (error) {
       if (!(error instanceof TicketingError) || error.busyCause !== "limit" || request.isImmediate) throw error;
       const [ms, restMs] = [pauseMs * (0.5 + 0.5 * Math.random()), leftMs()];
@@ -231,7 +231,7 @@ async function sendWhileBusy(command: Command, { request, signal }: Plan, backen
 /** Reports a failure, and leaves the run to the next caller. */
 async function reportForRetry(finish: Command, grant: Grant, backend: Backend): Promise<ReleaseOutcome> {
   try {
-    await send(backend, { ...finish, attributes: { ...finish.attributes, retry: "" } }, IMMEDIATE_TIMEOUT_MS);
+    await sendStep(backend, { ...finish, attributes: { ...finish.attributes, retry: "" } }, IMMEDIATE_TIMEOUT_MS);
     return "released";
   } catch (error) {
     // An earlier try of this step may have ended the grant.

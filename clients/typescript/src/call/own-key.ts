@@ -25,7 +25,7 @@ const TIMEOUT_NOTE =
 const logged = new WeakSet<Grant>();
 
 export function acquireKey(request: AcquireRequest, answer: Answer<Grant>, backend: Backend, time: Time): Cancel {
-  const ownGrant = () => backend.held.excluding(request.key, request.limit);
+  const ownGrant = () => backend.held.conflictingWith(request.key, request.limit);
   const own = request.isImmediate ? undefined : ownGrant();
   const warn = () => {
     if (!own || own !== ownGrant() || logged.has(own)) return;

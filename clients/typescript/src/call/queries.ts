@@ -30,7 +30,7 @@ export function renewal(grant: Grant, answer: Answer<undefined>): Query {
     frame: (owner) => renewFrame(lease, owner, token, claim.secret, key),
     replied(reply, since) {
       if (reply.op === "k") grant.extend(since, lease * 1000, reply.leaseMs);
-      else grant.end("refused");
+      else grant.endAsLost("refused");
     },
     answer: (reply) => answer(reply instanceof TicketingError ? reply : undefined),
   };
@@ -95,7 +95,7 @@ export function lookUp(release: Command, logger: Logger | undefined, answer: Ans
 /** The answer to a command, the time before it was sent, and whether an earlier try may have had effect. */
 export type Executed<Op> = QueryReply & { readonly op: Op; readonly sentAt: ClockReading; readonly wasTried: boolean };
 
-export function execution<Op extends Query["op"]>(command: Command, op: Op, answer: Answer<Executed<Op>>): Query {
+export function commandQuery<Op extends Query["op"]>(command: Command, op: Op, answer: Answer<Executed<Op>>): Query {
   const isReadOnly = command.attributes?.schedule !== undefined;
   let sentAt: ClockReading;
   return {

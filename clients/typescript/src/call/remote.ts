@@ -18,7 +18,7 @@ import { TicketingError } from "../errors.js";
 import { type Grant, STALLED } from "../lease/grant.js";
 import { HeldGrants } from "../lease/held.js";
 import { elapsed } from "../lease/time.js";
-import { execution, lookUp, poll, renewal } from "./queries.js";
+import { commandQuery, lookUp, poll, renewal } from "./queries.js";
 import type { Logger } from "../logger.js";
 
 /** The maximum number of tickets that watch their key: a quarter of what a session may have. */
@@ -50,7 +50,7 @@ export class Remote implements Backend {
     const since = dispatcher.time.read();
     // A process that stood still has not read the reply, so the missing reply says nothing about the cluster.
     const hasStalled = () => elapsed(since, dispatcher.time.read()) > timeoutMs + STALL_MS_MIN;
-    const unanswered = () => (hasStalled() ? STALLED : dispatcher.unserved().message);
+    const unanswered = () => (hasStalled() ? STALLED : dispatcher.unservedError().message);
     const answered: Answer<undefined> = (error) => {
       // The state of the connections explains a missing reply better than "the outcome is unknown".
       const cause = error && (error.code === "closed" || error.code === "unsupported" ? error.message : unanswered());
@@ -62,7 +62,7 @@ export class Remote implements Backend {
       return () => {};
     }
     grant.obstacle = unanswered;
-    const cancel = dispatcher.ask(renewal(grant, answered), timeoutMs);
+    const cancel = dispatcher.submitQuery(renewal(grant, answered), timeoutMs);
     return () => {
       if (grant.obstacle === unanswered) grant.obstacle = undefined;
       cancel();
@@ -70,7 +70,7 @@ export class Remote implements Backend {
   }
 
   poll(key: string, version: bigint, limits: PollLimits, answer: Answer<Holders>): Cancel {
-    return this.dispatcher.ask(poll(key, version, limits, answer), limits.timeoutMs ?? Infinity);
+    return this.dispatcher.submitQuery(poll(key, version, limits, answer), limits.timeoutMs ?? Infinity);
   }
 
   release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant, timeoutMs?: number): void {
@@ -78,14 +78,14 @@ export class Remote implements Backend {
   }
 
   stick(command: Command, timeoutMs: number, answer: Answer<StickyGrant>): Cancel {
-    const query = execution(command, "S", (reply) => {
+    const query = commandQuery(command, "S", (reply) => {
       if (reply instanceof TicketingError) return answer(reply);
       this.noteDurability(reply);
       const passedMs = elapsed(reply.sentAt, this.dispatcher.time.read());
       const slot = numberOf(reply.attributes?.slot);
       answer({ token: reply.token, remainingMs: Math.max(0, reply.leftMs - passedMs), slot });
     });
-    return this.dispatcher.ask(query, timeoutMs);
+    return this.dispatcher.submitQuery(query, timeoutMs);
   }
 
   /** Looks up the token first. A frame without one could arrive late, and end a grant that the name got since. */
@@ -95,11 +95,11 @@ export class Remote implements Backend {
       else if (token === undefined) answer("not_current");
       else this.releaseByName({ ...command, token }, timeoutMs, answer);
     });
-    this.dispatcher.ask(query, timeoutMs);
+    this.dispatcher.submitQuery(query, timeoutMs);
   }
 
   private releaseByName(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void {
-    const query = execution(command, "d", (reply) => {
+    const query = commandQuery(command, "d", (reply) => {
       if (reply instanceof TicketingError && !reply.definitive) {
         const remedy = "repeat releaseSticky until it has an answer, and only then acquire under that name again";
         return answer(new TicketingError(reply.code, remedy, reply.message));
@@ -107,16 +107,16 @@ export class Remote implements Backend {
       if (reply instanceof TicketingError) return answer(reply);
       answer(reply.isReleased ? "released" : reply.wasTried ? "over" : "not_current");
     });
-    this.dispatcher.ask(query, timeoutMs);
+    this.dispatcher.submitQuery(query, timeoutMs);
   }
 
   step(command: Command, timeoutMs: number, answer: Answer<StepReply>): Cancel {
-    const query = execution(command, "U", (reply) => {
+    const query = commandQuery(command, "U", (reply) => {
       if (reply instanceof TicketingError) return answer(reply);
       this.noteDurability(reply);
       answer(reply);
     });
-    return this.dispatcher.ask(query, timeoutMs);
+    return this.dispatcher.submitQuery(query, timeoutMs);
   }
 
   private noteDurability({ isDurable }: { readonly isDurable: boolean }): void {

@@ -8,7 +8,7 @@
  * A client that is well connected does not hurry: thousands of holders would flood a node that is down.
  */
 
-import type { Connection, DialOptions } from "./attempt.js";
+import type { Connection, DialOptions } from "./dial-attempt.js";
 import { Dial } from "./dial.js";
 import type { Dispatcher } from "../call/dispatcher.js";
 import { type DisconnectReason, isDistrust, isRefusal } from "../errors.js";

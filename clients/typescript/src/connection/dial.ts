@@ -9,7 +9,7 @@
 import * as dns from "node:dns";
 import { isIP } from "node:net";
 
-import { Attempt, type Connection, type DialOptions, type Target, unreachable } from "./attempt.js";
+import { type Connection, DialAttempt, type DialOptions, type Target, unreachable } from "./dial-attempt.js";
 import type { DisconnectReason } from "../errors.js";
 import type { Time, Timer } from "../lease/time.js";
 
@@ -31,8 +31,8 @@ const ADDRESSES_MAX = 64;
 export class Dial {
   readonly result: Promise<Connection | DisconnectReason>;
   /** Is unset once the dial has ended. */
-  private settle: ((result: Connection | DisconnectReason) => void) | undefined;
-  private readonly attempts = new Set<Attempt>();
+  private resolveResult: ((result: Connection | DisconnectReason) => void) | undefined;
+  private readonly attempts = new Set<DialAttempt>();
   private failure: DisconnectReason | undefined;
   private timeout: Timer;
   private nextAttempt: Timer | undefined;
@@ -49,7 +49,7 @@ export class Dial {
     private readonly setMute: (isMute: boolean) => void,
   ) {
     this.result = new Promise((resolve) => {
-      this.settle = resolve;
+      this.resolveResult = resolve;
     });
     this.timeout = time.after(RESOLVE_TIMEOUT_MS, () => this.abort());
     const { host, port } = split(address);
@@ -65,7 +65,7 @@ export class Dial {
   }
 
   private race(targets: Target[]): void {
-    if (!this.settle) return;
+    if (!this.resolveResult) return;
     this.timeout.cancel();
     this.timeout = this.time.after(CONNECT_TIMEOUT_MS, () => this.abort());
     this.startNext(targets, Math.min(ATTEMPT_DELAY_MS, CONNECT_TIMEOUT_MS / 2 / targets.length));
@@ -75,10 +75,10 @@ export class Dial {
     this.nextAttempt?.cancel();
     const target = untried.shift();
     if (!target && this.attempts.size === 0) this.abort();
-    if (!target || !this.settle) return;
-    const attempt = new Attempt(target, this.options, this.time, () => {
+    if (!target || !this.resolveResult) return;
+    const attempt = new DialAttempt(target, this.options, this.time, () => {
       this.hasPlainTcp = true;
-      if (this.settle) this.setMute(true);
+      if (this.resolveResult) this.setMute(true);
     });
     this.attempts.add(attempt);
     this.nextAttempt = this.time.after(delayMs, () => this.startNext(untried, delayMs));
@@ -100,9 +100,9 @@ export class Dial {
     this.timeout.cancel();
     this.nextAttempt?.cancel();
     for (const attempt of this.attempts) attempt.abort();
-    if (this.settle) this.setMute(this.hasPlainTcp && !("socket" in result));
-    this.settle?.(result);
-    this.settle = undefined;
+    if (this.resolveResult) this.setMute(this.hasPlainTcp && !("socket" in result));
+    this.resolveResult?.(result);
+    this.resolveResult = undefined;
   }
 }
 

@@ -38,7 +38,7 @@ const PROBE = releaseFrame(0n, HELLO_KEY);
 
 /** A session, as its heartbeat sees it. */
 export interface Connection {
-  readonly acquires: { readonly size: number };
+  readonly attempts: { readonly size: number };
   hasWatches(): boolean;
   isIdle(): boolean;
   /** Sends what is due. */
@@ -114,8 +114,8 @@ export class Heartbeat {
   private tick(): void {
     const { connection } = this;
     this.timer = undefined;
-    this.isPinging = connection.acquires.size > 0;
-    if (connection.acquires.size === 0 && !connection.hasWatches()) return;
+    this.isPinging = connection.attempts.size > 0;
+    if (connection.attempts.size === 0 && !connection.hasWatches()) return;
     this.quietTicks += 1;
     if (this.quietTicks >= PROBE_AFTER_TICKS + ANSWER_TICKS) return connection.foundDead();
     if (this.quietTicks === PROBE_AFTER_TICKS) this.due = PROBE;

@@ -92,7 +92,7 @@ export class Routes<S> {
   /** The node that counts as the leader, connected or not. */
   private leader: number | undefined;
   /** The node that answered last, if no connected node counts as the leader. */
-  private served: number | undefined;
+  private servingNode: number | undefined;
   /** The time since which neither of these two is connected. */
   private leaderlessSince: number | undefined;
   /**
@@ -153,7 +153,7 @@ export class Routes<S> {
 
   /** Returns the connection to the node that counts as the leader. */
   leaderSession(): S | undefined {
-    const index = this.leader ?? this.served;
+    const index = this.leader ?? this.servingNode;
     return index === undefined ? undefined : this.node(index).connected?.session;
   }
 
@@ -193,7 +193,7 @@ export class Routes<S> {
   }
 
   /** Returns the error of a call whose time is over before a connection could take it. */
-  unserved(): TicketingError {
+  unservedError(): TicketingError {
     const lasting = this.lastingFailure();
     if (lasting) return unsentError(lasting);
     // A refusal ends the connection, but that node was reached.
@@ -234,7 +234,7 @@ export class Routes<S> {
     if (isRefusal(reason)) node.refused = true;
     node.connected = undefined;
     node.down = reason;
-    if (this.served === index) this.served = undefined;
+    if (this.servingNode === index) this.servingNode = undefined;
     if (this.next === index) this.next = (index + 1) % this.nodes.length;
     if (this.leader === index) this.leader = this.announcedLeader();
     this.updateLeaderless(now);
@@ -264,7 +264,7 @@ export class Routes<S> {
         outdated.push(connected.session);
       }
       if (index === this.leader && (connected?.isOutdated || address === former)) this.leader = undefined;
-      if (index === this.served && connected?.isOutdated) this.served = undefined;
+      if (index === this.servingNode && connected?.isOutdated) this.servingNode = undefined;
     }
     this.searchingSince = undefined;
     this.updateLeaderless(now);
@@ -292,8 +292,8 @@ export class Routes<S> {
     if (leader.refused || leader.connected?.isOutdated) return leader.connected ? undefined : index;
     // Until a followed address is connected, it may be an unreachable name of the node that serves.
     if (!leader.connected && !this.isConfigured(index) && this.leaderSession() !== undefined) return index;
-    const formerIndex = this.leader ?? this.served;
-    this.served = undefined;
+    const formerIndex = this.leader ?? this.servingNode;
+    this.servingNode = undefined;
     if (this.leader === index) return undefined;
     const former = formerIndex === undefined ? undefined : this.node(formerIndex).connected;
     this.leader = index;
@@ -305,7 +305,7 @@ export class Routes<S> {
   }
 
   /** The node at `from` refused a request because `address` leads. Returns the same. */
-  moved(from: number, address: string, now: number): number | undefined {
+  redirected(from: number, address: string, now: number): number | undefined {
     if (this.node(from).address === address) {
       // It says that it leads, but its refusal proves the opposite.
       this.noLeaderKnown();
@@ -328,7 +328,7 @@ export class Routes<S> {
     node.refused = false;
     if (node.connected && !node.connected.isOutdated && this.connectedLeader() === undefined) {
       this.leader = undefined;
-      this.served = index;
+      this.servingNode = index;
       this.leaderlessSince = undefined;
     }
   }
@@ -345,7 +345,7 @@ export class Routes<S> {
   /** Returns the connected node to ask or, if there is none yet, the time from which on there is. */
   private chooseNode(now: number): { index?: number; waitUntil?: number } {
     if (this.nodes.length === 1 && this.node(0).connected) return { index: 0 };
-    const known = this.connectedLeader() ?? this.served;
+    const known = this.connectedLeader() ?? this.servingNode;
     if (known !== undefined) return { index: known };
     this.searchingSince ??= now;
     let earliest = Infinity;
@@ -353,7 +353,7 @@ export class Routes<S> {
       const index = (this.next + offset) % this.nodes.length;
       const connected = this.node(index).connected;
       if (!connected) continue;
-      const from = this.triedFrom(connected, this.searchingSince);
+      const from = this.earliestTry(connected, this.searchingSince);
       if (from > now) {
         earliest = Math.min(earliest, from);
         continue;
@@ -374,11 +374,12 @@ export class Routes<S> {
   }
 
   /** Returns the time from which on a connected node is tried although none is known to lead. */
-  private triedFrom({ announced, since, isOutdated }: ConnectedNode<S>, searchingSince: number): number {
+  private earliestTry({ announced, since, isOutdated }: ConnectedNode<S>, searchingSince: number): number {
     if (isOutdated) return Math.max(this.leaderlessSince ?? since, searchingSince) + LEADER_TIMEOUT_MS;
     // A followed address may be unreachable from here, and another name of a configured one.
     // One that has just worked is worth the wait, because this node may have gone silent long ago.
-    const namesReachable = typeof announced === "object" && (announced.awaitsNews || this.isConfigured(announced.leader));
+    const namesReachable =
+      typeof announced === "object" && (announced.awaitsNews || this.isConfigured(announced.leader));
     const isLeaderUnknown =
       announced === "nothing" ? !this.isCluster : !namesReachable && !this.isConfigured(this.leader);
     if (isLeaderUnknown) return since + ANNOUNCEMENT_TIMEOUT_MS;
@@ -405,7 +406,7 @@ export class Routes<S> {
   }
 
   private updateLeaderless(now: number): void {
-    const isKnown = (this.connectedLeader() ?? this.served) !== undefined;
+    const isKnown = (this.connectedLeader() ?? this.servingNode) !== undefined;
     this.leaderlessSince = isKnown ? undefined : (this.leaderlessSince ?? now);
   }
 

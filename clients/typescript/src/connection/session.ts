@@ -11,7 +11,7 @@
  */
 
 import { DETAILS, LEADER_CHECK_KEY, type ReleaseOutcome } from "../backend.js";
-import { AcquireCall, type Call, QueryCall, type ReleaseCall } from "../call/calls.js";
+import { AcquireAttempt, type Call, QueryCall, type ReleaseCall } from "../call/calls.js";
 import { type DisconnectReason, TicketingError, isRefusal, namedRefusal, refusalError } from "../errors.js";
 import {
   HELLO_KEY,
@@ -33,7 +33,7 @@ import { Grant } from "../lease/grant.js";
 import { type ClockReading, type Time, type Timer, elapsed } from "../lease/time.js";
 
 /** The time that a server has to answer a request that does not wait, before the connection is lost. */
-const RELEASE_ANSWER_MS_MAX = 6500;
+const REPLY_TIMEOUT_MS = 6500;
 
 /** The shortest silence for which a renewal closes a connection on which acquires wait. */
 const SILENCE_MS_MIN = 1500;
@@ -53,17 +53,17 @@ export interface Link {
 export interface SessionEvents {
   /** Returns the number for a request. */
   newOwner(): bigint;
-  acquireSent(call: AcquireCall): void;
+  attemptSent(attempt: AcquireAttempt): void;
   /** The lock table's answer to an acquire. */
-  acquireAnswered(call: AcquireCall, answer: Grant | TicketingError): void;
+  attemptAnswered(attempt: AcquireAttempt, answer: Grant | TicketingError): void;
   queryAnswered(call: QueryCall, reply: QueryReply): void;
   /** The server dropped a queued acquire, because the connection was silent. */
-  acquireDropped(call: AcquireCall): void;
+  attemptDropped(attempt: AcquireAttempt): void;
   querySent(call: QueryCall): void;
   /** The node is too old for the call, which was not sent. */
   unsupported(call: Call): void;
   /** A renewal has no answer, so another node may lead. */
-  suspect(session: Session): void;
+  renewalOverdue(session: Session): void;
   /** Replaces a connection whose probe got no answer. */
   foundDead(session: Session): void;
   isOutdated(session: Session): boolean;
@@ -71,7 +71,7 @@ export interface SessionEvents {
   foundLeading(session: Session): void;
   releaseAnswered(call: ReleaseCall, outcome: ReleaseOutcome): void;
   /** There is a grant that belongs to no request. */
-  strayGrant(key: string, token: bigint): void;
+  releaseStrayGrant(key: string, token: bigint): void;
   /** The first answer from the lock table came. */
   served(session: Session): void;
   /** Returns the error for an acquire that a single server has decided, unless the client may use one. */
@@ -120,13 +120,13 @@ export class Session {
   /** The renewals, withdrawals and polls without an answer, by owner. */
   readonly queries = new Map<bigint, SentQuery>();
   /** The acquires without an answer, by owner. */
-  readonly acquires = new Map<bigint, AcquireCall>();
+  readonly attempts = new Map<bigint, AcquireAttempt>();
   /** The releases without an answer, in the order of sending. */
   readonly releases = new Set<SentRelease>();
   /** True once the lock table has answered. */
   hasServed = false;
   /** The time at which the newest answered release was sent. */
-  answered: ClockReading | undefined;
+  answeredSentAt: ClockReading | undefined;
   /** True if the node may have announced itself as the leader, which it does before it serves. */
   private mayHaveLed = false;
   private hasAnnounced = false;
@@ -144,7 +144,7 @@ export class Session {
     private readonly time: Time,
     private readonly events: SessionEvents,
   ) {
-    this.level1 = new Adapter(this, time, (key, token) => events.strayGrant(key, token));
+    this.level1 = new Adapter(this, time, (key, token) => events.releaseStrayGrant(key, token));
     this.heartbeat = new Heartbeat(this, time);
   }
 
@@ -165,13 +165,13 @@ export class Session {
       for (const call of queue) {
         if (bytes >= WRITE_BYTES) break;
         // Its timer ends it in this moment.
-        if (call instanceof AcquireCall && call.request.deadline <= now) continue;
+        if (call instanceof AcquireAttempt && call.request.deadline <= now) continue;
         queue.delete(call);
         if (this.level1.refuses(call)) {
           unsupported.push(call);
           continue;
         }
-        if (call instanceof AcquireCall && !this.level1.isNeeded) heartbeat.beforeAcquire(frames);
+        if (call instanceof AcquireAttempt && !this.level1.isNeeded) heartbeat.beforeAcquire(frames);
         else if (call instanceof QueryCall && call.query.op === "h") heartbeat.start();
         const frame = this.frameOf(call, now, at);
         bytes += frame.length;
@@ -181,7 +181,7 @@ export class Session {
     if (frames.length > 0) {
       this.isWriting = true;
       this.link.send(Buffer.concat(frames));
-      this.awaitReleases();
+      this.startReleaseTimer();
     }
     for (const call of unsupported) this.events.unsupported(call);
   }
@@ -212,7 +212,7 @@ export class Session {
   }
 
   isIdle(): boolean {
-    return this.acquires.size + this.queries.size + this.releases.size === 0;
+    return this.attempts.size + this.queries.size + this.releases.size === 0;
   }
 
   foundDead(): void {
@@ -238,7 +238,7 @@ export class Session {
       for (const reply of this.decoder.decode(bytes)) {
         if (this.endReason) return;
         if (reply.op >= "a" && this.level < LEVEL) throw new MalformedFrame("a level that was not offered");
-        this.take(this.level1.translate(reply));
+        this.handleReply(this.level1.translate(reply));
       }
     } catch (error) {
       if (!(error instanceof MalformedFrame)) throw error;
@@ -256,7 +256,7 @@ export class Session {
     for (const { timers } of this.queries.values()) for (const timer of timers) timer.cancel();
     // After a plain close the kernel keeps sending. That is useful for a release, but an acquire could be granted
     // after an outage, when its call has ended, and a release by name could arrive after the name has acquired again.
-    const mustDiscard = this.acquires.size > 0 || this.hasQuery(({ query }) => query.mustNotBeLate);
+    const mustDiscard = this.attempts.size > 0 || this.hasQuery(({ query }) => query.mustNotBeLate);
     const isRefused = isRefusal(reason) || reason.kind === "auth";
     this.link.close(mustDiscard && !isRefused ? "reset" : "orderly");
     this.events.ended(this, reason);
@@ -264,34 +264,34 @@ export class Session {
 
   /** Returns whether the lock table answered a request that was sent after `at`. */
   hasAnsweredSince(at: ClockReading): boolean {
-    return this.answered !== undefined && this.answered.awake > at.awake;
+    return this.answeredSentAt !== undefined && this.answeredSentAt.awake > at.awake;
   }
 
   private frameOf(call: Call, now: number, at: ClockReading): Buffer {
-    if (call instanceof AcquireCall) return this.acquireFrame(call, now, at);
+    if (call instanceof AcquireAttempt) return this.acquireFrame(call, now, at);
     if (call instanceof QueryCall) return this.queryFrame(call, at);
     return this.releaseFrame(call.key, call.token, call, now, at);
   }
 
-  private acquireFrame(call: AcquireCall, now: number, at: ClockReading): Buffer {
-    const { request, claim, owner } = call;
-    const wait = call.waitSeconds(now);
-    call.state = "sent";
-    call.sent = { session: this, at };
-    call.waitEnd = now + wait * 1000;
-    call.outlastsFrame = request.deadline - now > WAIT_SECONDS_MAX * 1000;
-    this.acquires.set(owner, call);
+  private acquireFrame(attempt: AcquireAttempt, now: number, at: ClockReading): Buffer {
+    const { request, claim, owner } = attempt;
+    const wait = attempt.waitSeconds(now);
+    attempt.state = "sent";
+    attempt.sent = { session: this, at };
+    attempt.waitEnd = now + wait * 1000;
+    attempt.outlastsFrame = request.deadline - now > WAIT_SECONDS_MAX * 1000;
+    this.attempts.set(owner, attempt);
     let frame: Buffer;
     if (this.level1.isNeeded) {
-      frame = this.level1.acquire(call, wait, at);
+      frame = this.level1.acquire(attempt, wait, at);
     } else {
-      call.sentUnder = claim;
-      claim.attempt += 1;
+      attempt.sentUnder = claim;
+      claim.attemptNumber += 1;
       claim.openAttempts += 1;
-      frame = claimedFrame(wait, owner, claim.secret, claim.attempt, request);
+      frame = claimedFrame(wait, owner, claim.secret, claim.attemptNumber, request);
       if (request.limit > 1) frame = withAttributes(frame, DETAILS);
     }
-    this.events.acquireSent(call);
+    this.events.attemptSent(attempt);
     return frame;
   }
 
@@ -303,12 +303,12 @@ export class Session {
     const endIfSilentFor = (ms: number, before: number) => {
       timers[0] = this.time.after(ms, () => {
         if (this.replies === before) this.endAsSilent();
-        else endIfSilentFor(RELEASE_ANSWER_MS_MAX, this.replies);
+        else endIfSilentFor(REPLY_TIMEOUT_MS, this.replies);
       });
     };
-    endIfSilentFor(waitMs + RELEASE_ANSWER_MS_MAX, replies);
+    endIfSilentFor(waitMs + REPLY_TIMEOUT_MS, replies);
     if (patienceMs !== undefined) {
-      timers.push(this.time.after(patienceMs, () => this.suspect(replies, patienceMs)));
+      timers.push(this.time.after(patienceMs, () => this.renewalOverdue(replies, patienceMs)));
     }
     this.queries.set(owner, { call, at, timers });
     call.session = this;
@@ -316,11 +316,11 @@ export class Session {
     return call.query.frame(owner, this.hasServed);
   }
 
-  private suspect(replies: number, patienceMs: number): void {
-    this.events.suspect(this);
+  private renewalOverdue(replies: number, patienceMs: number): void {
+    this.events.renewalOverdue(this);
     // A new connection helps if only this one is dead. It would end the acquires here as unknown, so a
     // short lease does not close it under them.
-    const mayClose = this.acquires.size === 0 || patienceMs >= SILENCE_MS_MIN;
+    const mayClose = this.attempts.size === 0 || patienceMs >= SILENCE_MS_MIN;
     if (this.replies === replies && mayClose) this.endAsSilent();
   }
 
@@ -336,7 +336,7 @@ export class Session {
     at: ClockReading,
     grant = call?.grant,
   ): Buffer {
-    const due = now + RELEASE_ANSWER_MS_MAX;
+    const due = now + REPLY_TIMEOUT_MS;
     const claim = grant?.claim.isStored && !this.level1.isNeeded ? grant.claim : undefined;
     const owner = claim && this.events.newOwner();
     const sent = { key, token, at, due, call, owner, wasTriedBefore: call?.wasTried ?? false };
@@ -347,30 +347,30 @@ export class Session {
     return withdrawFrame(owner, token, claim.secret, key);
   }
 
-  private take(reply: Reply): void {
+  private handleReply(reply: Reply): void {
     // A node whose lock table is stuck still answers probes, so they must not count as progress.
     if (reply.op !== "H" || this.level === 0) this.replies += 1;
     switch (reply.op) {
       case "g":
-        return this.takeGrant(reply);
+        return this.handleGrant(reply);
       case "T":
-        return this.takeRefusal(reply, this.singleServerError() ?? new TicketingError("timeout"));
+        return this.handleRefusal(reply, this.singleServerError() ?? new TicketingError("timeout"));
       case "b": {
-        if (!this.acquires.has(reply.owner)) return this.takeQueryReply(reply);
+        if (!this.attempts.has(reply.owner)) return this.handleQueryReply(reply);
         const error = reply.cause === "silent" ? undefined : refusalError(reply.cause);
-        return this.takeRefusal(reply, namedRefusal(reply.attributes) ?? error);
+        return this.handleRefusal(reply, namedRefusal(reply.attributes) ?? error);
       }
       case "k":
       case "d":
       case "h":
       case "S":
       case "U":
-        return this.takeQueryReply(reply);
+        return this.handleQueryReply(reply);
       case "H":
-        return this.takeLevel(reply.level);
+        return this.handleLevel(reply.level);
       case "R":
       case "N":
-        return this.takeReleased(this.findRelease(reply.token, reply.key), reply.op === "R");
+        return this.handleReleaseReply(this.findRelease(reply.token, reply.key), reply.op === "R");
       case "L":
         this.hasAnnounced = true;
         if (this.events.leaderAnnounced(this, reply.address)) this.mayHaveLed = true;
@@ -379,14 +379,14 @@ export class Session {
         this.events.refused(this, reply.address);
         return this.end({ kind: this.mayHaveLed ? "refused" : "not_leading" });
       case "E":
-        return this.takeError(reply.reason);
+        return this.handleError(reply.reason);
     }
   }
 
-  private takeLevel(level: number): void {
+  private handleLevel(level: number): void {
     if (!this.hasSentHello) throw new MalformedFrame("an answer without a request");
     const hello = this.findRelease(0n, HELLO_KEY);
-    if (hello) this.forgetRelease(hello);
+    if (hello) this.removeRelease(hello);
     if (hello?.call) this.events.releaseAnswered(hello.call, "not_current");
     if (level >= LEVEL) return this.setLevel(LEVEL);
     if (this.hasServed) return this.setLevel(1);
@@ -401,21 +401,21 @@ export class Session {
     this.events.writable();
   }
 
-  private takeGrant(reply: Reply & { readonly op: "g" }): void {
+  private handleGrant(reply: Reply & { readonly op: "g" }): void {
     const { key, token } = reply;
-    const call = this.takeAcquire(reply.owner, key);
-    if (!call?.sent) return this.events.strayGrant(key, token);
-    const leaseMs = call.request.leaseSeconds * 1000;
-    const { at } = call.sent;
+    const attempt = this.removeAttempt(reply.owner, key);
+    if (!attempt?.sent) return this.events.releaseStrayGrant(key, token);
+    const leaseMs = attempt.request.leaseSeconds * 1000;
+    const { at } = attempt.sent;
     const term = { since: at, ms: leaseMs + Math.min(reply.waitedMs, elapsed(at, this.time.read())) };
-    const grant = new Grant(call.sentUnder, token, leaseMs, term, this.time);
+    const grant = new Grant(attempt.sentUnder, token, leaseMs, term, this.time);
     // An exclusive request does not ask for its slot.
-    if (grant.claim.isStored) grant.slot = call.request.limit === 1 ? 0 : numberOf(reply.attributes?.slot);
+    if (grant.claim.isStored) grant.slot = attempt.request.limit === 1 ? 0 : numberOf(reply.attributes?.slot);
     const error = this.singleServerError();
     // Here, because no other address knows this grant.
     if (error) this.giveBack(grant);
-    this.events.acquireAnswered(call, error ?? grant);
-    this.served();
+    this.events.attemptAnswered(attempt, error ?? grant);
+    this.markServed();
   }
 
   private singleServerError(): TicketingError | undefined {
@@ -427,22 +427,22 @@ export class Session {
     const { key, token } = grant;
     this.isWriting = true;
     this.link.send(this.releaseFrame(key, token, undefined, this.time.now(), this.time.read(), grant));
-    this.awaitReleases();
+    this.startReleaseTimer();
   }
 
   /** Without an error the acquire was dropped as silent. */
-  private takeRefusal(reply: { readonly owner: bigint; readonly key: string }, error?: TicketingError): void {
-    const call = this.takeAcquire(reply.owner, reply.key);
-    if (!call) throw new MalformedFrame("an answer without a request");
-    if (error) this.events.acquireAnswered(call, error);
-    else this.events.acquireDropped(call);
-    this.served();
+  private handleRefusal(reply: { readonly owner: bigint; readonly key: string }, error?: TicketingError): void {
+    const attempt = this.removeAttempt(reply.owner, reply.key);
+    if (!attempt) throw new MalformedFrame("an answer without a request");
+    if (error) this.events.attemptAnswered(attempt, error);
+    else this.events.attemptDropped(attempt);
+    this.markServed();
   }
 
-  private takeQueryReply(reply: QueryReply): void {
+  private handleQueryReply(reply: QueryReply): void {
     const release = this.claimedReleases.get(reply.owner);
     if (release?.key === reply.key && (reply.op === "d" || reply.op === "b")) {
-      return this.takeReleased(release, reply.op === "d" && reply.isReleased);
+      return this.handleReleaseReply(release, reply.op === "d" && reply.isReleased);
     }
     const sent = this.queries.get(reply.owner);
     if (sent?.call.query.key !== reply.key || (reply.op !== "b" && reply.op !== sent.call.query.op)) {
@@ -452,10 +452,10 @@ export class Session {
     for (const timer of sent.timers) timer.cancel();
     sent.call.query.replied?.(reply, sent.at);
     this.events.queryAnswered(sent.call, reply);
-    this.served();
+    this.markServed();
   }
 
-  private takeError(reason: string): void {
+  private handleError(reason: string): void {
     switch (reason) {
       case "no_leader":
         this.events.refused(this, undefined);
@@ -480,22 +480,22 @@ export class Session {
     }
   }
 
-  private takeAcquire(owner: bigint, key: string): AcquireCall | undefined {
-    const call = this.acquires.get(owner);
-    if (call?.request.key !== key) return undefined;
-    this.acquires.delete(owner);
-    return call;
+  private removeAttempt(owner: bigint, key: string): AcquireAttempt | undefined {
+    const attempt = this.attempts.get(owner);
+    if (attempt?.request.key !== key) return undefined;
+    this.attempts.delete(owner);
+    return attempt;
   }
 
-  private takeReleased(sent: SentRelease | undefined, isReleased: boolean): void {
+  private handleReleaseReply(sent: SentRelease | undefined, isReleased: boolean): void {
     if (!sent) throw new MalformedFrame("an answer without a request");
-    this.forgetRelease(sent);
-    if (!this.hasAnsweredSince(sent.at)) this.answered = sent.at;
+    this.removeRelease(sent);
+    if (!this.hasAnsweredSince(sent.at)) this.answeredSentAt = sent.at;
     if (sent.call) {
       const ended = sent.wasTriedBefore ? "over" : "not_current";
       this.events.releaseAnswered(sent.call, isReleased ? "released" : ended);
     }
-    this.served();
+    this.markServed();
     // A leader that knows only level 1 answers the hello like any release.
     if (this.wasOfferedLess || sent.key === HELLO_KEY) this.setLevel(1);
     if (this.isAskedIfLeading && !this.endReason) this.events.foundLeading(this);
@@ -510,20 +510,20 @@ export class Session {
     return undefined;
   }
 
-  private forgetRelease(sent: SentRelease): void {
+  private removeRelease(sent: SentRelease): void {
     this.releases.delete(sent);
     if (sent.owner !== undefined) this.claimedReleases.delete(sent.owner);
     this.roundTripMs = this.time.now() - sent.at.awake;
   }
 
-  private served(): void {
+  private markServed(): void {
     if (this.hasServed) return;
     this.hasServed = true;
     this.events.served(this);
   }
 
   /** Ends the connection when the oldest release is overdue. One timer serves all of them. */
-  private awaitReleases(): void {
+  private startReleaseTimer(): void {
     if (this.endReason || this.releaseTimer) return;
     const [oldest] = this.releases;
     if (!oldest) return;
@@ -531,7 +531,7 @@ export class Session {
     this.releaseTimer = this.time.after(Math.max(0, ms), () => {
       this.releaseTimer = undefined;
       if (this.releases.has(oldest)) this.endAsSilent();
-      else this.awaitReleases();
+      else this.startReleaseTimer();
     });
   }
 }

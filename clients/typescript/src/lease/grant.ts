@@ -38,7 +38,7 @@ export class Grant {
   /** True once the server has cut a renewal short at the identity's maximum hold. */
   private isLastTerm = false;
   /** The caller's maximum hold. */
-  private hold: Term | undefined;
+  private maxHold: Term | undefined;
   /** They are called when the loss comes sooner than expected. */
   readonly listeners = new Set<() => void>();
   private lostBy: Loss | undefined;
@@ -53,7 +53,7 @@ export class Grant {
   /** True if it does not apply to the lease either, because a block or a job has declared that budget. */
   hasFullGrace = false;
   /** True while the default margin is suspended: no renewal has had its chance, and the holder has not asked. */
-  awaitsTry = false;
+  isMarginSuspended = false;
   /** The advice after an expiry, if nothing renews the lease, in the background or by hand. */
   remedy: string | undefined;
   /** Returns why the latest renewal has not succeeded. It is unset after a success. */
@@ -75,9 +75,9 @@ export class Grant {
 
   /** Returns the time that is surely left of the lease; 0 once the lock is lost. */
   remainingMs(): number {
-    const ms = Math.min(this.msLeftOf(this.term), this.msLeftOf(this.hold));
+    const ms = Math.min(this.msLeftOf(this.term), this.msLeftOf(this.maxHold));
     const isDue = ms <= 0 || (ms <= this.marginMs && this.graceLeftMs() <= 0);
-    if (isDue) this.lose(this.isExtendable() ? "expired" : "max_hold");
+    if (isDue) this.recordLoss(this.isExtendable() ? "expired" : "max_hold");
     return this.lostBy ? 0 : ms;
   }
 
@@ -97,19 +97,19 @@ export class Grant {
 
   /** Makes the lock lost after this time from now at the latest. The server keeps it until the last lease ends. */
   limitHold(ms: number): void {
-    if (ms !== Infinity) this.hold = { since: this.time.read(), ms };
+    if (ms !== Infinity) this.maxHold = { since: this.time.read(), ms };
   }
 
   /** Returns whether the lease ends before any maximum hold. */
   isExtendable(): boolean {
     // One reading for both, or the answer could change back and forth while the two ends are close.
     const now = this.time.read();
-    return !this.isLastTerm && this.msLeftOf(this.term, now) < this.msLeftOf(this.hold, now);
+    return !this.isLastTerm && this.msLeftOf(this.term, now) < this.msLeftOf(this.maxHold, now);
   }
 
   /** Returns the lease for a renewal. The last one is shorter, so that it ends with the maximum hold. */
   nextLeaseSeconds(): number {
-    return Math.max(1, Math.ceil(Math.min(this.leaseMs, this.msLeftOf(this.hold)) / 1000));
+    return Math.max(1, Math.ceil(Math.min(this.leaseMs, this.msLeftOf(this.maxHold)) / 1000));
   }
 
   get loss(): Loss | undefined {
@@ -125,22 +125,22 @@ export class Grant {
   }
 
   /** Ends the lease now. */
-  end(loss: Loss): void {
-    this.lose(this.loss ?? loss);
+  endAsLost(loss: Loss): void {
+    this.recordLoss(this.loss ?? loss);
     this.notify();
   }
 
   /** Lets the default margin apply. */
-  endTry(): void {
-    this.awaitsTry = false;
+  resumeMargin(): void {
+    this.isMarginSuspended = false;
     this.notify();
   }
 
   /** The holder asks for the state of its lock, and may then start a step that needs the whole margin. */
-  holderAsks(): void {
-    if (!this.awaitsTry || this.remainingMs() > this.marginMs) return;
+  holderChecks(): void {
+    if (!this.isMarginSuspended || this.remainingMs() > this.marginMs) return;
     this.obstacle = () => STALLED;
-    this.endTry();
+    this.resumeMargin();
   }
 
   /** Work that has blocked the event loop got no renewal and no signal. It is done, so only the deadline counts. */
@@ -150,12 +150,12 @@ export class Grant {
 
   /** Ends, in the background, a grant that no caller has received. */
   giveBack(): void {
-    this.claim.abandon();
+    this.claim.withdrawIfOpen();
     this.claim.grantUnused(this.token);
   }
 
   /** Logs that the holder has lost the lock, at most once. */
-  report(text: string): void {
+  logLoss(text: string): void {
     const { logger } = this;
     this.logger = undefined;
     logger?.warn(`ticketing: lost ${JSON.stringify(this.key)} with token ${this.token}: ${text}`);
@@ -165,19 +165,19 @@ export class Grant {
     for (const listener of [...this.listeners]) listener();
   }
 
-  private lose(loss: Loss): void {
+  private recordLoss(loss: Loss): void {
     if (this.lostBy) return;
     this.lostBy = loss;
     const detail = loss === "expired" && (this.obstacle?.() ?? this.remedy);
     this.explanation = detail ? `${LOSSES[loss]}: ${detail}` : LOSSES[loss];
-    this.report(this.explanation);
+    this.logLoss(this.explanation);
   }
 
   /** Returns the time for which the margin does not apply. */
   private graceLeftMs(): number {
     if (!this.grace) return 0;
     if (this.hasFullGrace || !this.isExtendable()) return this.msLeftOf(this.grace);
-    return this.awaitsTry ? Infinity : 0;
+    return this.isMarginSuspended ? Infinity : 0;
   }
 
   private msLeftOf(term: Term | undefined, now?: ClockReading): number {

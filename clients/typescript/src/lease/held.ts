@@ -16,7 +16,7 @@ export class HeldGrants {
   }
 
   /** Returns a grant beside which a request with this key and limit cannot be granted. */
-  excluding(key: string, limit: number): Grant | undefined {
+  conflictingWith(key: string, limit: number): Grant | undefined {
     return this.byKey.get(key)?.find((grant) => Math.min(grant.limit, limit) === 1 && !grant.loss);
   }
 

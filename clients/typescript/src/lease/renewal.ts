@@ -75,7 +75,7 @@ export class Renewal {
     private readonly time: Time,
     private readonly isWanted: () => boolean,
   ) {
-    this.hasDefaultMargin = grant.awaitsTry;
+    this.hasDefaultMargin = grant.isMarginSuspended;
     this.schedule(0);
     if (grant.limit === 1) this.watchTimer = time.after(WATCH_AFTER_MS, () => this.startWatch(), "background");
   }
@@ -86,7 +86,7 @@ export class Renewal {
     this.cancelRenewal?.();
     this.stopWatch();
     this.tryTimer?.cancel();
-    this.grant.endTry();
+    this.grant.resumeMargin();
   }
 
   private schedule(pauseMs: number): void {
@@ -112,13 +112,13 @@ export class Renewal {
       if (this.isStopped || error?.code === "closed") return this.stop();
       if (error) return this.schedule(RETRY_PAUSE_MS * (0.5 + 0.5 * Math.random()));
       this.tryTimer?.cancel();
-      [this.tryTimer, grant.awaitsTry] = [undefined, this.hasDefaultMargin];
+      [this.tryTimer, grant.isMarginSuspended] = [undefined, this.hasDefaultMargin];
       this.schedule(0);
     });
   }
 
   private countTicks(left: number, tickMs: number): void {
-    if (left === 0) return this.grant.endTry();
+    if (left === 0) return this.grant.resumeMargin();
     const ms = Math.min(tickMs, Math.floor(this.grant.remainingMs() / 2 / left));
     this.tryTimer = this.time.after(ms, () => this.countTicks(left - 1, ms), "background");
   }

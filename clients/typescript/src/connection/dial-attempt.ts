@@ -38,7 +38,7 @@ export interface Connection {
   readonly roundTripMs: number;
 }
 
-export class Attempt {
+export class DialAttempt {
   /** Is rejected with a {@link DisconnectReason}. */
   readonly connection: Promise<Connection>;
   private socket: net.Socket | undefined;
