@@ -1,4 +1,9 @@
-/** The interface between a client and the source of its locks: real servers, or a table in memory. */
+/**
+ * The interface between a client and the source of its locks: real servers (call/remote.ts), or a table in memory
+ * (api/memory.ts). Everything above it, such as tickets, renewal and `once`, is the same for both.
+ *
+ * A backend reports each result to a callback, the `Answer`, and may do so before the method returns.
+ */
 
 import { TicketingError, forCaller } from "./errors.js";
 import type { Grant } from "./lease/grant.js";
@@ -22,9 +27,9 @@ export interface Holders {
  * The result of a release.
  *
  * - `released`: the release ended the grant: the lock was held until then.
- * - `not_current`: the grant had ended before: its lease was over, or its token had been released.
+ * - `not_current`: the grant had ended before: its lease had expired, or its token had been released.
  * - `over`: the grant has ended, but it is unknown whether the lock was held until now. An earlier try
- *   of this release may have ended the grant; its answer was lost. Or a ticket's release began in time, and the reply
+ *   of this release may have ended the grant; its reply was lost. Or a ticket's release began in time, and the reply
  *   that the grant had ended arrived only after the end of its lease.
  */
 export type ReleaseOutcome = "released" | "not_current" | "over";
@@ -45,14 +50,14 @@ export type Attributes = Readonly<Record<string, string>>;
 /** Asks for the attributes of the reply. */
 export const DETAILS: Attributes = { details: "" };
 
-/** The reply to a `u`. */
+/** The reply to a step of a run. */
 export interface StepReply {
-  /** The label of the run's record, if that precludes the work. */
+  /** The label of the run's record, if it has one that makes this caller skip the work. */
   readonly label?: string | undefined;
   readonly attributes?: Attributes;
 }
 
-/** What a caller asks for, checked. */
+/** The checked options of an acquire of one key. */
 export interface AcquireRequest {
   readonly key: string;
   readonly leaseSeconds: number;
@@ -63,43 +68,52 @@ export interface AcquireRequest {
   /** True if another attempt follows an unknown outcome or a busy server. */
   readonly retries: boolean;
   readonly label: string;
-  /** The number of holders that it accepts, itself included. */
+  /** The maximum number of holders, this one included: 1 for an exclusive lock. */
   readonly limit: number;
   /** True if the grant is to be renewed. */
   readonly renews: boolean;
-  /** If nobody asked for the renewal: the work budget of the plain lease that replaces it at level 1. */
+  /**
+   * Is set for a block that renews only by default. A server of level 1 cannot renew, so there the block gets one plain
+   * lease instead of failing, with this work budget.
+   */
   readonly plainBudgetMs?: number | undefined;
-  /** The name for which a sticky grant is to follow. */
+  /** For a sticky acquire: the name that the grant will then be converted for. */
   readonly holder?: string;
-  /** True if a run is to follow. */
+  /** True if this acquires the key of a job, for `once`. */
   readonly isJob?: boolean;
 }
 
-/** The step in a `u`. */
+/** The steps of a run. A begin checks for a record, and a finish writes it and releases the job's key. */
 export enum Step {
   Begin = 1,
+  /** A begin that also writes the record, so that no caller takes over if the runner dies. */
   BeginAtMostOnce = 2,
   Finish = 3,
 }
 
-/** An `s`, `x` or `u`. A number or claim that is missing is zero. */
+/** A request about a sticky lock or a run. A number or claim that is missing is sent as zero. */
 export interface Command {
+  /** `"s"` extends or converts a sticky lock, `"x"` releases one, and `"u"` is a step of a run. */
   readonly op: "s" | "x" | "u";
   readonly key: string;
   /** The holder's name, or the run's id. */
   readonly name: string;
+  /** The lease of the sticky lock, or the time for which the run's record is kept. */
   readonly seconds?: number;
   /** Without one the label stays as it is. */
   readonly label?: string | undefined;
+  /** The grant that the command is about, which `claim` proves to be the caller's. */
   readonly token?: bigint;
   readonly claim?: Uint8Array;
   readonly step?: Step;
-  /** Makes an `s` an acquire with this limit, which the name's grant must satisfy. It replaces token and claim. */
+  /**
+   * Makes an extension an acquire with this limit, which the name's grant must satisfy. It replaces token and claim.
+   */
   readonly limit?: number;
   readonly attributes?: Attributes;
 }
 
-/** Takes the result of a call. */
+/** Receives the result of a call, or its error. */
 export type Answer<T> = (answer: T | TicketingError) => void;
 
 /** Ends a call whose caller is gone. It does nothing after the answer. */
@@ -120,7 +134,7 @@ export interface PollLimits {
   readonly waitSeconds: number;
   /** The time limit of the call. A watch has none. */
   readonly timeoutMs?: number;
-  /** It fails with `no_leader` if no leader has had it for this time, or the answer is that late. */
+  /** The poll fails with `no_leader` after this time without a leader, or if its reply is this late. */
   readonly contactMs?: number;
 }
 
@@ -129,23 +143,24 @@ export interface Backend {
   /** The number of tickets that may still start to watch their key. */
   spareWatches: number;
   readonly logger?: Logger | undefined;
+  /** The grants of this client's tickets. */
   readonly held: HeldGrants;
   /** True once {@link close} has been called. */
   readonly isClosing: boolean;
   /** A call that is cancelled is answered with an error, and a grant that still arrives is released. */
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel;
-  /** Extends or ends the grant, according to the server's answer. Without one `answer` gets an error. */
+  /** Extends or ends the grant, according to the server's reply. If there is none, `answer` gets an error. */
   renew(grant: Grant, timeoutMs: number, answer: Answer<undefined>): Cancel;
   /** Answers with the holders once their version differs from `version`, or after `waitSeconds`. */
   poll(key: string, version: bigint, limits: PollLimits, answer: Answer<Holders>): Cancel;
-  /** With `grant` it ends that grant only, even if another one has the same token. */
+  /** Releases by token. With `grant` it ends that grant only, even if another one has the same token. */
   release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant, timeoutMs?: number): void;
   /**
    * Extends the name's grant, or converts a short one. It fails with `lock_lost` if there is neither, and with a
    * `HeldByNameError` if the name's grant has a larger limit than the command.
    */
   stick(command: Command, timeoutMs: number, answer: Answer<StickyGrant>): Cancel | void;
-  /** Releases the name's grant. `timeoutMs` applies to each request that this takes. */
+  /** Releases the sticky grant of a name. `timeoutMs` applies to each request that this takes. */
   unstick(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void;
   /** Takes a step of a run. With the attribute `schedule` it only names the run, and every error is definitive. */
   step(command: Command, timeoutMs: number, answer: Answer<StepReply>): Cancel | void;

@@ -1,14 +1,17 @@
 /**
  * The client of Ticketing, a lock service, for Node.js.
  *
- * A `Client` checks a call and gives it one deadline. The `Dispatcher` passes it to the connection of
- * the node that leads (`Routes`), or queues it until there is one. That connection's `Session` writes
- * it together with others and finds the answer to it. What becomes of an acquire is decided by one
- * table (`acquire-state`) for each attempt, and by an `Acquisition` between attempts.
- *
  * An acquire is sent a second time only after a definitive refusal, or if its caller asked for that. If an
  * outcome is unknown, the client says so and does not guess. A grant that no caller waits for is given back.
  */
+
+// docs/internals/LIBRARIES.md explains the design, which all five libraries share. This is what is special in Node.js:
+//
+// - Everything runs on the program's event loop, so no lock guards shared state. Below the public calls, results travel
+//   through callbacks, which run synchronously and may start another call. So update the state before you call one.
+// - Work that blocks the event loop also blocks renewals and timers. So a check for a loss reads the clock itself, and
+//   the heartbeat and the renewal count a stall as one tick.
+// - Connections and the timers of pending calls keep the process running. Timers marked "background" do not.
 
 export type { Holder, ReleaseOutcome, StickyGrant } from "./backend.js";
 export type { OnceOptions } from "./call/job.js";

@@ -1,14 +1,15 @@
 /**
- * The adapter for servers below protocol level 4, to which the client speaks level 1. The rest is written for claims.
+ * The adapter for servers below protocol level 4, to which the client speaks level 1. Each session has one, so that the
+ * rest of the library can assume claims: the secrets by which a server recognizes the attempts of one call.
  *
- * It sends an acquire as `A`, and translates the replies `A` and `B` to `g` and `b`. Such a server stores no
- * claim, so a grant is given back and released by its token alone, and nothing can be renewed, shared or
- * watched.
+ * A server of level 1 stores no claim. So a grant is given back and released by its token alone, and nothing can be
+ * renewed, shared or watched. The adapter encodes acquires in the old form, and translates the old grants and refusals
+ * to the new ones.
  *
- * An `A` does not report how long its request waited. But servers answer in the order in which they decide,
- * so a release that is answered before the grant was also sent before the grant. While an acquire waits, a
- * probe is sent each second: a release of token 0, which changes nothing. The lease counts from the newest
- * one that was answered.
+ * An old grant does not report how long its request waited, so a lease of 30 s would seem spent after a wait of 30 s.
+ * But servers reply in the order in which they decide, so a release whose reply precedes the grant was also sent before
+ * the grant. While an acquire waits, the adapter sends a probe each second: a release of token 0, which changes
+ * nothing. The lease counts from the newest release that has its reply.
  */
 
 import { type AcquireAttempt, type Call, QueryCall, ReleaseCall } from "./call/calls.js";
@@ -31,7 +32,10 @@ export interface Connection {
   checkLeader(): void;
 }
 
-/** Stands in for the claim of a call during one attempt. */
+/**
+ * Stands in for the claim of a call during one attempt at level 1. It counts that attempt as one that no withdrawal
+ * reaches, and gives back an unused grant by its token.
+ */
 class Unclaimed extends Claim {
   override readonly isStored = false;
 
@@ -54,7 +58,7 @@ class Unclaimed extends Claim {
 
 /** The part of one session that deals with level 1. `release` gets the grants that no caller takes. */
 export class Adapter {
-  /** The time at which each unanswered `A` was sent, by its owner. */
+  /** The time at which each attempt without a reply was sent, by its owner id. */
   private readonly sentAt = new Map<bigint, ClockReading>();
   private timer: Timer | undefined;
 
@@ -68,15 +72,17 @@ export class Adapter {
     return this.connection.level === 1;
   }
 
-  /** Returns whether the call must end without being sent here. */
+  /** Returns whether the request needs more than this server offers, and so must end without being sent. */
   refuses(call: Call): boolean {
     if (call instanceof ReleaseCall) return mustNotRelease(call.grant, this.isNeeded);
+    // Level 1 has no queries, such as renewals or polls. Level 4 accepts everything.
     if (!this.isNeeded || call instanceof QueryCall) return this.isNeeded;
     const { renews, plainBudgetMs, limit, holder } = call.request;
+    // An acquire needs level 4 if its caller asked for renewal, or if it is shared or sticky.
     return (renews && plainBudgetMs === undefined) || limit > 1 || holder !== undefined;
   }
 
-  /** Returns the frame for an attempt. Its label is dropped. */
+  /** Returns the frame for an attempt, and starts the probes. The label is dropped, because level 1 has none. */
   acquire(attempt: AcquireAttempt, wait: number, at: ClockReading): Buffer {
     attempt.sentUnder = new Unclaimed(attempt.claim, this.release);
     this.sentAt.set(attempt.owner, at);
@@ -84,12 +90,14 @@ export class Adapter {
     return acquireFrame(wait, attempt.request.leaseSeconds, attempt.owner, attempt.request.key);
   }
 
-  /** Returns the reply in its form with claims. */
+  /** Returns the reply as a server of level 4 would have sent it. */
   translate(reply: WireReply): Reply {
+    // Only the replies to an acquire matter here: a grant, busy, and a timeout.
     if (reply.op !== "A" && reply.op !== "B" && reply.op !== "T") return reply;
     const [at, { answeredSentAt }] = [this.sentAt.get(reply.owner), this.connection];
     this.sentAt.delete(reply.owner);
     if (reply.op !== "A") return reply.op === "T" ? reply : { ...reply, op: "b", cause: undefined };
+    // The request waited at least until the newest answered release was sent.
     return { ...reply, op: "g", waitedMs: at && answeredSentAt ? Math.max(0, answeredSentAt.awake - at.awake) : 0 };
   }
 
@@ -97,6 +105,7 @@ export class Adapter {
     this.timer?.cancel();
   }
 
+  /** Sends a probe and schedules the next one, as long as an attempt is waiting. */
   private probe(): void {
     this.timer = undefined;
     if (this.sentAt.size === 0) return;
@@ -115,8 +124,8 @@ export function acquireFrame(wait: number, lease: number, owner: bigint, key: st
 }
 
 /**
- * Returns whether a lost grant could be released only by its token. That could end a successor's grant,
- * because a single server that restarts reuses tokens.
+ * Returns whether a grant is lost, and could be released only by its token. That could end a successor's grant, because
+ * a single server that restarts reuses tokens.
  */
 export function mustNotRelease(grant: Grant | undefined, isLevel1 = false): boolean {
   return grant !== undefined && (isLevel1 || !grant.claim.isStored) && grant.loss !== undefined;

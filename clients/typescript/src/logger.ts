@@ -6,5 +6,5 @@ export interface Logger {
   warn(message: string): void;
 }
 
-/** Reports what a program should know even if it has no logger. */
+/** Is used if the program has no logger. It emits warnings as warnings of the process, and drops the rest. */
 export const DEFAULT_LOGGER: Logger = { debug() {}, warn: (message) => process.emitWarning(message) };

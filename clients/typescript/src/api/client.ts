@@ -1,4 +1,7 @@
-/** The client of one server or cluster: its settings are checked here, and its calls begin here. */
+/**
+ * The public calls. Each checks its arguments, and passes them to a backend: real servers for `Client`, or a table in
+ * memory for `MemoryClient`. The calls that take several steps continue in the folder `call`.
+ */
 
 import { acquire, runAndRelease, retryIfLate } from "../call/acquiring.js";
 import type { OnceOptions } from "../call/job.js";
@@ -75,7 +78,7 @@ export type Locker = Pick<
 
 /** The calls of a client, on any backend. */
 export class BaseClient {
-  /** Ends the pauses of watches. */
+  /** The functions that end the sleeps of watches and of early jobs. Closing calls them. */
   private readonly pauses = new Set<() => void>();
 
   protected constructor(
@@ -229,6 +232,8 @@ export class BaseClient {
     const { backend, time } = this;
     checkShape(options, { leaseMs: "number", workBudgetMs: "number", signal: "signal" });
     const { leaseMs = ELECTION_LEASE_MS_DEFAULT } = options;
+    // A budget above half the lease is cut to that. The plan then gets `graceMs` and `hasDefaultMargin` from the
+    // caller's own options, because it would take the computed budget for an explicit one.
     const graceMs = options.workBudgetMs ?? leaseMs / 3;
     const hasDefaultMargin = typeof options.workBudgetMs !== "number";
     const workBudgetMs = Math.min(graceMs, leaseMs / 2);
@@ -257,10 +262,11 @@ export class BaseClient {
     const { signal, onContact } = options;
     const limits = { waitSeconds: WATCH_WAIT_SECONDS, contactMs: CONTACT_TIMEOUT_MS };
     const subject = `ticketing: the watch of ${JSON.stringify(key)}`;
+    // Each round is one long poll. `known` is the version of the holders that was yielded last.
     for (let known = 0n, hasContact = true; ; ) {
       let state: Holders;
       try {
-        // No state has version 0, so a leader replies to that at once.
+        // After a loss of contact, ask with version 0. No state has that, so a leader replies at once.
         state = await this.poll(key, hasContact ? known : 0n, limits, signal);
       } catch (error) {
         const isFinal = !(error instanceof TicketingError) || (error.code !== "busy" && error.code !== "no_leader");
@@ -270,7 +276,7 @@ export class BaseClient {
           onContact?.(false);
         }
         hasContact = false;
-        // On a slow link, a long list would otherwise be late every time.
+        // Allow more time for the next reply. On a slow link, a long list would otherwise be late every time.
         limits.contactMs = Math.min(2 * limits.contactMs, WATCH_WAIT_SECONDS * 1000);
         if (error.code === "busy") await this.pause(WATCH_RETRY_PAUSE_MS, signal);
         continue;
@@ -281,6 +287,7 @@ export class BaseClient {
       }
       hasContact = true;
       limits.contactMs = CONTACT_TIMEOUT_MS;
+      // The poll has ended without a change.
       if (state.version === known) continue;
       known = state.version;
       yield state.holders;
@@ -330,6 +337,7 @@ export class BaseClient {
     return promised<Holders>((answer) => this.backend.poll(key, version, limits, answer), signal);
   }
 
+  /** Sleeps for `ms`. Closing the client ends the sleep early, and `signal` rejects it. */
   private pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
     return promised<void>((answer) => {
       const end = () => {

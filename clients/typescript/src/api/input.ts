@@ -1,6 +1,7 @@
 /**
- * Reads files and variables as their authors see them, by the rules of the command line: see
- * docs/reference/INPUT.md. A token that the command line accepts must work here too.
+ * Parses token files and environment variables by the rules of the command line: see docs/reference/INPUT.md. Those
+ * rules ignore what editors and pasting add, such as quotes and invisible characters. A token that the command line
+ * accepts must work here too.
  */
 
 /** Spaces, control characters, and the invisible ones that come with pasted text. */
@@ -12,7 +13,7 @@ const SEPARATOR = new RegExp(`[,;${BLANK}]`, "u");
 const QUOTES = ['""', "''", "“”", "‘’"];
 const QUOTE_ENDS = new RegExp(`^[${QUOTES.join("")}]+|[${QUOTES.join("")}]+$`, "g");
 
-/** These show UTF-16 without a byte order mark, UTF-32, colour codes and raw bytes. */
+/** Control characters. They reveal UTF-16 without a byte order mark, UTF-32, colour codes or raw bytes. */
 const CONTROL = /[^\t\n -~\x80-\uffff]/;
 
 /** A line that may be a token, or else a comment or the fence of a code block. */
@@ -70,6 +71,7 @@ export function firstToken(file: Buffer): Buffer {
   return Buffer.from(clean(first));
 }
 
+/** A comment starts with `#`, `;` or `//`, and has a space, or no letter or digit. `#abc` could be a token. */
 function isComment(line: string): boolean {
   return /^(#|;|\/\/)/.test(line) && (/\p{White_Space}/u.test(line) || !/[\p{Alphabetic}\p{N}]/u.test(line));
 }

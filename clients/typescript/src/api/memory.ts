@@ -1,4 +1,9 @@
-/** A client whose locks live in memory, for testing programs that use locks. */
+/**
+ * A client whose locks live in memory, for testing programs that use locks.
+ *
+ * `MemoryTable` is a backend that plays the server: it keeps a queue, leases, sticky locks and the records of runs, and
+ * replies synchronously where it can. Tickets, renewal and `once` are the same code as in a real client.
+ */
 
 import {
   type AcquireRequest,
@@ -68,6 +73,7 @@ export class MemoryClient extends BaseClient {
   }
 }
 
+/** As at a server, the record of a run is a sticky grant on `key@id` under this name. */
 const RECORD_HOLDER = "once";
 
 /** The time by which a call may precede its tick: a quarter of the gap, as at a server. */
@@ -79,14 +85,16 @@ const MACROS = ["@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearl
 /** All tables share this counter, because the clock only has milliseconds, and fake timers may stop it. */
 let newestToken = 0n;
 
+/** One holder of a key. */
 interface Entry {
-  /** The lease as the holder counts it, and as the table does. */
+  /** The lease as the holder counts it. */
   readonly grant: Grant;
+  /** The lease as the table counts it. It has no margin, so it can outlast the holder's. */
   lease: Grant;
   request: AcquireRequest;
   /** The holder of a sticky grant. */
   name?: string;
-  /** Of a run's record. */
+  /** How the run ended, if this is a run's record. */
   outcome?: string | undefined;
   timer?: Timer;
 }
@@ -102,17 +110,20 @@ class Lock {
   readonly holders = new Set<Entry>();
   /** In the order of their arrival. */
   readonly waiters = new Set<Waiter>();
+  /** The watches that wait for the next change of the holders. */
   readonly polls = new Set<Answer<Holders>>();
   version = 1n;
-  /** Of a job: its latest run if that has no record, and the id of its last success. */
+  /** For a job's key: its latest run, if that has no record, with the number of attempts at it. */
   unrecorded: { readonly id: string; readonly attempt: number } | undefined;
+  /** For a job's key: the id of its last successful run. */
   lastSuccess: string | undefined;
 
+  /** Returns whether one more holder fits the request's limit, and that of every current holder. */
   hasRoomFor({ limit }: AcquireRequest): boolean {
     return this.holders.size < Math.min(limit, ...[...this.holders].map(({ request }) => request.limit));
   }
 
-  /** Returns the grant of this name, which only a sticky one has. Token 0 matches any. */
+  /** Returns the sticky grant of this name or, without a name, an ordinary grant. Token 0 matches any. */
   find(name: string | undefined, token = 0n): Entry | undefined {
     return [...this.holders].find((each) => each.name === name && [0n, each.lease.token].includes(token));
   }
@@ -122,6 +133,7 @@ class Lock {
     return { version: this.version, holders };
   }
 
+  /** Starts a new version of the holders, and reports it to the waiting polls. */
   changed(): void {
     this.version += 1n;
     const polls = [...this.polls];
@@ -131,11 +143,13 @@ class Lock {
 }
 
 class MemoryTable implements Backend {
-  /** The table stands in for the watches of tickets. */
+  /** Tickets need no watches here, because `free` notifies those that would have one. */
   spareWatches = 0;
   readonly held = new HeldGrants();
+  /** The errors that `failNext` has queued. */
   readonly failures: TicketingError[] = [];
   private readonly locks = new Map<string, Lock>();
+  /** The grants of the running jobs, which are still served after `close`. */
   private readonly jobs = new Set<Grant>();
   isClosing = false;
 
@@ -147,6 +161,7 @@ class MemoryTable implements Backend {
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
     if (this.isClosing) return refuseAsClosed(answer);
     for (let failure = this.failures.shift(); failure; failure = this.failures.shift()) {
+      // A real call would retry after this failure. An immediate try retries only an unknown outcome.
       if (request.retries && !(request.isImmediate && failure.definitive)) continue;
       answer(failure);
       return () => {};
@@ -157,6 +172,7 @@ class MemoryTable implements Backend {
       if (!lock.waiters.delete(waiter)) return;
       waiter.timer.cancel();
       answer(new TicketingError(code));
+      // The waiters behind this one may fit now.
       this.serve(lock);
     };
     const waiter = { request, answer, timer: systemTime.after(waitMs, () => stopWaiting("timeout")) };
@@ -198,6 +214,7 @@ class MemoryTable implements Backend {
   release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant): void {
     if (this.isClosing && this.jobs.size === 0) return void refuseAsClosed(answer);
     const entry = this.entry(key, token);
+    // To the holder, a release by the bare token is like a release by force.
     if (entry) this.free(this.lock(key), [entry], grant ? undefined : "refused");
     answer(entry ? "released" : "not_current");
   }
@@ -207,6 +224,7 @@ class MemoryTable implements Backend {
     else this.holdByName(command, answer);
   }
 
+  /** Extends the name's sticky grant, or makes the short grant with the command's token sticky. */
   private holdByName(command: Command, answer: Answer<StickyGrant>): void {
     const { key, name, label, token, limit } = command;
     const lock = this.lock(key);
@@ -222,12 +240,14 @@ class MemoryTable implements Backend {
     const [seconds, leftMs] = [command.seconds === FOREVER ? Infinity : command.seconds, entry.lease.remainingMs()];
     const ms = seconds ? seconds * 1000 : entry.lease.leaseMs;
     const term = { since: systemTime.read(), ms: Math.max(ms, leftMs) };
+    // An extension never shortens the lease.
     if (!named || ms > leftMs) entry.lease = new Grant(entry.lease.claim, entry.lease.token, ms, term, systemTime);
     entry.name = name;
     if (label !== undefined && label !== entry.request.label) {
       entry.request = { ...entry.request, label };
       lock.changed();
     }
+    // Other acquires that wait under this name are now refused.
     this.serve(lock);
     answer({ token: entry.lease.token, remainingMs: term.ms, slot: entry.grant.slot });
   }
@@ -236,6 +256,7 @@ class MemoryTable implements Backend {
     this.release(key, this.lock(key).find(name, token)?.lease.token ?? 0n, answer);
   }
 
+  /** Takes a step of a run as a server does: names the run, begins it, or finishes it. */
   step(command: Command, _timeoutMs: number, answer: Answer<StepReply>): void {
     if (this.isClosing && command.step !== Step.Finish) return void refuseAsClosed(answer);
     const { name: id, attributes = {} } = command;
@@ -244,7 +265,9 @@ class MemoryTable implements Backend {
     const job = lock.find(undefined, command.token);
     const record = this.lock(key).find(RECORD_HOLDER);
     if (!job) return answer(endedError());
+    // Something other than a record holds the record's key.
     if (!record && this.lock(key).holders.size > 0) return answer(refusalError("limit"));
+    // A begin finds a record, so its caller skips the run.
     if (record && command.step !== Step.Finish) {
       return answer({ label: record.request.label, attributes: { outcome: record.outcome ?? "started" } });
     }
@@ -252,6 +275,7 @@ class MemoryTable implements Backend {
     if (command.step === Step.Begin) {
       lock.unrecorded = { id, attempt: lock.unrecorded?.id === id ? lock.unrecorded.attempt + 1 : 1 };
     } else if (attributes.retry === undefined) {
+      // A finish, or a begin with `atMostOnce`, writes the record. A finish with `retry` does not.
       lock.unrecorded = undefined;
       const token = record ? 0n : this.grant({ ...job.request, key, leaseSeconds: 1 }).token;
       this.holdByName({ ...command, key, name: RECORD_HOLDER, token }, () => {});
@@ -263,6 +287,7 @@ class MemoryTable implements Backend {
     answer({ attributes: { attempt, ...(lock.lastSuccess && { last_success: lock.lastSuccess }) } });
   }
 
+  /** Takes the key from all its holders. Returns whether there were any. */
   endGrants(key: string, loss: Loss): boolean {
     const entries = [...this.lock(checkKey(key)).holders];
     if (entries.length > 0) this.free(this.lock(key), entries, loss);
@@ -286,31 +311,37 @@ class MemoryTable implements Backend {
     }
   }
 
+  /** Returns the state of a key, which is created on first use. */
   private lock(key: string): Lock {
     const lock = this.locks.get(key) ?? new Lock();
     this.locks.set(key, lock);
     return lock;
   }
 
+  /** Returns the holder with this token, if its lease has not ended. */
   private entry(key: string, token: bigint): Entry | undefined {
     return [...this.lock(key).holders].find(({ lease }) => lease.token === token && !lease.loss);
   }
 
+  /** Removes holders, and passes the lock on. `loss` is the reason, unless they released it themselves. */
   private free(lock: Lock, entries: readonly Entry[], loss?: Loss): void {
     for (const entry of entries) {
       entry.timer?.cancel();
       lock.holders.delete(entry);
     }
     for (const { grant, request } of entries) {
+      // With a real server, only a ticket that watches its key notices a release by force at once.
       const watches = request.renews && request.limit === 1;
       if (loss === "expired" || (loss && watches)) grant.endAsLost(loss);
     }
+    // A new grant has already reported the change.
     if (!this.serve(lock)) lock.changed();
   }
 
   /** Grants the lock to the waiters at the head of its queue that fit. Returns whether there was one. */
   private serve(lock: Lock): boolean {
     const before = lock.version;
+    // First refuse the sticky acquires whose name has got the key meanwhile.
     for (const waiter of lock.waiters) {
       if (!waiter.request.holder || !lock.find(waiter.request.holder)) continue;
       waiter.timer.cancel();
@@ -327,9 +358,11 @@ class MemoryTable implements Backend {
     return lock.version !== before;
   }
 
+  /** Adds a holder, with the next token and the lowest free slot. */
   private grant(request: AcquireRequest): Grant {
     const [lock, ms] = [this.lock(request.key), request.leaseSeconds * 1000];
     const [token, term] = [++newestToken, { since: systemTime.read(), ms }];
+    // Withdrawing the claim releases the grant, unless that has become sticky.
     const claim = new Claim(request.key, () => entry.name ?? this.release(request.key, token, () => {}, grant));
     claim.openAttempts = 1;
     const grant: Grant = new Grant(claim, token, ms, term, systemTime);
@@ -342,6 +375,7 @@ class MemoryTable implements Backend {
     return grant;
   }
 
+  /** Frees the entry when its lease ends. The timer checks again, because a renewal may have moved that end. */
   private expireInTime(lock: Lock, entry: Entry): void {
     const ms = entry.lease.remainingMs();
     if (ms === 0) return this.free(lock, [entry], "expired");
@@ -357,6 +391,7 @@ function shapeError(schedule: string): TicketingError | undefined {
   return new InvalidArgumentError("unsupported", `schedule: expected ${expected}`, "the request is invalid");
 }
 
+/** Returns the reply that names a run, as if the schedule had a tick every minute. */
 function nameByMinute({ now, at }: Attributes): Attributes {
   const tick = (time?: string) => Math.floor((Number(time) + EARLY_SECONDS_MAX) / 60) * 60;
   const own = tick(at ?? now);

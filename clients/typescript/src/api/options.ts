@@ -1,4 +1,7 @@
-/** The options of an acquire, and the checks that every argument passes before anything is sent. */
+/**
+ * The options of an acquire, and the checks that every argument passes before anything is sent. `plan` turns the
+ * options into a `Plan`, with all defaults filled in and one deadline for the whole call.
+ */
 
 import type { AcquireRequest } from "../backend.js";
 import { HOLDERS_MAX, WAIT_SECONDS_MAX, keyFault, labelFault } from "../connection/frames.js";
@@ -97,8 +100,9 @@ export const ACQUIRE_SHAPE: Shape<AcquireOptions> = {
 /** Checked options: the request for each key, and what is done with the grants. */
 export interface Plan {
   readonly request: Omit<AcquireRequest, "key">;
+  /** The work budget: the time that a grant must have left on delivery, and the basis of the lost signal's margin. */
   readonly budgetMs: number;
-  /** The time for which the caller has the ticket before a maximum hold may signal ahead of its deadline. */
+  /** The time from the start of the work during which the margin may be suspended: see `Grant.grace`. */
   readonly graceMs: number;
   /** True if the caller gave no work budget. */
   readonly hasDefaultMargin: boolean;
@@ -108,7 +112,10 @@ export interface Plan {
   readonly signal: AbortSignal | undefined;
 }
 
-/** Throws a `RangeError` for an invalid option. The wait starts at `now`. A `block` renews unless told not to. */
+/**
+ * Checks the options of an acquire, and throws a `RangeError` for an invalid one. The wait starts at `now`. `form` is
+ * "block" for `withLock`, `withLocks` and `once`, which renew unless told not to.
+ */
 export function plan(given: AcquireOptions | undefined, now: number, form?: "block"): Plan {
   const options = given === undefined ? {} : given;
   checkShape(options, ACQUIRE_SHAPE);
@@ -127,6 +134,7 @@ export function plan(given: AcquireOptions | undefined, now: number, form?: "blo
   if (maxHoldMs !== undefined && !(maxHoldMs > 0)) {
     throw new RangeError(`maxHoldMs must be positive, not ${maxHoldMs}`);
   }
+  // Without a budget, a renewed lock gets a third of its lease, but at most half of its maximum hold.
   const budgetMs = workBudgetMs ?? (renew ? Math.min((leaseSeconds * 1000) / 3, (maxHoldMs ?? Infinity) / 2) : 0);
   if (!(budgetMs >= 0 && budgetMs <= leaseSeconds * 1000)) {
     throw new RangeError(`workBudgetMs must be 0 to the lease, not ${budgetMs}`);
@@ -140,7 +148,8 @@ export function plan(given: AcquireOptions | undefined, now: number, form?: "blo
     label,
     limit: checkLimit(options),
     renews: renew,
-    // A maximum hold asks for renewal.
+    // A block that renews only by default can fall back to one plain lease at a server that cannot renew. A maximum
+    // hold counts as asking for renewal.
     plainBudgetMs: renew && !options.renew && maxHoldMs === undefined ? (workBudgetMs ?? 0) : undefined,
   };
   if (!isScoped && !renew && hasDefaultMargin && options.leaseMs === undefined) throw new RangeError(NEEDS_DURATION);
@@ -152,14 +161,14 @@ export function checkKey(key: string): string {
   return key;
 }
 
-/** Returns the distinct keys in the order in which every client acquires them: no deadlock is possible. */
+/** Returns the distinct keys in the order in which every client acquires them, so that callers cannot deadlock. */
 export function checkKeys(keys: Iterable<string>): string[] {
   if (typeof keys === "string") throw new RangeError("keys must be a list, not a string");
   const distinct = [...new Set(keys)].map(checkKey);
   if (distinct.length < 1 || distinct.length > KEYS_MAX) {
     throw new RangeError(`1 to ${KEYS_MAX} keys are needed, not ${distinct.length}`);
   }
-  // Strings compare by UTF-16, which orders some characters differently.
+  // Sort by UTF-8 bytes. Strings compare by UTF-16, which orders some characters differently.
   return distinct.sort((one, other) => Buffer.compare(Buffer.from(one), Buffer.from(other)));
 }
 
@@ -180,6 +189,7 @@ export function checkTimeout(timeoutMs: number): number {
   throw new RangeError(`timeoutMs must be 1 to ${TIMER_MS_MAX}, not the ${typeof timeoutMs} ${timeoutMs}`);
 }
 
+/** Returns the wait in whole seconds. Without `retry`, it must fit into one request. */
 function checkWait(waitMs: number, retry: boolean): number {
   if (retry) {
     const secondsMax = Math.floor(TIMER_MS_MAX / 1000);
@@ -191,6 +201,7 @@ function checkWait(waitMs: number, retry: boolean): number {
   return wholeSeconds("waitMs", waitMs, 0, WAIT_SECONDS_MAX);
 }
 
+/** Returns the maximum number of holders that the options accept: 1 for an exclusive lock. */
 function checkLimit({ shared, permits }: AcquireOptions): number {
   if (permits === undefined) return shared ? HOLDERS_MAX : 1;
   if (shared) throw new RangeError("shared and permits exclude each other");
@@ -202,7 +213,7 @@ function refuse(fault: string | undefined): void {
   if (fault !== undefined) throw new RangeError(fault);
 }
 
-/** Returns the duration in whole seconds, rounded up. */
+/** Returns `ms` in whole seconds, rounded up. Throws a `RangeError` for the option `what` if that is out of range. */
 export function wholeSeconds(what: string, ms: number, min: number, max: number): number {
   if (typeof ms !== "number") throw new RangeError(`${what} must be a number, not the ${typeof ms} ${ms}`);
   const seconds = Math.ceil(ms / 1000);

@@ -36,7 +36,10 @@ interface Traits {
   end?(): unknown;
 }
 
-/** Returns a promise of the work's result if there is more to wait for. Throws if the value is lazy. */
+/**
+ * Checks the value that work has returned. For an array with promises, returns a promise that waits for all of them.
+ * For any other result, returns `undefined`. If the value is lazy, closes it where possible, and throws.
+ */
 export function remainderOf<T>(value: T): Promise<T> | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   if (Array.isArray(value)) return value.some(isThenable) ? (settleAll(value) as Promise<T>) : undefined;
@@ -45,7 +48,8 @@ export function remainderOf<T>(value: T): Promise<T> | undefined {
   const hasPipe = "pipe" in traits && typeof traits.pipe === "function";
   const kind = LAZY_TAGS.get(traits[Symbol.toStringTag]) ?? (hasPipe && lazyPipeOf(traits));
   if (!kind) return undefined;
-  // Cancelling a stream of `Readable.toWeb` in the tick that made it throws an uncaught error.
+  // The cancellation is deferred, because a stream of `Readable.toWeb` throws an uncaught error if it is cancelled in
+  // the tick that made it.
   if (traits[Symbol.toStringTag] === "ReadableStream") setTimeout(() => traits.cancel?.().catch(() => {}), 0);
   else if (hasPipe) closeRefused(traits);
   const remedy = "consume it inside the work, and await its end";
@@ -70,21 +74,24 @@ function isThenable(value: unknown): boolean {
  */
 function closeRefused(stream: Traits): void {
   if ("socket" in stream || "remoteAddress" in stream) return;
+  // The stream is readable, and nothing reads it. Destroying it unpipes its sources, which are closed in turn.
   if (stream.readable && !stream.listenerCount?.("data")) {
     stream.on?.("error", () => {});
     stream.on?.("unpipe", closeRefused);
     stream.destroy?.();
   } else if (stream.writableLength && !stream.writableEnded && !stream.listenerCount?.("unpipe")) {
+    // The stream has buffered writes, and no source that would end it.
     stream.end?.();
   }
 }
 
-/** Names a value that has a method `pipe`, if it has work left. */
+/** Classifies a value that has a method `pipe`. Returns its description if it has work left, or else `undefined`. */
 function lazyPipeOf(value: Traits): string | undefined {
   if (typeof value.subscribe === "function") return "an observable";
   if (value.destroyed || (value.writableFinished && !value.readable)) return undefined;
   // `source.pipe(target)` returns the target, and listens there for as long as it writes.
   if (value.listenerCount?.("unpipe")) return "a stream";
+  // A response, a socket or a logger is what an ordinary last statement returns, and so counts as a result.
   const isHttpMessage = "socket" in value;
   if (isHttpMessage || ("read" in value && "write" in value)) return undefined;
   return value.readable || value.writableLength || value.writableEnded ? "a stream" : undefined;

@@ -63,10 +63,11 @@ const SHAPE: Shape<ClientOptions> = {
   logger: "logger",
 };
 
-/** The token and the authorities with which the next dial is made. */
+/** The auth token and the trusted authorities for the next dial. They can be read again after a rotation. */
 export class Credentials {
   authToken: string | Uint8Array;
   tls: TlsOptions | undefined;
+  /** The files to read again. Each is set only if the value in use came from it. */
   private readonly tokenFile: string | undefined;
   private readonly caFile: string | undefined;
 
@@ -75,12 +76,13 @@ export class Credentials {
     const ca = caFile ? withErrorPrefix("caFile", () => readAuthorities(caFile)) : undefined;
     this.authToken = authToken || (token ?? "");
     this.tls = ca ? { ...tls, ca: tls?.ca || ca } : tls;
-    // A program may override a value of `optionsFromEnv`, and may change its directory.
+    // A program may override a value of `optionsFromEnv`, and that file must then not replace it later. The paths are
+    // made absolute, because the program may change its directory.
     if (tokenFile && token && isEqual(token, this.authToken)) this.tokenFile = resolve(tokenFile);
     if (caFile && ca === this.tls?.ca) this.caFile = resolve(caFile);
   }
 
-  /** True if each node must prove its name. */
+  /** True if TLS makes each node prove its name, so that it is safe to dial an address that a node announces. */
   get areNodesVerified(): boolean {
     const { rejectUnauthorized, checkServerIdentity } = (this.tls ?? {}) as Record<string, unknown>;
     const isOff = rejectUnauthorized === false || process.env.NODE_TLS_REJECT_UNAUTHORIZED === "0";
@@ -113,14 +115,19 @@ export function checkOptions(options: ClientOptions): void {
   if (typeof authToken !== "string" && !ArrayBuffer.isView(authToken)) {
     throw new RangeError(`authToken must be a string or bytes, not ${typeof authToken}`);
   }
+  // With TLS, following is normally the default, and a `null` would silently turn it off.
   if (tls || options.caFile) refuseNull("followLeader", options.followLeader);
-  // Node.js takes more options than the type lists, and ignores unknown ones. It would trust its own authorities.
+  // Node.js accepts more options than the type lists, and ignores unknown ones. With `caFile` in the wrong place, it
+  // would silently trust its own authorities.
   const misplaced = Object.keys(tls ?? {}).find((name) => /^ca_?file$/i.test(name));
   if (misplaced) throw new RangeError(`unknown option "tls.${misplaced}": set caFile beside tls`);
   if (tls) withErrorPrefix("tls is invalid", () => checkTls(tls));
 }
 
-/** Returns whether only a cluster will do: single servers share no locks. The default list also serves for one. */
+/**
+ * Returns whether a single server among these addresses is an error, because single servers share no locks. The default
+ * list is exempt, so that it also works with one local server.
+ */
 export function needsCluster(distinct: readonly string[]): boolean {
   return distinct.length > 1 && [...distinct].sort().join() !== DEV_ADDRESSES;
 }
@@ -147,6 +154,7 @@ export function optionsFromEnv(env: Environment = process.env): ClientOptions {
     return readToken(path);
   });
   const tls = read("TICKETING_CA", (path) => ({ ca: readAuthorities(path) }));
+  // Pass the paths on for reading again, but only those of regular files.
   const [tokenFile, caFile] = [env.TICKETING_AUTH_TOKEN_FILE, env.TICKETING_CA].map((path) => readIfFile(path, String));
   const followLeader = read("TICKETING_FOLLOW", parseBoolean);
   return {
@@ -170,6 +178,7 @@ function checkAddress(address: string): string {
   throw new RangeError(`not an address of the form host:port: ${JSON.stringify(address)}`);
 }
 
+/** Throws if Node.js cannot use these settings. */
 function checkTls(tls: TlsOptions): void {
   createSecureContext({ ...tls });
   // Node.js ignores authorities that it cannot parse, and then trusts no server.

@@ -48,7 +48,7 @@ function namesOf(shape: object): string {
   return Object.keys(shape).join(", ");
 }
 
-/** Never shows the value, which may be a secret. */
+/** Describes a value by its type for an error message. It never shows the value, which may be a secret. */
 function typeOf(value: unknown): string {
   if (value === null) return "null";
   return `a value of type ${typeof value === "object" ? (value.constructor?.name ?? "object") : typeof value}`;

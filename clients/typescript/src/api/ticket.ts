@@ -1,4 +1,13 @@
-/** Locks that are held. */
+/**
+ * Tickets: the objects through which a program holds its locks.
+ *
+ * A `Hold` has the grants behind one ticket or ticket set, from their delivery to their release or loss. Each grant
+ * counts its own lease (lease/grant.ts). The hold adds the lost signal, starts and stops the renewals, and releases.
+ *
+ * Reading the state can change it. After a stall, a renewal gets a short try to save the lock, but a check by the
+ * program ends that try, because the program is about to rely on the result. So the library's own code uses
+ * `peekRemainingMs` and `lossBeforeRelease`, which do not count as checks.
+ */
 
 import { type Backend, type ReleaseOutcome, promised } from "../backend.js";
 import { LockLostError } from "../errors.js";
@@ -43,13 +52,17 @@ export const stopRenewing = Symbol("stopRenewing");
 
 /** One or more locks that this client holds until {@link remainingMs} is zero. */
 export class Hold {
+  /** The source of {@link signal}. It is created on first use, so a ticket without one needs no timer for it. */
   private controller: AbortController | undefined;
+  /** True once a loss has aborted the signal. */
   private isSignalled = false;
+  /** Fires for the next `checkLease`. */
   private timer: Timer | undefined;
   private renewals: Renewal[] = [];
   private renewalDelay: Timer | undefined;
   /** True while the work of a block or a job runs. */
   [isInWork] = false;
+  /** The result of the release, from the moment that it starts. */
   private released: Promise<ReleaseOutcome> | undefined;
   /** The grant that was lost first, before any release. */
   private lostGrant: Grant | undefined;
@@ -91,7 +104,7 @@ export class Hold {
     return this.lossBeforeRelease;
   }
 
-  /** The loss that came before any release. Unlike {@link loss}, it leaves a renewal its try after a stall. */
+  /** The loss that came before any release. Unlike {@link loss}, it does not count as a check by the program. */
   protected get lossBeforeRelease(): Loss | undefined {
     if (!this.released) this.lostGrant ??= this.grants.find((grant) => grant.loss);
     return this.lostGrant?.loss;
@@ -109,6 +122,7 @@ export class Hold {
     if (!this.controller) {
       this.controller = new AbortController();
       const { signal } = this.controller;
+      // A busy loop gives the timer no chance to fire, so reading `aborted` checks the clock itself.
       const isAborted = () => {
         if (this.loss) this.checkLease();
         return Reflect.get(AbortSignal.prototype, "aborted", signal) as boolean;
@@ -154,6 +168,7 @@ export class Hold {
     return this[releaseBy]((grant) => releaseGrant(grant, this.backend));
   }
 
+  /** Releases each grant with `send`, unless a release has started already. A job passes its finish as `send`. */
   [releaseBy](send: (grant: Grant) => Promise<ReleaseOutcome>): Promise<ReleaseOutcome> {
     if (!this.released) {
       const { backend, grants, lossBeforeRelease: loss } = this;
@@ -165,6 +180,7 @@ export class Hold {
         return send(grant);
       };
       this.released = Promise.allSettled(grants.map(release)).then((results) => {
+        // A known loss is reported whatever the server replies.
         const outcome = loss ? "not_current" : combine(results);
         if (outcome === "not_current" && !loss) {
           backend.logger?.warn(
@@ -210,7 +226,7 @@ export class Hold {
     if (!this.signal.aborted) this.controller?.abort(reason);
   }
 
-  /** From now on a loss is logged. */
+  /** Marks the grants as held by the program. From now on a loss is logged, and so is a forgotten ticket. */
   [deliver](): void {
     for (const grant of this.grants) {
       grant.logger = this.backend.logger;
@@ -219,11 +235,12 @@ export class Hold {
     forgotten.register(this, [this.backend, this.grants], this);
   }
 
+  /** Sets each grant's margin and maximum hold from the plan, and starts to renew in the background. */
   [startRenewing]({ budgetMs, graceMs, hasDefaultMargin, isScoped, maxHoldMs, request }: Plan): void {
     const { backend, grants, time } = this;
     for (const grant of grants) {
       grant.limitHold(maxHoldMs);
-      // The other half is left for renewing.
+      // The margin takes at most half of the lease, which leaves the other half for renewing.
       grant.marginMs = Math.min(budgetMs, grant.leaseMs / 2, maxHoldMs / 2);
       grant.grace = { since: time.read(), ms: graceMs };
       grant.hasFullGrace = isScoped && !hasDefaultMargin;
@@ -232,6 +249,7 @@ export class Hold {
     const start = () => {
       this.renewals = grants.map((grant) => new Renewal(backend, grant, time, () => this.peekRemainingMs() > 0));
     };
+    // A block that renews by default is usually short, so its renewal is set up only if it still runs a moment later.
     if (request.plainBudgetMs === undefined || request.leaseSeconds * 1000 < SOON_LEASE_MS_MIN) start();
     else this.renewalDelay = soon(backend, time, start);
   }
@@ -244,21 +262,23 @@ export class Hold {
     for (const renewal of this.renewals.splice(0)) renewal.stop();
   }
 
+  /** Reports to the grants that the program has checked for a loss. */
   private noteCheck(): void {
     if (!this.released) for (const grant of this.grants) grant.holderChecks();
   }
 
-  /** Like {@link remainingMs}, but it leaves a renewal its try after a stall. */
+  /** Like {@link remainingMs}, but it does not count as a check by the program. */
   private peekRemainingMs(): number {
     return this.released ? 0 : Math.min(...this.grants.map((grant) => grant.remainingMs()));
   }
 
+  /** Aborts the signal if a lock is lost, and otherwise schedules the next check. */
   private checkLease(): void {
     this.timer?.cancel();
     const ms = this.released ? 0 : Math.min(LEASE_CHECK_MS, ...this.grants.map((grant) => grant.untilLostMs()));
     if (ms > 0) this.timer = this.time.after(ms, this.check, "background");
     if (!this.controller || this.isSignalled || !this.lossBeforeRelease) return;
-    // First, because aborting reads `aborted`.
+    // Set this first, because aborting reads `aborted`, which calls this method again.
     this.isSignalled = true;
     this.controller.abort(new LockLostError("lease_over", this.lossText()));
   }
@@ -341,6 +361,7 @@ export class Leadership extends Ticket {
   }
 
   override release(): Promise<ReleaseOutcome> {
+    // A leadership that was already lost keeps that reason.
     this.hasResigned ||= !this.lossBeforeRelease;
     // The lost signal comes first, so that no work continues beside the next leader.
     if (this.hasResigned) this[abortWork](new LockLostError("lease_over", undefined, LOSSES.released));

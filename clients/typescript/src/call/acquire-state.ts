@@ -1,66 +1,66 @@
 /**
- * The states of one attempt of an acquire, as a table: its state and an event give what is done next.
+ * The life of one attempt, which is one acquire request, as a table: a state and an event give the next action. The
+ * dispatcher reports the events, and carries out the actions.
  *
- * Faults answered: a request that is sent twice; a caller that is told "not acquired" of a lock that
- * was or will be granted to it; a grant that no caller knows of.
+ * Handles: a request that is sent twice; a caller that gets "not acquired" for a lock that was or will be granted to
+ * it; a grant that no caller knows of.
  *
- * - A request that may have been sent is sent again only after the server refused it together with
- *   its whole connection.
- * - From `sent` on only an answer is definitive. After a deadline, an abort or a lost connection the
- *   outcome is unknown, and the caller is told so.
- * - The server's answer that the wait is over may still be on its way at the caller's deadline. So
- *   the caller waits for one round trip more (`late`). In this time it can only learn that it does
- *   not have the lock: a grant that comes then is given back.
- * - A request whose caller is gone (`cancelled`) still gets an answer, and a grant is given back.
+ * - A request that may have been sent is sent again only if the server has refused it without executing it.
+ * - From `sent` on, only a reply is definitive. After a deadline, an abort or a lost connection, the outcome is
+ *   unknown, and the caller gets `indeterminate`.
+ * - The server's timeout may still be in transit at the caller's deadline. So the caller waits for one more round trip
+ *   (`late`). In that time it can only learn that it does not have the lock: a grant is given back.
+ * - A request whose caller is gone (`cancelled`) still gets a reply. If that is a grant, it is given back.
  */
 
 import type { ErrorCode } from "../errors.js";
 
 export type AcquireState =
-  /** It waits for a connection; no byte of it was sent. */
+  /** The attempt waits for a connection. No byte of it was sent. */
   | "unsent"
-  /** A byte may have been sent, and its caller waits. */
+  /** The attempt may have been sent, and its caller is waiting. */
   | "sent"
-  /** As `sent`, but its deadline has passed, and the caller waits for a refusal. */
+  /** As `sent`, but the deadline has passed, and the caller waits only for a refusal. */
   | "late"
-  /** A byte may have been sent, and no caller waits any more. */
+  /** The attempt may have been sent, and no caller waits for it any more. */
   | "cancelled";
 
 export type AcquireEvent =
-  /** The deadline passed: that of the call, or the later one of a late or cancelled request. */
+  /** The attempt's timer has fired: at the call's deadline, or at the later limit of `late` or `cancelled`. */
   | "deadline"
-  /** The caller aborted it, or the client is being closed. */
+  /** The caller has aborted, the client is closing, or the call is about to replace this attempt. */
   | "abandoned"
   | "granted"
-  /** The server says that the wait is over. */
+  /** The server replied that the wait has expired. */
   | "timed_out"
-  /** The server refused it for another cause. */
+  /** The server refused the attempt for another cause. */
   | "busy"
-  /** The server refused the connection with all that is unanswered on it, or dropped its waiters as silent. */
+  /** The server refused the whole connection, or dropped its waiters because their pings stopped. */
   | "session_refused"
   /** The connection ended in any other way. */
   | "session_lost";
 
 export type AcquireAction =
-  /** The request ends; its caller, if one waits, gets this error. */
+  /** The attempt ends. Its caller, if one is waiting, gets this error. */
   | { readonly fail: ErrorCode }
-  /** The request ends because no server took it. */
+  /** The attempt ends with the error that explains why no server accepted it. */
   | "fail_unserved"
-  /** The request ends, and no caller waits for it. */
+  /** The attempt ends, and no caller is waiting for it. */
   | "forget"
-  /** The caller waits for a refusal for one round trip more. */
+  /** The attempt becomes `late`. */
   | "await_refusal"
-  /** The caller, if one waits, gets `indeterminate`. The answer is awaited in the background. */
+  /** The attempt becomes `cancelled`. Its caller, if one is waiting, gets `indeterminate`. */
   | "cancel"
   /** The caller gets the grant. */
   | "deliver"
   /** The grant is given back. The caller, if one waits, gets `indeterminate`. */
   | "give_back"
-  /** The same request goes to another connection. */
+  /** The attempt is queued again, for whichever connection leads. */
   | "reroute"
-  /** The answer is too late: the connection is closed. */
+  /** The reply is overdue, so the connection is closed. */
   | "close_session";
 
+/** The events that fail an attempt whose caller is waiting, before or after its deadline. */
 const ANSWERED = {
   timed_out: { fail: "timeout" },
   busy: { fail: "busy" },
@@ -94,7 +94,7 @@ const TABLE: Record<AcquireState, Partial<Record<AcquireEvent, AcquireAction>>> 
   },
 };
 
-/** Returns what is done with an acquire in this state after this event. */
+/** Returns the action for an attempt in this state after this event. Throws if the pair cannot occur. */
 export function react(state: AcquireState, event: AcquireEvent): AcquireAction {
   const action = TABLE[state][event];
   if (action === undefined) throw new Error(`an acquire that is ${state} can't be ${event}`);

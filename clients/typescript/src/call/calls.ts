@@ -1,7 +1,8 @@
 /**
- * The calls on their way from the caller to a connection, perhaps on to another one, and back.
+ * The records of requests in progress, which the dispatcher and the sessions share.
  *
- * A call is in the dispatcher's queue until a connection takes it, and each caller gets one answer.
+ * There are three kinds: an attempt of an acquire, a release, and a query, which is any other request that is safe to
+ * repeat. Each stays in the dispatcher's queue until a session writes it, and may later move to another session.
  */
 
 import type { AcquireState } from "./acquire-state.js";
@@ -12,33 +13,33 @@ import type { Claim } from "./claim.js";
 import type { Grant } from "../lease/grant.js";
 import type { ClockReading, Timer } from "../lease/time.js";
 
-/** What a call needs of the connection on which it was sent. */
+/** A session, as the requests on it see it. */
 export interface Carrier {
   readonly roundTripMs: number;
   end(reason: DisconnectReason): void;
 }
 
-/** One attempt of an acquire, without an answer. */
+/** One request of an acquire. The acquire makes several if it retries. */
 export class AcquireAttempt {
   state: AcquireState = "unsent";
-  /** The connection that has it, and the time at which its frame was made. */
+  /** The session on which it was last sent, and the time just before that. */
   sent: { readonly session: Carrier; readonly at: ClockReading } | undefined;
-  /** The time in ms at which the server's wait for it is over. */
+  /** The time in ms at which the server's wait for this attempt expires. */
   waitEnd = 0;
-  /** True if a server that led had the request in its queue before it refused the connection. */
+  /** True if the attempt has waited in a leader's queue, and was then dropped or lost its connection. */
   wasQueued = false;
-  /** The claim under which it was last sent. */
+  /** The claim under which it was last sent: the call's own, or a stand-in at a server of level 1. */
   sentUnder: Claim;
-  /** True if the call's wait is longer than that of the frame. */
+  /** True if the call waits longer than the 255 s that one request can. */
   outlastsFrame = false;
-  /** The number of the request, by which its answer is found. */
+  /** The id of the request, which the server repeats in its reply. */
   owner = 0n;
   timer: Timer | undefined;
 
   constructor(
     readonly request: AcquireRequest,
     readonly claim: Claim,
-    /** Answers the caller. Further answers are ignored. */
+    /** Reports the result to the acquire, which ignores all but the first. */
     readonly answer: (answer: Grant | TicketingError) => void,
   ) {
     this.sentUnder = claim;
@@ -51,9 +52,9 @@ export class AcquireAttempt {
   }
 }
 
-/** A release without an answer. */
+/** A release that has no reply yet. */
 export class ReleaseCall {
-  /** The connection that has it. */
+  /** The session that carries it, unless it is queued. */
   session: Carrier | undefined;
   /** True if an earlier try may have ended the grant. */
   wasTried = false;
@@ -62,51 +63,58 @@ export class ReleaseCall {
   constructor(
     readonly key: string,
     readonly token: bigint,
-    /** Answers the caller. Further answers are ignored. */
+    /** Reports the result to the caller, which ignores all but the first. */
     readonly answer: (answer: ReleaseOutcome | TicketingError) => void,
     /** A ticket's grant, which is released by its token and claim. */
     readonly grant?: Grant,
   ) {}
 }
 
-/** A renewal, a withdrawal, a poll or a command: a request that is safe to repeat at the next leader. */
+/**
+ * Describes a request that is safe to repeat at the next leader: a renewal, a withdrawal, a poll of a watch, or a step
+ * of a sticky lock or a run.
+ */
 export interface Query {
   readonly key: string;
-  /** The op of its answer, unless that is a refusal. */
+  /** The op of the expected reply, as frames.ts defines it. A refusal is always accepted too. */
   readonly op: "k" | "d" | "h" | "S" | "U";
-  /** The time for which the server may hold it. */
+  /** The time for which the server may delay its reply on purpose. */
   readonly waitMs?: number;
-  /** The time without an answer after which the connection is suspect. */
+  /** The time without a reply after which the client checks whether another node leads. */
   readonly patienceMs?: number;
-  /** True if a refused token or certificate ends it. Other queries wait for the end of a rotation. */
+  /** True if it fails when the auth token or a certificate is refused. Other queries wait for new credentials. */
   readonly failsOnDistrust?: boolean;
-  /** The grant of a renewal. */
+  /** The grant that it renews, if it is a renewal. */
   readonly renews?: Grant;
-  /** True for a withdrawal, a finish or a step of a release. It outlasts any outage, and closing waits for it. */
+  /**
+   * True for a withdrawal, a finish, or a step of a release by name. It keeps waiting whatever the reason why no server
+   * is usable, and a client that is closing still sends it.
+   */
   readonly isRelease?: boolean;
-  /** True if it comes from the backlog. It outlasts any outage too, but closing the client ends it. */
+  /** True if it comes from the backlog. It keeps waiting like a release, but closing the client ends it. */
   readonly isBacklogged?: boolean;
   /** True for a release by name. If it arrived after its call has failed, it could end a grant that is in use again. */
   readonly mustNotBeLate?: boolean;
   /** True if it changes nothing, so that its outcome is never unknown. */
   readonly isReadOnly?: boolean;
-  /** It fails if no leader has had it for `ms`, or if the answer, due after `dueMs`, is that late. */
+  /** Only for a watch: it fails after `ms` without a leader, or if its reply, due after `dueMs`, is `ms` late. */
   readonly contact?: { readonly ms: number; readonly dueMs: number };
+  /** Encodes the request. `hasServed` is true if the node has already replied as the leader on this session. */
   frame(owner: bigint, hasServed: boolean): Buffer;
-  /** Gets each answer, also a late one, with the time before its request was sent. */
+  /** Receives every reply, even one after the query has ended, with the time just before its request was sent. */
   replied?(reply: QueryReply, sentAt: ClockReading): void;
-  /** Gets the first answer, or why there is none, and whether a try without an answer may have had effect. */
+  /** Receives the first reply, or the error. `wasTried` is true if a try without a reply may have taken effect. */
   answer(answer: QueryReply | TicketingError, wasTried?: boolean): void;
 }
 
-/** A query without an answer. */
+/** A query that has no reply yet. */
 export class QueryCall {
-  /** The connection that has it. */
+  /** The session that carries it, unless it is queued. */
   session: Carrier | undefined;
   timer: Timer | undefined;
   /** The time at which it fails. */
   deadline = Infinity;
-  /** The time since which no leader is known to have had it. */
+  /** The time from which the `contact` limit counts while the query is queued. */
   searchStart = 0;
   /** True if an earlier try may have had effect. */
   wasTried = false;
@@ -114,4 +122,5 @@ export class QueryCall {
   constructor(readonly query: Query) {}
 }
 
+/** Any request that the dispatcher can pass to a session. */
 export type Call = AcquireAttempt | ReleaseCall | QueryCall;

@@ -1,10 +1,16 @@
 /**
- * Gives each call to the connection of the node that leads, or queues it until there is one.
+ * Passes each request to the session of the node that leads, or queues it until there is one.
  *
- * A call is in one place: in the queue, or with one connection. A release is the exception: when
- * another node leads, it is tried there too, and the first answer counts. However often a token is
- * released, that ends at most one grant. The same holds for renewals, withdrawals and polls, which have a
- * queue of their own, so that no number of acquires delays them.
+ * Requests come from the backend. `Routes` chooses the session, which is one authenticated connection, and the session
+ * reports back through `SessionEvents`. The dispatcher owns each request's timer, and decides what happens to the
+ * request when its session ends or another node leads:
+ *
+ * - An attempt, which is one request of an acquire, is in one place: the queue or a session. Once it is sent, it may
+ *   have been granted, so it moves only if the server refuses it. acquire-state.ts has the rules.
+ * - A release is sent to the new leader too, and the first reply counts. However often a token is released, that ends
+ *   at most one grant.
+ * - A query, such as a renewal, a withdrawal or a poll, is also safe to repeat, and moves like a release. Queries have
+ *   their own queue, so that no number of acquires delays them.
  */
 
 import { type AcquireEvent, react } from "./acquire-state.js";
@@ -24,39 +30,41 @@ import { isAddress } from "../api/settings.js";
 import type { Logger } from "../logger.js";
 import type { Time, Timer } from "../lease/time.js";
 
-/** The most acquires that can be under way. Servers take fewer of all their clients together. */
+/** The maximum number of acquires in progress. By default, a server queues fewer from all its clients together. */
 const ACQUIRES_MAX = 16_384;
 
-/** The most releases that can be under way: as many as the locks that a cluster can hold. */
+/** The maximum number of releases in progress: as many as the locks that a cluster can hold. */
 const RELEASES_MAX = 65_536;
 
 /** The time for which a release or a withdrawal is tried, reconnects included. */
 const RELEASE_TIMEOUT_MS = 5000;
 
-/** The longest round trip for which a caller waits after its deadline. */
+/** The maximum time for which a caller waits after its deadline, for a refusal that is in transit. */
 const ROUND_TRIP_MS_MAX = 500;
 
-/** The time that a server has to answer a request without a caller, after the request's wait. */
+/** The time that a server has to reply to an abandoned attempt, after the attempt's wait has expired. */
 const LATE_ANSWER_TIMEOUT_MS = 1500;
 
-/** The time before the end of a frame's wait at which a longer call is repeated, to keep its place. */
+/** How long before a request's wait expires a longer call sends its next attempt, to keep its place in the queue. */
 const REPEAT_AHEAD_MS = 5000;
 
-/** The longest time that closing takes. */
+/** The maximum time that closing takes. */
 const CLOSE_TIMEOUT_MS = 5000;
 
 /** The time that a leader has to reply after another node has named it. Then the former leader is checked. */
 const HEARSAY_TIMEOUT_MS = 1000;
 
 export interface DispatcherOptions {
+  /** The maximum number of leaders' addresses to dial beside the configured ones. */
   readonly followedMax?: number;
   /** True if a single server is to be refused. */
   readonly needsCluster?: boolean;
   readonly logger?: Logger;
-  /** Are called when closing begins, and when no call and no connection is left. */
+  /** Is called when closing begins. */
   readonly closing?: () => void;
+  /** Is called when no request and no connection is left. */
   readonly closed?: () => void;
-  /** Is called for each new call. */
+  /** Is called for each new request, so that a connector can end its pause. */
   readonly demanded?: () => void;
   /** Reads the files of the credentials again, and returns whether they have changed. */
   readonly reread?: () => boolean;
@@ -64,31 +72,36 @@ export interface DispatcherOptions {
 
 export class Dispatcher implements SessionEvents, AttemptDispatcher {
   readonly routes: Routes<Session>;
-  /** The calls that no connection has, in the order of their arrival. */
+  /** The attempts and releases that wait for a session, in the order of their arrival. */
   private queue = new Set<Call>();
+  /** The queries that wait for a session. They are written first. */
   private readonly queryQueue = new Set<QueryCall>();
+  /** The acquires whose callers are waiting. One may have no attempt, while it pauses before a retry. */
   private readonly acquisitions = new Set<Acquisition>();
+  // The requests in progress, whether queued or sent. An abandoned attempt stays until its reply arrives.
   private readonly queries = new Set<QueryCall>();
   private readonly attempts = new Set<AcquireAttempt>();
   private readonly releases = new Set<ReleaseCall>();
   private readonly backlog: Backlog;
   private nextOwner = 1n;
+  /** Fires when the routes are willing to try a node although none is known to lead. */
   private routeTimer: Timer | undefined;
   /** True once a node has accepted the credentials. From then on a refusal may be part of a rotation. */
   private wasAccepted = false;
   /** The newest refusal of the auth token, until a leader serves. */
   private authRefusal: DisconnectReason | undefined;
+  /** The unlisted leader that was logged last, so that the warning is not repeated. */
   private loggedLeader: string | undefined;
   /** The grants of the running jobs, for which a client that is closing stays connected. */
   private readonly jobs = new Set<Grant>();
   private closeTimer: Timer | undefined;
   isClosing = false;
-  /** True once no call and no connection is left. */
+  /** True once no request and no connection is left. */
   isClosed = false;
   private readonly closed: Promise<void>;
   private resolveClosed = () => {};
 
-  /** `dialNow` is called when the node at an index is said to lead and is worth dialling. */
+  /** `dialNow` is called when the node at an index is reported to lead, or is otherwise worth dialling at once. */
   constructor(
     addresses: readonly string[],
     readonly time: Time,
@@ -100,7 +113,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.closed = new Promise((resolve) => (this.resolveClosed = resolve));
   }
 
-  /** Asks for a lock. */
+  /** Starts an acquire, and returns the function that cancels it. */
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
     if (this.isClosing || Math.max(this.attempts.size, this.acquisitions.size) >= ACQUIRES_MAX) {
       answer(new TicketingError(this.isClosing ? "closed" : "too_many_calls"));
@@ -112,6 +125,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     return () => acquisition.cancel();
   }
 
+  /** Queues an attempt, with a timer for the deadline of its call. */
   startAttempt(attempt: AcquireAttempt): void {
     if (this.isClosing) return attempt.answer(new TicketingError("closed"));
     attempt.owner = this.newOwner();
@@ -120,6 +134,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.submit(attempt);
   }
 
+  /** Stops waiting for an attempt. If it was sent, it stays on its session, and a grant is given back. */
   abandonAttempt(attempt: AcquireAttempt): void {
     if (this.attempts.has(attempt)) this.applyEvent(attempt, "abandoned");
   }
@@ -129,11 +144,12 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.finishClosingIfIdle();
   }
 
+  /** Asks the leader, in the background, to end whatever the claim holds or waits for. */
   withdraw(claim: Claim): void {
     this.submitQuery(withdrawal(claim, this.backlog, this.options.logger), RELEASE_TIMEOUT_MS);
   }
 
-  /** Sends a query to one leader after another, until it is answered. `timeoutMs` may be infinite. */
+  /** Sends a query to one leader after another, until it gets a reply. `timeoutMs` may be infinite. */
   submitQuery(query: Query, timeoutMs: number): Cancel {
     if (this.isClosed || (this.isClosing && !this.outlastsClosing(query))) {
       query.answer(new TicketingError("closed"));
@@ -151,7 +167,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     };
   }
 
-  /** Releases a grant. */
+  /** Releases a grant by its token, and also by its claim if `grant` is given. */
   release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant, timeoutMs = RELEASE_TIMEOUT_MS) {
     if (mustNotRelease(grant)) return answer("not_current");
     if (this.isClosed || this.releases.size >= RELEASES_MAX) {
@@ -163,14 +179,14 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.submit(call);
   }
 
-  /** Returns why requests get no answer. */
+  /** Returns the error that explains why no leader is serving requests. */
   unservedError(): TicketingError {
     // A node that is dialled again counts as connected until it has refused the token again.
     const isUnanswered = this.routes.sessions().every(({ replies }) => replies === 0);
     return this.authRefusal && isUnanswered ? unsentError(this.authRefusal) : this.routes.unservedError();
   }
 
-  /** Returns whether the credentials have changed, and then dials the nodes that refused the former ones. */
+  /** Reads the credentials again, and returns whether they have changed. If so, dials the nodes that refused them. */
   reread(): boolean {
     if (!this.options.reread?.()) return false;
     for (const index of this.routes.forgetDistrust()) this.dialNow(index);
@@ -181,6 +197,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     return [this.acquisitions, this.attempts, this.releases, this.queries].every(({ size }) => size === 0);
   }
 
+  /** Keeps a client that is closing connected for a running job, until the returned function is called. */
   keepOpenFor(job: Grant): () => void {
     if (this.isClosing) throw new TicketingError("closed");
     this.jobs.add(job);
@@ -191,8 +208,8 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
   }
 
   /**
-   * Ends the acquires, finishes the releases and withdrawals, and closes the connections. Returns a
-   * promise of the end of that. The connections of a client with running jobs close later, after the last one.
+   * Ends the acquires, finishes the releases and withdrawals, and closes the connections. The promise
+   * resolves after that. The connections of a client with running jobs close later, after the last one.
    */
   close(): Promise<void> {
     if (!this.isClosing) {
@@ -201,7 +218,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
       this.backlog.close();
       const why = "the client was closed while the call was waiting for the lock";
       for (const acquisition of [...this.acquisitions]) acquisition.cancel(why);
-      // Calls that were abandoned earlier get less time now.
+      // Abandoning an attempt again shortens its timer, now that the client is closing.
       for (const attempt of [...this.attempts]) this.abandonAttempt(attempt);
       for (const call of [...this.queries]) {
         if (this.outlastsClosing(call.query)) this.limitQuery(call, FINISH_TIMEOUT_MS);
@@ -212,7 +229,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     return this.closed;
   }
 
-  /** The node at `index` is connected. */
+  /** Starts a session on a new connection to the node at `index`. */
   connected(index: number, link: Link, roundTripMs: number): Session {
     const session = new Session(index, roundTripMs, link, this.time, this);
     this.routes.connected(index, session, this.time.now());
@@ -220,20 +237,24 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     return session;
   }
 
-  /** The node at `index` can't be connected. */
+  /** Handles a failed dial. The queued requests may now fail, if that was the last address to try. */
   unreachable(index: number, reason: DisconnectReason): void {
     this.routes.disconnected(index, reason, this.time.now());
     this.sendQueued();
   }
 
+  /** Resets the timer of an attempt whose call waits longer than the 255 s that one request can. */
   attemptSent(attempt: AcquireAttempt): void {
     if (!attempt.outlastsFrame) return;
     const ms = attempt.waitEnd - this.time.now();
+    // Level 1 has no claim that could keep the place, so the attempt runs until its timeout.
     if (!attempt.sentUnder.isStored) return this.setAttemptTimer(attempt, ms);
     attempt.timer?.cancel();
+    // Abandoning the attempt makes the call start the next one, which takes over its place in the server's queue.
     attempt.timer = this.time.after(ms - REPEAT_AHEAD_MS, () => this.abandonAttempt(attempt));
   }
 
+  /** Handles the leader's grant or refusal of an attempt. */
   attemptAnswered(attempt: AcquireAttempt, answer: Grant | TicketingError): void {
     if (!(answer instanceof Grant)) {
       if (answer.definitive) attempt.sentUnder.attemptRefused();
@@ -243,11 +264,13 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
       this.removeCall(attempt);
       return attempt.answer(answer);
     }
-    // First, so that a client that is being closed waits for it.
+    // The grant came too late for this attempt, so it is given back, or replaced by the next attempt. That comes first,
+    // so that a client that is closing waits for it.
     answer.claim.grantUnused(answer.token);
     this.failAttempt(attempt, new TicketingError("indeterminate"));
   }
 
+  /** The server dropped the attempt from its queue because pings stopped. Sends it again if its caller is waiting. */
   attemptDropped(attempt: AcquireAttempt): void {
     attempt.wasQueued = true;
     attempt.sentUnder.attemptRefused();
@@ -256,30 +279,36 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.submit(this.markUnsent(attempt));
   }
 
+  /** Restarts the contact timer of a watch, from the time at which its reply is due. */
   querySent(call: QueryCall): void {
     this.awaitContact(call, this.time.now() + (call.query.contact?.dueMs ?? 0));
   }
 
+  /** Ends a query with a reply or an error, unless it has ended already. */
   queryAnswered(call: QueryCall, answer: QueryReply | TicketingError): void {
     const isUnanswered = answer instanceof TicketingError && call.session !== undefined;
     if (this.removeQuery(call)) {
+      // A failed release by name must not arrive later. A reset discards what the kernel has not yet delivered.
       const mustReset = answer instanceof TicketingError && call.query.mustNotBeLate;
       if (mustReset) for (const session of this.routes.sessions()) session.endIfCarrying(call);
       call.query.answer(answer, call.wasTried || isUnanswered);
     }
-    // Last, so that a client that is closing waits for the release that follows a look-up.
+    // This comes last, so that a client that is closing waits for the release that follows a look-up.
     this.finishClosingIfIdle();
   }
 
+  /** Ends a request that the leader is too old for. A release comes here only if its grant is already lost. */
   unsupported(call: Call): void {
     if (call instanceof ReleaseCall) return this.releaseAnswered(call, call.wasTried ? "over" : "not_current");
     this.fail(call, new TicketingError("unsupported"));
   }
 
+  /** Asks every other node whether it leads, because a renewal on `session` has no reply. */
   renewalOverdue(session: Session): void {
     for (const other of this.routes.sessions()) if (other !== session) other.askIfLeading();
   }
 
+  /** Replaces a connection whose probe got no reply. */
   foundDead(session: Session): void {
     const address = this.routes.address(session.index);
     this.options.logger?.warn(`ticketing: no reply to a probe for 5 s, reconnecting to ${address}`);
@@ -295,6 +324,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     return this.routes.isOutdated(session.index);
   }
 
+  /** The node has replied as only a leader does, so it counts as having announced itself. */
   foundLeading(session: Session): void {
     this.leaderNamed(session, this.routes.address(session.index), this.routes.leaderSession());
     this.sendQueued();
@@ -305,20 +335,24 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     call.answer(outcome);
   }
 
+  /** Releases, in the background, a grant that no caller will receive. */
   releaseStrayGrant(key: string, token: bigint): void {
     this.release(key, token, () => {});
   }
 
+  /** Handles the first reply on a session that only a leader gives. It also proves that the credentials work. */
   served(session: Session): void {
     [this.wasAccepted, this.authRefusal] = [true, undefined];
     this.routes.answered(session.index);
     this.sendQueued();
   }
 
+  /** Handles a node's announcement that `address` leads. Returns whether that may be the node itself. */
   leaderAnnounced(session: Session, address: string): boolean {
     const former = this.routes.leaderSession();
     const outdated = this.routes.compareAnnouncement(session.index, address, this.time.now());
     this.leaderNamed(session, address, former);
+    // These sessions still name the former leader. Test that they are alive, and move their requests.
     for (const each of outdated) {
       each.heartbeat.scheduleKeepAlive();
       this.superseded(each);
@@ -327,20 +361,24 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     return !this.routes.isOtherNode(session.index, address);
   }
 
+  /** Records that `address` leads according to `session`, and dials it. `former` counted as the leader until now. */
   private leaderNamed(session: Session, address: string, former: Session | undefined): void {
     this.follow(address);
     const leader = this.routes.leaderAnnounced(session.index, address, this.time.now());
     if (leader !== undefined) this.dialNow(leader);
     const named = this.routes.leaderSession();
+    // The new leader has not confirmed this itself, so the announcement may be outdated.
     if (former && named && named !== former && named !== session) this.checkFormerIfSilent(named, former);
   }
 
+  /** Returns the error for an acquire that a single server has decided, unless the client may use one. */
   singleServerError({ index }: Session): TicketingError | undefined {
     if (!this.options.needsCluster) return undefined;
     const problem = `${this.routes.address(index)} is a single server, which shares no locks with the other addresses`;
     return new InvalidArgumentError("unsupported", "list only that one, or run a cluster", problem);
   }
 
+  /** Handles a node's refusal of its session. `address` is the leader, if the node knows one. */
   refused(session: Session, address: string | undefined): void {
     if (address === undefined) return this.routes.noLeaderKnown();
     if (this.routes.isUnlisted(address) && address !== this.loggedLeader) {
@@ -356,14 +394,17 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.sendQueued();
   }
 
+  /** Handles the end of a session: queues again what is safe to repeat, and fails the other attempts. */
   ended(session: Session, reason: DisconnectReason): void {
     this.routes.disconnected(session.index, reason, this.time.now());
+    // A level is known only after a reply to the hello, so the node has accepted the auth token.
     this.wasAccepted ||= session.level > 0;
     if (reason.kind === "auth") this.authRefusal = reason;
     const event = endEvent(reason);
     const rerouted = new Set<Call>();
     const failed: AcquireAttempt[] = [];
     for (const attempt of session.attempts.values()) {
+      // The node replied as the leader to a later request, so this attempt was waiting in its queue.
       if (attempt.sent && session.hasAnsweredSince(attempt.sent.at)) attempt.wasQueued = true;
       if (event !== "session_lost") attempt.sentUnder.attemptRefused();
       if (react(attempt.state, event) === "reroute") rerouted.add(this.markUnsent(attempt));
@@ -373,21 +414,26 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     // done nothing.
     const mayBeDone = reason.kind !== "auth" && reason.kind !== "not_leading";
     for (const call of this.takeReleases(session, mayBeDone)) rerouted.add(call);
-    // They are older than those in the queue.
+    // These requests are older than those in the queue, so they go first.
     this.queue = new Set([...rerouted, ...this.queue]);
     this.requeueQueries(session, mayBeDone);
+    // Fail the others only now, because a call that retries queues its next attempt at once.
     const error = new TicketingError("indeterminate", reason.detail);
     for (const attempt of failed) if (this.attempts.has(attempt)) this.applyEvent(attempt, event, error);
     this.sendQueued();
   }
 
+  /** Makes an attempt that the server did not execute ready for the queue again, and returns it. */
   private markUnsent(attempt: AcquireAttempt): AcquireAttempt {
     attempt.state = "unsent";
     this.setAttemptTimer(attempt, attempt.request.deadline - this.time.now());
     return attempt;
   }
 
-  /** An outdated announcement may name a leader that has gone silent. The true one does not announce itself again. */
+  /**
+   * Asks the former leader whether it still leads, if the newly named one stays silent. An outdated announcement may
+   * name a node that is gone, and the true leader does not announce itself again.
+   */
   private checkFormerIfSilent(named: Session, former: Session): void {
     const { replies } = named;
     const check = () => {
@@ -398,8 +444,8 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
   }
 
   /**
-   * Fails a query after this time, unless it has an earlier limit. The timer also keeps the process running for a
-   * finish, which the connections of a closed client do not.
+   * Fails a query after `ms`, unless it has an earlier limit. The timer also keeps the process running for the finish
+   * of a job, which the connections of a closed client do not.
    */
   private limitQuery(call: QueryCall, ms: number): void {
     const deadline = this.time.now() + ms;
@@ -412,7 +458,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     });
   }
 
-  /** Fails the poll of a watch unless it is sent or answered soon after the time `from`. */
+  /** Fails the poll of a watch unless it is sent, or gets its reply, within its contact limit after the time `from`. */
   private awaitContact(call: QueryCall, from: number): void {
     if (!call.query.contact) return;
     call.timer?.cancel();
@@ -421,14 +467,16 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     });
   }
 
+  /** Dials a leader's address that is not configured, if the client may follow leaders and has room for it. */
   private follow(address: string): void {
     const index = isAddress(address) ? this.routes.follow(address) : undefined;
     if (index !== undefined) this.dialNow(index);
   }
 
   /**
-   * Another node leads. An acquire stays, as the former leader may have granted it, unless it may be
-   * repeated under its claim.
+   * Moves the requests of a session whose node no longer counts as the leader. An attempt stays, because that node may
+   * have granted it. But if its call retries, it is abandoned, so that the next attempt goes to the new leader and
+   * replaces any such grant.
    */
   private superseded(former: Session): void {
     this.queue = new Set([...this.takeReleases(former, true), ...this.queue]);
@@ -440,18 +488,21 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     }
   }
 
+  /** Moves a session's queries back to the queue. `mayBeDone` is true if its node may have executed them. */
   private requeueQueries(session: Session, mayBeDone: boolean): void {
     for (const { call } of session.queries.values()) {
+      // A session keeps a query until the reply, even if the query has moved or ended meanwhile.
       if (call.session !== session || !this.queries.has(call)) continue;
       call.session = undefined;
       call.wasTried ||= mayBeDone;
       this.queryQueue.add(call);
+      // Only a node that has served counts as contact, or a round of followers would hide an outage from a watch.
       if (session.hasServed) call.searchStart = this.time.now();
       this.awaitContact(call, call.searchStart);
     }
   }
 
-  /** Returns the releases that a connection has, to be tried elsewhere. */
+  /** Detaches a session's releases, and returns them to be sent elsewhere. `mayBeDone` is as for the queries. */
   private takeReleases(session: Session, mayBeDone: boolean): ReleaseCall[] {
     const calls: ReleaseCall[] = [];
     for (const { call } of session.releases) {
@@ -463,6 +514,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     return calls;
   }
 
+  /** Queues a request, and sends it at once if there is a leader. */
   private submit(call: Call): void {
     if (call instanceof QueryCall) this.queryQueue.add(call);
     else this.queue.add(call);
@@ -471,18 +523,25 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
   }
 
   /**
-   * Returns whether a call keeps waiting although no address serves. No caller could retry a release or a
-   * withdrawal, and the failure may be what made it necessary. Renewals, watches and acquires that retry
-   * outlast a rotation. A client that was never accepted is misconfigured, and fails at once.
+   * Returns whether a request keeps waiting although every address has failed, at least one of them for a lasting
+   * reason such as a refused auth token.
+   *
+   * Releases and withdrawals do: no caller could retry them, and the failure may be what made them necessary. Renewals,
+   * watches and acquires with `retry` wait for a rotation of the credentials to finish. A client that was never
+   * accepted is misconfigured, so all its requests fail at once.
    */
   private outlastsFailure(call: Call, failure: DisconnectReason): boolean {
     if (!this.wasAccepted) return false;
+    // A release of token 0 only checks for a leader, and its caller wants to know about the failure.
     if (call instanceof ReleaseCall) return call.token !== 0n;
     if (call instanceof AcquireAttempt) return call.request.retries && isDistrust(failure);
     return call.query.isRelease || call.query.isBacklogged || (!call.query.failsOnDistrust && isDistrust(failure));
   }
 
-  /** Gives the queued calls to the node that leads, if there is one and it takes them. `added` is a new one. */
+  /**
+   * Passes the queued requests to the leader's session. Without one they keep waiting, or fail if waiting cannot help.
+   * `added` is the request that was just queued, if that is the only change.
+   */
   private sendQueued(added?: Call): void {
     if (this.queue.size === 0 && this.queryQueue.size === 0) return;
     const route = this.routes.choose(this.time.now());
@@ -490,8 +549,9 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     if ("failure" in route) {
       const queued = added ? [added] : [...this.queryQueue, ...this.queue];
       const calls = queued.filter((call) => !this.outlastsFailure(call, route.failure));
+      // New credentials in the files may fix the failure, so try those before failing anything.
       if (calls.length === 0 || this.reread()) return;
-      // An answer may start another call, which must not find these here again.
+      // Dequeue all of them first. A failure may start another call, which must not find these here again.
       for (const call of calls) (call instanceof QueryCall ? (this.queryQueue as Set<Call>) : this.queue).delete(call);
       for (const call of calls) this.fail(call, unsentError(route.failure));
       return;
@@ -502,7 +562,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.routeTimer = this.time.after(ms, () => this.sendQueued());
   }
 
-  /** Changes an acquire after an event that brings no grant. */
+  /** Carries out the action that the table of states gives for an attempt. Grants and rerouting do not come here. */
   private applyEvent(attempt: AcquireAttempt, event: AcquireEvent, error?: TicketingError): void {
     const action = react(attempt.state, event);
     switch (action) {
@@ -517,7 +577,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
       }
       case "cancel": {
         attempt.state = "cancelled";
-        // A server's wait for the lock ends by itself. Closing does not take that long.
+        // The server replies when its wait expires at the latest. A client that is closing cannot wait that long.
         const waitMs = this.isClosing ? 0 : Math.max(0, attempt.waitEnd - this.time.now());
         this.setAttemptTimer(attempt, waitMs + LATE_ANSWER_TIMEOUT_MS);
         return attempt.answer(new TicketingError("indeterminate"));
@@ -533,11 +593,12 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     }
   }
 
+  /** Replaces the attempt's timer with one that raises the event `deadline` after `ms`. */
   private setAttemptTimer(attempt: AcquireAttempt, ms: number): void {
     attempt.timer?.cancel();
     if (ms === Infinity) return;
     attempt.timer = this.time.after(Math.max(0, ms), () => {
-      // The wait in the frame was rounded up, so the server may owe its answer only later.
+      // The wait in the request was rounded up to seconds, so the server's reply may not be due yet.
       const owedInMs = attempt.state === "sent" ? attempt.waitEnd - this.time.now() : 0;
       if (owedInMs > 0) this.setAttemptTimer(attempt, owedInMs);
       else this.applyEvent(attempt, "deadline");
@@ -555,6 +616,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     attempt.answer(error);
   }
 
+  /** Fails a release and logs that. The release continues in the backlog if its acquire had `retry`. */
   private failRelease(call: ReleaseCall, error: TicketingError): void {
     this.removeCall(call);
     // Token 0 changes nothing, so its outcome is never unknown.
@@ -566,6 +628,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.options.logger?.warn(failureText(release, failure, continues));
   }
 
+  /** Removes an attempt or a release from the dispatcher, without reporting a result. */
   private removeCall(call: AcquireAttempt | ReleaseCall): void {
     call.timer?.cancel();
     this.queue.delete(call);
@@ -574,18 +637,19 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.finishClosingIfIdle();
   }
 
-  /** Returns whether the query was still in progress. */
+  /** Removes a query without reporting a result. Returns whether it was still in progress. */
   private removeQuery(call: QueryCall): boolean {
     call.timer?.cancel();
     this.queryQueue.delete(call);
     return this.queries.delete(call);
   }
 
+  /** Returns whether a client that is closing still sends this query: it ends a lock, or renews a running job's. */
   private outlastsClosing({ isRelease, renews }: Query): boolean {
     return Boolean(isRelease || (renews && this.jobs.has(renews)));
   }
 
-  /** Gives the last requests their time. */
+  /** Gives the remaining requests of a client that is closing 5 s to finish. */
   private startDraining(): void {
     if (this.isClosed) return;
     this.closeTimer?.cancel();
@@ -597,13 +661,14 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     if (this.isClosing && this.isIdle()) this.finishClosing();
   }
 
+  /** Resolves the promise of `close`. The connections close too, unless a running job still needs them. */
   private finishClosing(): void {
     this.closeTimer?.cancel();
     if (this.jobs.size === 0) this.shutDown();
     this.resolveClosed();
   }
 
-  /** Ends all calls and connections. */
+  /** Fails the remaining releases and queries, and closes all connections. */
   private shutDown(): void {
     if (this.isClosed) return;
     this.isClosed = true;
@@ -614,12 +679,13 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.options.closed?.();
   }
 
+  /** Returns the id for a new request, which the server repeats in its reply. */
   newOwner(): bigint {
     return this.nextOwner++;
   }
 }
 
-/** Returns what the end of a connection means for the acquires on it. */
+/** Returns what the end of a session means for the attempts on it. Only a refusal proves that none was granted. */
 function endEvent({ kind }: DisconnectReason): AcquireEvent {
   return kind === "refused" || kind === "not_leading" || kind === "auth" ? "session_refused" : "session_lost";
 }

@@ -1,4 +1,14 @@
-/** The options of `once`, their defaults, and the run that a call belongs to. */
+/**
+ * The options of `once`, their defaults, and the run that a call belongs to. once.ts then carries out the call.
+ *
+ * A job is a key. A run is one execution of it, and has an id. The cluster keeps a record of each run under `key@id`,
+ * which makes later callers skip it. The id comes from one of three options:
+ *
+ * - `id` gives it directly.
+ * - `perMs` makes it the number of the period since 1970, which this file computes.
+ * - `schedule` makes it the time of a tick. Only servers parse schedules, so an extra request has the server name the
+ *   run.
+ */
 
 import { hostname } from "node:os";
 
@@ -8,13 +18,13 @@ import { type Attributes, type Command, Step } from "../backend.js";
 import { LABEL_BYTES_MAX, STICKY_SECONDS_MAX, keyFault, numberOf } from "../connection/frames.js";
 import { TicketingError } from "../errors.js";
 
-/** The time for which a run is remembered at least, unless set. */
+/** The minimum time for which a run is remembered, unless `rememberMs` is set. */
 export const REMEMBER_PERIOD_MS_MIN = 300_000;
 
-/** The time by which a timer may fire before its period begins, but at most a tenth of the period. */
+/** A call up to this long before a period belongs to it, as timers can fire early. At most a tenth of the period. */
 const EARLY_MS_MAX = 5000;
 
-/** The time for which a call without `waitMs` tries to have its run named by its schedule. */
+/** The time for which a call without `waitMs` waits for a server to name the run of its schedule. */
 const NAMING_WAIT_MS = 300_000;
 
 /** The maximum size of a schedule, and of its zone. Both fit into the attributes of one request. */
@@ -112,15 +122,19 @@ const SHAPE: Shape<OnceOptions> = {
   signal: "signal",
 };
 
-/** The part of a `u` that all steps of a run share. */
+/** The fields that all steps of a run share. `name` is the run's id. */
 export interface RunRecord extends Command {
+  /** The time for which the cluster keeps the record. */
   readonly seconds: number;
-  /** `Run.due` in Unix seconds, and the seconds by which the next run may be late. */
+  /** The Unix time in seconds by which the next run should begin. The work sees it as `Run.due`. */
   readonly due?: number | undefined;
+  /** The seconds by which the next run may be late before the job is overdue. */
   readonly grace: number | undefined;
-  /** The attributes by which the cluster orders the run, with the `due` that follows from its tick. */
+  /**
+   * The attributes by which the cluster orders the job's runs: this run's time, the next one's, and when that is due.
+   */
   readonly ticks?: Attributes | undefined;
-  /** With a schedule, the request that names the run. The rest is provisional until then. */
+  /** With a schedule, the request that names the run. The other fields are provisional until its reply arrives. */
   readonly naming?: Command | undefined;
   /** The Unix time in ms at which the call began. */
   readonly calledAtMs: number;
@@ -133,17 +147,22 @@ export function planRun(key: string, options: OnceOptions, now: number): [RunRec
   checkShape(options, SHAPE);
   const { schedule, tz, graceMs, perMs, at, id, rememberMs, atMostOnce, retryFailed, ...holds } = options;
   if (atMostOnce && retryFailed) throw new RangeError("atMostOnce and retryFailed exclude each other");
+  // A `null` may be an `Infinity` that has passed through JSON, so it must not select the default wait.
   if (schedule) refuseNull("waitMs", holds.waitMs);
   const record = recordOf(key, options);
   const label = holds.label || fitLabel(`${hostname()}:${process.pid}`, "");
   const waitMs = holds.waitMs ?? (schedule ? NAMING_WAIT_MS : Infinity);
   const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now, "block");
-  // The default wait is one period, which may be longer than any valid `waitMs`.
+  // With `perMs`, the default wait is one period. It is set here, because it may exceed any valid `waitMs`. The sleep
+  // of an early call does not count towards the wait.
   const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + perMs : request.deadline);
   return [record, { ...planned, request: { ...request, deadline, isJob: true } }];
 }
 
-/** Completes a record with the reply to its request `naming`. Also returns the default wait, until the next tick. */
+/**
+ * Completes a record with the server's reply to `record.naming`. Also returns the default wait in ms, which lasts until
+ * the next tick.
+ */
 export function withRunName(record: RunRecord, options: OnceOptions, reply: Attributes = {}): [RunRecord, number] {
   const [remember, due] = [numberOf(reply.remember), numberOf(reply.due)];
   const { id, tick, next } = reply;
@@ -151,6 +170,7 @@ export function withRunName(record: RunRecord, options: OnceOptions, reply: Attr
     throw new TicketingError("protocol", JSON.stringify(reply), "the server did not name the run");
   }
   const [name, seconds] = [checkId(record.key, id), options.rememberMs ? record.seconds : remember];
+  // The reply has `not_before` if the call came shortly before its tick.
   const startMs = Math.max(record.calledAtMs, (numberOf(reply.not_before) ?? 0) * 1000);
   const earlyMs = startMs - record.calledAtMs;
   // The reply's `late` is not passed on: a service that calls its job at each start is late on purpose.
@@ -159,12 +179,13 @@ export function withRunName(record: RunRecord, options: OnceOptions, reply: Attr
   return [complete, (due - Math.floor(startMs / 1000)) * 1000];
 }
 
+/** Returns the `ticks` of period number `period`. The next run is due by the end of the following period. */
 function periodTicks(period: number, seconds: number): Attributes {
   const start = (later: number) => String(Math.min((period + later) * seconds, TIME_SECONDS_MAX));
   return { due: start(2), tick: start(0), next: start(1) };
 }
 
-/** Returns the run that a call belongs to now. */
+/** Checks the options that choose the run, and returns the run that a call belongs to now. */
 function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberMs }: OnceOptions): RunRecord {
   if ([schedule, perMs, id].filter((each) => each !== undefined).length !== 1) {
     throw new RangeError("once needs a schedule, or else either perMs or id");
@@ -182,13 +203,14 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
     throw new RangeError(`perMs must be at most 366 days, not ${perMs}: a longer period would outlast its record`);
   }
   if (id === undefined && checkTime(at) !== undefined && !rememberMs) throw new RangeError(AT_NEEDS_REMEMBER);
-  // With a schedule, the server's value replaces this.
+  // By default a record lasts for two periods. With a schedule, the server's value replaces this.
   const usualMs = Math.max(2 * (perMs ?? 0), REMEMBER_PERIOD_MS_MIN);
   const ms = rememberMs ?? Math.min(usualMs, STICKY_SECONDS_MAX * 1000);
   const grace = graceMs === undefined ? graceMs : wholeSeconds("graceMs", graceMs, 0, STICKY_SECONDS_MAX);
   const [seconds, calledAtMs] = [wholeSeconds("rememberMs", ms, 1, STICKY_SECONDS_MAX), Date.now()];
   const record = { op: "u", key, seconds, grace, calledAtMs, earlyMs: 0 } as const;
   if (schedule !== undefined) {
+    // The id is a placeholder until the server has named the run.
     return { ...record, name: checkId(key, "-"), naming: namingOf(key, schedule, tz, calledAtMs, at) };
   }
   if (!perMs) {
@@ -197,15 +219,17 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
     const example = "rememberMs: 30 * 86_400_000, or up to 366 days";
     throw new RangeError(`id needs rememberMs, because the job runs again once its record has expired: ${example}`);
   }
+  // Moving the clock forward puts a call that is slightly early into the coming period.
   const nowMs = calledAtMs + Math.min(EARLY_MS_MAX, perMs / 10);
   const period = Math.floor((checkTime(at) ?? nowMs) / perMs);
   const name = checkId(key, String(period));
-  // A run may begin at any time in its period.
+  // The next run may begin at any time in its period, so it is due only when that period ends.
   const due = (Math.floor(nowMs / perMs) + 2) * (perMs / 1000);
   const earlyMs = checkTime(at) === undefined ? Math.max(0, Math.floor(nowMs / perMs) * perMs - calledAtMs) : 0;
   return { ...record, name, earlyMs, due, ticks: periodTicks(period, perMs / 1000) };
 }
 
+/** Returns the request that asks the server which run of `schedule` belongs to `at`, or else to `nowMs`. */
 function namingOf(key: string, schedule: string, tz: unknown, nowMs: number, at: OnceOptions["at"]): Command {
   const attributes: Record<string, string> = {};
   for (const [name, text] of Object.entries({ schedule, tz })) {
@@ -217,10 +241,12 @@ function namingOf(key: string, schedule: string, tz: unknown, nowMs: number, at:
   for (const [name, ms] of Object.entries({ now: nowMs, at: checkTime(at) })) {
     if (ms !== undefined) attributes[name] = String(Math.floor(ms / 1000));
   }
+  // The request needs no grant and changes nothing, so its id, lease and claim are placeholders.
   const claim = new Uint8Array(16).fill(1);
   return { op: "u", step: Step.Begin, key, name: "-", seconds: 1, claim, attributes };
 }
 
+/** Returns `name` if it can be the id of a run of the job `key`, and otherwise throws a `RangeError`. */
 function checkId(key: string, name: unknown): string {
   if (typeof name !== "string" || !/^[^@]+$/.test(name)) throw new RangeError(`an id is text without @, not "${name}"`);
   const fault = keyFault(`${key}@${name}`);
@@ -228,14 +254,15 @@ function checkId(key: string, name: unknown): string {
   return name;
 }
 
+/** Returns `at` as Unix time in ms, or throws a `RangeError` if it is out of range. */
 function checkTime(at: OnceOptions["at"]): number | undefined {
-  // Fake timers may put the clock itself into 1970.
+  // Fake timers may put the clock itself into 1970, and a small `at` is then no mistake.
   const [ms, msMin] = [at?.valueOf(), Date.now() < AT_MS_MIN ? 0 : AT_MS_MIN];
   if (ms === undefined || (Number.isFinite(ms) && ms >= msMin && ms <= TIME_SECONDS_MAX * 1000)) return ms;
   throw new RangeError(`at must be a Date or Unix time in ms, from 1973 to 9999, not the ${typeof at} ${at}`);
 }
 
-/** Returns a label of the first characters of `who` and all of `outcome`. */
+/** Returns `who` followed by `outcome`, with `who` shortened so that the whole fits into a label. */
 export function fitLabel(who: string, outcome: string): string {
   const { read } = new TextEncoder().encodeInto(who, new Uint8Array(LABEL_BYTES_MAX - outcome.length));
   return who.slice(0, read) + outcome;

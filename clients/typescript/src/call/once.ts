@@ -1,14 +1,18 @@
 /**
- * A job that one of its callers runs, and whose record makes the others skip it.
+ * Carries out `once`: one of a job's callers does the run, and the run's record makes the others skip it.
  *
- * The runner holds the job's key under a renewed lease, so the next caller takes over if it dies. The record
- * is written in the step that releases the key, so no caller finds the key free and a finished run unrecorded.
+ * A call acquires the job's key, and sends two steps under that lock. The begin asks whether the run has a record. If
+ * it has none, the call does the work, and sends the finish, which writes the record.
  *
- * Work that has ended runs again unless it is recorded, so its finish is sent through an outage, even past the lease.
- * That is safe, because a leader refuses a finish whose grant has ended. For the same reason, a run outlasts `close`.
- * Work that throws after `close` was probably cut short by it, so it gets no record, and the next caller runs it.
+ * The runner renews its lease, so the next caller takes over if it dies. The finish also releases the key, so no caller
+ * finds the key free and a finished run unrecorded.
  *
- * A call that is early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then
+ * Work that has ended runs again unless it is recorded, so its finish is resent through an outage, even past the lease.
+ * That is safe, because a leader refuses a finish whose grant has ended. To get its record, a run also outlasts
+ * `close`. Work that throws after `close` was probably cut short by it, so it gets no record, and the next caller runs
+ * it.
+ *
+ * A call that is early for its tick or period sleeps until then, or a daily job would read yesterday's date. It then
  * continues as if it had been made on time.
  */
 
@@ -28,7 +32,7 @@ import { type OnceOptions, type RunRecord, fitLabel, withRunName, planRun } from
 /** The time for which the finish is still sent after the call's signal is aborted. */
 const FINISH_GRACE_MS = 5000;
 
-/** The time between a waiting call's checks for a leader, and for each check. So an outage is logged within 30 s. */
+/** A waiting call's pause between two checks for a leader, and the limit of each. An outage is logged within 30 s. */
 const LEADER_CHECK_PAUSE_MS = 5000;
 const LEADER_CHECK_TIMEOUT_MS = 25_000;
 
@@ -41,7 +45,7 @@ const TIMER_SLACK_MS = 1;
 /** The number of runs whose warnings a client does not repeat. */
 const WARNED_RUNS_MAX = 64;
 
-/** For each client, its last runs that got a warning from the server. */
+/** For each client, the latest runs whose warning from the server has been logged. */
 const warnedRuns = new WeakMap<Backend, readonly string[]>();
 
 const OUTCOMES = ["ok", "failed", "started"] as const;
@@ -54,7 +58,7 @@ export type OnceOutcome<T> =
   | { readonly ran: true; readonly value: T; readonly outcome: RunOutcome }
   | { readonly ran: false; readonly label: string; readonly outcome: RunOutcome };
 
-/** `pause` sleeps, unless the signal is aborted or the client is closed. */
+/** Implements `Client.once`. `pause` sleeps, and ends early if the signal is aborted or the client is closed. */
 export async function once<T>(
   key: string,
   options: OnceOptions,
@@ -67,36 +71,44 @@ export async function once<T>(
   const [calledAt, { logger }] = [time.read(), backend];
   let [record, planned] = planRun(checkKey(key), options, time.now());
   const [started, { atMostOnce, retryFailed, signal }] = [time.now(), options];
+  // Find out which run this is, wait until its time has come, and acquire the job's key.
   if (record.naming) [record, planned] = await nameRun(record, planned, options, backend, time);
   if (record.earlyMs > 0) await pause(Math.max(0, started + record.earlyMs - time.now()) + TIMER_SLACK_MS, signal);
   const stopChecking = warnWithoutLeader(record, planned.request.deadline, backend, time);
   const acquireJob = () => acquire(Ticket, [key], planned, backend, time);
   const ticket = await retryIfLate(acquireJob, planned, time, LATE_GRANTS_MAX).finally(stopChecking);
   const grant = ticket[grantsOf][0] as Grant;
-  /** True from the begin until the outcome is recorded. */
+  /** True from the begin of a run until its outcome is recorded. A call that ends in between logs a warning. */
   let isUnfinished = false;
+  /** Is set when the work starts. Until it is called, a client that is closing stays connected. */
   let allowClosing: (() => void) | undefined;
 
-  /** Returns whether a record that was written since the wait began may have expired. */
+  /**
+   * Returns whether the call has waited longer than a record lasts. Another caller may then have done the run, although
+   * no record shows it any more.
+   */
   const isTooLate = () => elapsed(calledAt, time.read()) >= record.earlyMs + record.seconds * 1000;
+  /** Returns the command for a step of this run. With `outcome`, it has the label for the record. */
   const step = (step: Step, outcome: RunOutcome | undefined, attributes: Attributes) => {
     const label = outcome && fitLabel(planned.request.label, ` ${outcome}`);
     return { ...record, step, label, attributes, token: grant.token, claim: grant.claim.secret };
   };
-  /** Work that will not be recorded must be told to stop, because the next caller repeats it. */
+  /** Passes an abort on to the work. The run will get no record, so the next caller repeats it. */
   const abort = () => {
     const aborted = `the option signal has aborted the run ${nameOf(record)} during its work`;
     logger?.warn(`ticketing: ${aborted}; to limit only the wait, use waitMs instead`);
     ticket[abortWork](signal?.reason);
   };
-  /** The record takes the place of the ticket's release. */
+  /** Reports the outcome to the cluster. That step also ends the grant, so it replaces the ticket's release. */
   const finish = async (outcome: RunOutcome, workError?: unknown) => {
     grant.workEnded();
+    // Work that has lost its lock gets no record.
     if (ticket.loss) return;
     const command = step(Step.Finish, outcome, { outcome });
-    // After a lazy result, the next caller would repeat whatever the work has done, and be refused too.
+    // `retryFailed` leaves the run to the next caller. Not after a lazy result, such as a generator: that caller would
+    // repeat whatever the work has done, and be refused too.
     if (outcome === "failed" && retryFailed && !(workError instanceof LazyResultError)) {
-      // No error may replace that of the work.
+      // The caller must get the work's error, so an error of this report is dropped.
       await ticket[releaseBy](() => reportForRetry(command, grant, backend)).catch(() => {});
       return;
     }
@@ -109,8 +121,9 @@ export async function once<T>(
         isUnfinished = false;
         return "released";
       } catch (error) {
+        // The finish has failed, so free the key with an ordinary release.
         const released = new Promise((resolve) => backend.release(key, grant.token, resolve, grant));
-        // A caller that has aborted has already waited for the finish.
+        // A caller that has aborted has already waited 5 s for the finish, and does not wait for the release too.
         if (signal?.aborted) throw outcome === "ok" ? abortedError(signal) : signal.reason;
         await released;
         const cause = workError ?? error;
@@ -120,20 +133,23 @@ export async function once<T>(
   };
 
   try {
-    // A call that is too late will not work, so it must not write that it has started.
+    // Begin the run. A call that is too late will not do the work, so it only peeks at the record, and must not write
+    // that it has started.
     const isPeek = isTooLate();
     const writes = Boolean(atMostOnce) && !isPeek;
-    // Its due time is outdated too, and would replace that of a later run.
+    // A peek sends no times either: its due time is outdated, and would replace that of a later run.
     const added = isPeek ? { peek: "" } : timeAttributes(record);
     const begin = writes ? step(Step.BeginAtMostOnce, "started", added) : step(Step.Begin, undefined, added);
     const { label, attributes = {} } = await sendStep(backend, begin, grant.remainingMs(), signal);
     if (attributes.warning) warnOnce(backend, nameOf(record), attributes.warning);
+    // A label means that the run has a record, so this caller skips it.
     if (label !== undefined) {
       const outcome = OUTCOMES.find((each) => each === attributes.outcome) ?? "failed";
       const skipped = `ticketing: skipped ${nameOf(record)}, recorded as ${JSON.stringify(label)}`;
       logger?.[outcome === "ok" ? "debug" : "warn"](`${skipped}; ${howToRepeat(record)}`);
       return { ran: false, label, outcome };
     }
+    // Check again, because the begin took time too. With `atMostOnce`, it may have written a record.
     if (isTooLate()) {
       isUnfinished = writes;
       throw tooLateError(record);
@@ -148,9 +164,11 @@ export async function once<T>(
       signal?.addEventListener("abort", abort);
       try {
         value = await work(ticket);
+        // Work that returns an array of promises has not ended yet.
         value = await (remainderOf(value) ?? value);
       } catch (error) {
         signal?.removeEventListener("abort", abort);
+        // Work that was stopped by an abort or by closing has not failed by itself, so it gets no record.
         const isCutShort = signal?.aborted || (backend.isClosing && !(error instanceof LazyResultError));
         if (!isCutShort) await finish("failed", error);
         throw error;
@@ -175,7 +193,10 @@ function sendStep(backend: Backend, command: Command, timeoutMs: number, signal?
   return promised((answer) => backend.step(command, timeoutMs, answer), signal);
 }
 
-/** A shutdown during a short outage must not cost the record, so an abort ends the finish only after a grace. */
+/**
+ * Sends the finish. A shutdown during a short outage must not cost the record, so an abort of `signal` takes effect
+ * only after `FINISH_GRACE_MS`.
+ */
 async function sendFinish(backend: Backend, time: Time, finish: Command, timeoutMs: number, signal?: AbortSignal) {
   const late = new AbortController();
   let timer: Timer | undefined;
@@ -191,6 +212,7 @@ async function sendFinish(backend: Backend, time: Time, finish: Command, timeout
   }
 }
 
+/** Logs the server's warning about a run, unless this client has logged one for that run recently. */
 function warnOnce(backend: Backend, run: string, warning: string): void {
   const warned = warnedRuns.get(backend) ?? [];
   if (warned.includes(run)) return;
@@ -198,19 +220,23 @@ function warnOnce(backend: Backend, run: string, warning: string): void {
   backend.logger?.warn(`ticketing: the run ${run} is probably not what was meant: ${warning}`);
 }
 
-/** Has the server name the run of a schedule. That counts towards the wait, unless the call is early. */
+/**
+ * Asks the server which run of the schedule this call belongs to. Returns the completed record, and the plan with its
+ * final deadline. The request counts towards the wait, but the sleep of an early call does not.
+ */
 async function nameRun(unnamed: RunRecord, planned: Plan, options: OnceOptions, backend: Backend, time: Time) {
   const [started, { request }] = [time.now(), planned];
   const stopChecking = warnWithoutLeader(unnamed, request.deadline, backend, time);
   const reply = await sendWhileBusy(unnamed.naming as Command, planned, backend, time).finally(stopChecking);
   const [record, untilDueMs] = withRunName(unnamed, options, reply.attributes);
   const waitEnd = record.earlyMs + (options.waitMs === undefined ? started + untilDueMs : request.deadline);
-  // A call that has spent its wait on the name still gets one try.
+  // A call that has spent its whole wait on this request still gets one immediate try at the key.
   const isImmediate = request.isImmediate || time.now() >= waitEnd;
   const deadline = isImmediate ? Math.max(time.now(), started + record.earlyMs) + IMMEDIATE_TIMEOUT_MS : waitEnd;
   return [record, { ...planned, request: { ...request, isImmediate, deadline } }] as const;
 }
 
+/** Sends a step, and retries it with growing pauses while the server is at a limit, until the call's deadline. */
 async function sendWhileBusy(command: Command, { request, signal }: Plan, backend: Backend, time: Time) {
   const leftMs = () => Math.max(0, request.deadline - time.now());
   for (let pauseMs = BUSY_PAUSE_MS_FIRST; ; pauseMs = Math.min(2 * pauseMs, BUSY_PAUSE_MS_MAX)) {
@@ -228,7 +254,10 @@ async function sendWhileBusy(command: Command, { request, signal }: Plan, backen
   }
 }
 
-/** Reports a failure, and leaves the run to the next caller. */
+/**
+ * Reports a failure without writing a record, which leaves the run to the next caller. If that fails, it releases the
+ * key in the ordinary way.
+ */
 async function reportForRetry(finish: Command, grant: Grant, backend: Backend): Promise<ReleaseOutcome> {
   try {
     await sendStep(backend, { ...finish, attributes: { ...finish.attributes, retry: "" } }, IMMEDIATE_TIMEOUT_MS);
@@ -240,22 +269,28 @@ async function reportForRetry(finish: Command, grant: Grant, backend: Backend): 
   }
 }
 
+/** Returns the attributes of a begin, by which the cluster orders runs and notices an overdue job. */
 function timeAttributes({ ticks, grace }: RunRecord): Attributes {
   if (!ticks) return DETAILS;
   return { ...ticks, ...(grace !== undefined && { grace: String(grace) }), now: String(Math.floor(Date.now() / 1000)) };
 }
 
+/** Returns `ticket.run`, from the record and the reply to the begin. */
 function runOf({ name, due }: RunRecord, { attempt, last_success: lastSuccess }: Attributes): Run {
   return { id: name, attempt: numberOf(attempt), lastSuccess, due: due === undefined ? due : new Date(due * 1000) };
 }
 
-/** A queued acquire gets no reply, so only a request of its own tells a long run from an outage. */
+/**
+ * Checks for a leader while the call waits, and logs one warning if there is none. Returns the function that stops the
+ * checks. A queued acquire gets no reply, so it cannot distinguish another caller's long run from an outage.
+ */
 function warnWithoutLeader(record: RunRecord, deadline: number, backend: Backend, time: Time): Cancel {
   let timer: Timer | undefined;
   let isStopped = false;
   const schedule = () => {
     // A call that ends sooner reports the outage in its error.
     if (deadline - time.now() <= LEADER_CHECK_PAUSE_MS + LEADER_CHECK_TIMEOUT_MS) return;
+    // A release of token 0 changes nothing, and only a leader replies to it.
     const check = () => backend.release(LEADER_CHECK_KEY, 0n, checked, undefined, LEADER_CHECK_TIMEOUT_MS);
     timer = time.after(LEADER_CHECK_PAUSE_MS, check, "background");
   };
@@ -284,10 +319,12 @@ function tooLateError(record: RunRecord): TicketingError {
   return new TicketingError("timeout", "make rememberMs longer than the wait", message);
 }
 
+/** Returns the quoted name of the run for messages, or that of the job while the run has none. */
 function nameOf({ key, name, naming }: RunRecord): string {
   return JSON.stringify(naming ? key : `${key}@${name}`);
 }
 
+/** Returns the advice for running a recorded run again, with its arguments quoted for a shell. */
 function howToRepeat({ key, name }: RunRecord): string {
   const quoted = (word: string) => (/^[\w%+=:,./@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
   return `to run it again, first run: ticketing once --forget --id ${quoted(name)} ${quoted(key)}`;

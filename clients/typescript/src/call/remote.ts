@@ -1,4 +1,8 @@
-/** The backend for real servers. It passes each call to the dispatcher. */
+/**
+ * The backend for real servers. It passes acquires and releases straight to the dispatcher, which finds the leader.
+ * Every other call becomes a query: a request that is safe to repeat at the next leader. The methods are documented in
+ * `Backend`.
+ */
 
 import type {
   AcquireRequest,
@@ -30,6 +34,7 @@ const STALL_MS_MIN = 1000;
 export class Remote implements Backend {
   spareWatches = TICKET_WATCHES_MAX;
   readonly held = new HeldGrants();
+  /** False once a server has reported that it forgets sticky locks and runs, and that was logged. */
   private isDurable = true;
 
   constructor(
@@ -45,10 +50,11 @@ export class Remote implements Backend {
     return this.dispatcher.acquire(request, answer);
   }
 
+  /** Also keeps `grant.obstacle` current, so that the error after an expiry can explain why no renewal succeeded. */
   renew(grant: Grant, timeoutMs: number, answer: Answer<undefined>): Cancel {
     const { dispatcher } = this;
     const since = dispatcher.time.read();
-    // A process that stood still has not read the reply, so the missing reply says nothing about the cluster.
+    // A process that was paused has not read the reply, so its absence proves nothing about the cluster.
     const hasStalled = () => elapsed(since, dispatcher.time.read()) > timeoutMs + STALL_MS_MIN;
     const unanswered = () => (hasStalled() ? STALLED : dispatcher.unservedError().message);
     const answered: Answer<undefined> = (error) => {
@@ -57,6 +63,7 @@ export class Remote implements Backend {
       grant.obstacle = cause === undefined ? undefined : () => cause;
       answer(error);
     };
+    // The grant comes from a server of level 1, which cannot renew.
     if (!grant.claim.isStored) {
       answered(new TicketingError("unsupported"));
       return () => {};
@@ -64,6 +71,7 @@ export class Remote implements Backend {
     grant.obstacle = unanswered;
     const cancel = dispatcher.submitQuery(renewal(grant, answered), timeoutMs);
     return () => {
+      // A cancelled renewal has not failed, so it must not be blamed for a loss.
       if (grant.obstacle === unanswered) grant.obstacle = undefined;
       cancel();
     };
@@ -81,6 +89,7 @@ export class Remote implements Backend {
     const query = commandQuery(command, "S", (reply) => {
       if (reply instanceof TicketingError) return answer(reply);
       this.noteDurability(reply);
+      // The server counts the time left from before the request was sent.
       const passedMs = elapsed(reply.sentAt, this.dispatcher.time.read());
       const slot = numberOf(reply.attributes?.slot);
       answer({ token: reply.token, remainingMs: Math.max(0, reply.leftMs - passedMs), slot });
@@ -88,7 +97,7 @@ export class Remote implements Backend {
     return this.dispatcher.submitQuery(query, timeoutMs);
   }
 
-  /** Looks up the token first. A frame without one could arrive late, and end a grant that the name got since. */
+  /** Looks up the token first. A release without one could arrive late, and end a grant that the name got since. */
   unstick(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void {
     const query = lookUp(command, this.logger, (token) => {
       if (token instanceof TicketingError) answer(token);
@@ -98,6 +107,7 @@ export class Remote implements Backend {
     this.dispatcher.submitQuery(query, timeoutMs);
   }
 
+  /** The second step of `unstick`: releases the grant whose token was looked up. */
   private releaseByName(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void {
     const query = commandQuery(command, "d", (reply) => {
       if (reply instanceof TicketingError && !reply.definitive) {
@@ -105,6 +115,7 @@ export class Remote implements Backend {
         return answer(new TicketingError(reply.code, remedy, reply.message));
       }
       if (reply instanceof TicketingError) return answer(reply);
+      // If an earlier try lost its reply, that try may be what ended the grant.
       answer(reply.isReleased ? "released" : reply.wasTried ? "over" : "not_current");
     });
     this.dispatcher.submitQuery(query, timeoutMs);
@@ -119,6 +130,7 @@ export class Remote implements Backend {
     return this.dispatcher.submitQuery(query, timeoutMs);
   }
 
+  /** Warns, once for each client, if the server keeps its state only in memory. */
   private noteDurability({ isDurable }: { readonly isDurable: boolean }): void {
     if (isDurable || !this.isDurable) return;
     this.isDurable = false;

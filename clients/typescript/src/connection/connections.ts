@@ -1,4 +1,7 @@
-/** Connects a dispatcher to real servers, with one connector for each address. */
+/**
+ * Assembles the backend for real servers: one dispatcher, which passes requests to the leader, and for each address one
+ * connector, which keeps that address connected.
+ */
 
 import { debuglog } from "node:util";
 
@@ -15,7 +18,7 @@ const FOLLOWED_MAX = 8;
 
 const debug = debuglog("ticketing");
 
-/** Connections come and go in normal operation, so they are no warnings of the process. */
+/** Logs connections if the program has no logger. They come and go in normal operation, so these are not warnings. */
 const DIAL_LOGGER: Logger = {
   debug: (message) => debug("%s", message),
   warn: (message) => debug("%s", message),

@@ -1,11 +1,13 @@
 /**
- * Keeps one address connected: dials, serves the connection, dials again.
+ * Keeps one address connected: dials it, runs a session on the connection until that ends, pauses, and dials again.
  *
- * Fault answered: many clients that reconnect at the same time to a node which has just restarted and
- * keep it busy. So there is a random pause before each new dial, which grows with each dial that
- * fails. News that the node there leads ends a pause, as the node can serve now. The pause stays
- * short while the client holds a lock or has a call pending, so that no lease expires during it.
- * A client that is well connected does not hurry: thousands of holders would flood a node that is down.
+ * Handles: many clients that reconnect at once to a node that has just restarted, and keep it busy. So each new dial
+ * follows a random pause, which doubles with each failure, from 0.1 s up to 3.2 s. Two things shorten the pause:
+ *
+ * - News that this node leads ends it, because the node can serve now.
+ * - While the client holds a lock or has a call pending, it lasts at most 200 ms, so that no lease expires during it.
+ *   That does not apply while the leader and most nodes are connected: thousands of holders would flood a node that is
+ *   down.
  */
 
 import type { Connection, DialOptions } from "./dial-attempt.js";
@@ -16,12 +18,12 @@ import type { Session } from "./session.js";
 import type { Logger } from "../logger.js";
 import type { Time, Timer } from "../lease/time.js";
 
-/** The longest pause after a connection that worked, and after the first dial that failed. */
+/** The maximum pause after a connection that worked, and after the first dial that failed. */
 const PAUSE_FIRST_MS = 100;
 
 const PAUSE_MS_MAX = 3200;
 
-/** The longest pause while the client holds a lock or has a call pending. */
+/** The maximum pause while the client holds a lock or has a call pending. */
 const PAUSE_IN_DEMAND_MS_MAX = 200;
 
 /** The time after which a connection counts as one that worked, even if nothing was asked on it. */
@@ -30,10 +32,12 @@ const WORKING_AFTER_MS = 5000;
 export class Connector {
   private dialling: Dial | undefined;
   private socket: Connection["socket"] | undefined;
+  /** The pause in progress. `isIdle` is true once it continues only because no lock or call needs a connection. */
   private pause: { readonly timer: Timer; readonly end: () => void; readonly isIdle: boolean } | undefined;
   private readonly address: string;
   isStopped = false;
 
+  /** `index` is the address's number in the routes. `isInDemand` returns whether a lock is held or a call pending. */
   constructor(
     private readonly dispatcher: Dispatcher,
     private readonly index: number,
@@ -53,7 +57,7 @@ export class Connector {
       const started = this.time.now();
       const { tls } = this.options;
       const dialled = await this.dial();
-      // A failure with authorities that were replaced meanwhile says nothing about the new ones.
+      // The trusted authorities were replaced during this dial, so its failure does not count.
       if (!("socket" in dialled) && tls !== this.options.tls) continue;
       let reason: DisconnectReason;
       if ("socket" in dialled) {
@@ -66,16 +70,19 @@ export class Connector {
       } else {
         reason = dialled;
         this.dispatcher.unreachable(this.index, reason);
+        // An address that was only followed as a leader's is dropped once no node names it.
         this.isStopped ||= this.dispatcher.routes.stopFollowing(this.index);
       }
       if (this.isStopped || this.dispatcher.isClosed) return;
-      // A node that stays down is reported once. A refusal is part of every change of leader.
+      // Warn only once about a node that stays down. Don't warn about a refusal, which is part of every change of
+      // leader, or about a connection that the client has replaced itself.
       const cause = (reason.detail ?? reason.kind).replace(`${this.address}: `, "");
       const message = `ticketing: no connection to ${this.address}: ${cause}`;
       const isReported = message === logged || reason.kind === "replaced";
       this.logger[isReported || isRefusal(reason) ? "debug" : "warn"](message);
       logged = message;
       await this.rest(pauseMs(failures));
+      // The auth token or the certificate was refused, so pick up credentials that may have been rotated.
       if (isDistrust(reason)) this.dispatcher.reread();
       failures += 1;
     }
@@ -87,17 +94,17 @@ export class Connector {
     return this.dialling.result;
   }
 
-  /** The node there is said to lead, so dialling it is worthwhile. */
+  /** Ends the pause, because the node is reported to lead or the credentials have changed. */
   dialNow(): void {
     this.pause?.end();
   }
 
-  /** A call has started. It ends only the late part of a pause, so that many calls do not cause as many dials. */
+  /** Handles a new call. It ends only the idle part of a pause, so that many calls do not cause as many dials. */
   demanded(): void {
     if (this.pause?.isIdle) this.pause.end();
   }
 
-  /** A client that is closed stays connected for its jobs. It must not keep the process running for one that hangs. */
+  /** Lets the process exit despite this socket. A closed client stays connected for its jobs, and one may hang. */
   unref(): void {
     this.socket?.unref();
   }
@@ -108,7 +115,7 @@ export class Connector {
     this.pause?.end();
   }
 
-  /** Serves calls over a connection until it ends. */
+  /** Runs a session on the connection, and resolves to that session when it has ended. */
   private serve({ socket, tcp, roundTripMs }: Connection): Promise<Session> {
     return new Promise((resolve) => {
       const link = {
@@ -131,11 +138,16 @@ export class Connector {
       socket.on("data", (bytes) => session.received(bytes));
       socket.on("end", () => lost()).on("error", lost).on("close", () => lost());
       this.socket = socket.resume();
+      // The client may have been closed during the dial.
       if (this.dispatcher.isClosing) this.unref();
       if (this.dispatcher.isClosed) session.end({ kind: "closed" });
     });
   }
 
+  /**
+   * Pauses for up to `ms`, in steps of 100 to 200 ms. After each step it checks whether the client needs this node. If
+   * it is neither well connected nor in demand, it sleeps for the rest, which a new call can cut short.
+   */
   private rest(ms: number): Promise<void> {
     return new Promise((resolve) => {
       const end = () => {

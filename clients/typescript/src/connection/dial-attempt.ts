@@ -1,4 +1,7 @@
-/** From one IP address to an authenticated connection: TCP, TLS and the handshake. */
+/**
+ * Connects to one IP address: TCP, then TLS if it is configured, then the handshake. A dial (dial.ts) runs one such
+ * attempt for each address of a name, and keeps the first that succeeds.
+ */
 
 import { X509Certificate } from "node:crypto";
 import * as net from "node:net";
@@ -9,12 +12,12 @@ import { proof, readChallenge } from "./handshake.js";
 import type { TlsOptions } from "../api/settings.js";
 import type { Time } from "../lease/time.js";
 
-/** The time after which a quiet connection is probed, to notice that its host is gone. */
+/** The time after which the kernel probes a quiet connection, to notice that its host is gone. */
 const KEEP_ALIVE_AFTER_MS = 30_000;
 
 export interface DialOptions {
   readonly authToken: string | Uint8Array;
-  /** Plain TCP if it is missing. */
+  /** Without it, the connection is plain TCP. */
   readonly tls: TlsOptions | undefined;
 }
 
@@ -32,17 +35,18 @@ export interface Connection {
   /** The socket beneath TLS, or `socket` itself. Only this one can be reset. */
   readonly tcp: net.Socket;
   /**
-   * The time until the server's challenge came. That is one round trip, as the server sends it when it
-   * learns that the connection is made.
+   * The time from the end of connecting until the server's challenge arrived. That is about one round trip, because the
+   * server sends the challenge as soon as it sees the connection.
    */
   readonly roundTripMs: number;
 }
 
 export class DialAttempt {
-  /** Is rejected with a {@link DisconnectReason}. */
+  /** The result. It is rejected with a {@link DisconnectReason}. */
   readonly connection: Promise<Connection>;
   private socket: net.Socket | undefined;
 
+  /** Starts to connect. `onPlainTcp` is called if TCP connects and no TLS is to follow. */
   constructor(
     private readonly target: Target,
     private readonly options: DialOptions,
@@ -78,7 +82,7 @@ export class DialAttempt {
         const challenge = readChallenge(bytes);
         if (!challenge) return;
         if ("failure" in challenge) return reject(challenge.failure);
-        // What comes from here on is for the session.
+        // Any further bytes are for the session. The server sends no reply to a correct proof, so none is awaited.
         socket.pause().off("data", onData);
         socket.write(proof(this.options.authToken, challenge.nonce));
         resolve({ socket, tcp, roundTripMs: this.time.now() - opened });
@@ -87,7 +91,7 @@ export class DialAttempt {
     });
   }
 
-  /** Runs a step that fails if its socket does, or if the attempt is aborted. */
+  /** Runs one stage of connecting. It fails if `socket` fails or closes, as it does when the attempt is aborted. */
   private step<T>(
     socket: net.Socket,
     start: (resolve: (result: T) => void, reject: (reason: DisconnectReason) => void) => void,
@@ -122,13 +126,14 @@ function checkServerIdentity(name: string, certificate: tls.PeerCertificate): Er
   return new X509Certificate(certificate.raw).checkIP(name.replace(/%.*/, "")) ? undefined : error;
 }
 
-/** Tells a server that does not speak TLS, or whose certificate is refused, from one that is away. */
+/** Classifies an error: the server could not be reached, or it does not speak TLS or has a refused certificate. */
 function reasonOf(
   address: string,
   error: Error & { readonly code?: string },
   options: DialOptions,
 ): DisconnectReason {
   const code = error.code ?? "";
+  // System errors have codes such as ECONNREFUSED. EPROTO and most codes with ERR_ come from TLS.
   const isNetwork = /^E(?!RR_|PROTO)/.test(code) || code.startsWith("ERR_SOCKET");
   const kind = isNetwork || !options.tls ? "lost" : "tls";
   return { kind, detail: `${address}: ${error.message || code}` };

@@ -1,9 +1,10 @@
 /**
- * Resolves a name, and tries its addresses side by side, as in RFC 8305.
+ * One try to connect to a node: resolves its name, and tries its IP addresses side by side, as in RFC 8305. The first
+ * attempt that succeeds wins. The node's connector starts a new dial whenever it needs a connection.
  *
  * Handles: a first address that never replies, and would use up the time of every dial. Unlike in the RFC, an attempt
- * includes the handshake, because a frozen server or a proxy without a backend still accepts connections.
- * Node's `autoSelectFamily` would also drop a slow attempt when it starts the next one.
+ * includes the handshake, because a frozen server or a proxy without a backend still accepts connections. Node's
+ * `autoSelectFamily` would also drop a slow attempt when it starts the next one.
  */
 
 import * as dns from "node:dns";
@@ -14,7 +15,7 @@ import type { DisconnectReason } from "../errors.js";
 import type { Time, Timer } from "../lease/time.js";
 
 /**
- * The time limit for resolving a name. It is not part of the next one: if a host's first nameserver is
+ * The time limit for resolving a name. It is separate from the limit for connecting: if a host's first nameserver is
  * gone, the second one is asked only after 5 s.
  */
 const RESOLVE_TIMEOUT_MS = 30_000;
@@ -29,18 +30,22 @@ const ATTEMPT_DELAY_MS = 250;
 const ADDRESSES_MAX = 64;
 
 export class Dial {
+  /** The connection, or the reason why there is none. It is never rejected. */
   readonly result: Promise<Connection | DisconnectReason>;
   /** Is unset once the dial has ended. */
   private resolveResult: ((result: Connection | DisconnectReason) => void) | undefined;
   private readonly attempts = new Set<DialAttempt>();
+  /** The most informative failure of an attempt so far. */
   private failure: DisconnectReason | undefined;
   private timeout: Timer;
   private nextAttempt: Timer | undefined;
+  /** True once an attempt has connected without TLS. */
   private hasPlainTcp = false;
 
   /**
-   * `setMute` receives whether TCP has connected without TLS, and no challenge has arrived. A server for TLS or HTTP
-   * waits for its client to speak. It is also called during the dial, because a call may end before that does.
+   * Starts the dial. `setMute` receives true while TCP has connected without TLS and no challenge has arrived. That
+   * suggests a server for TLS or HTTP, which waits for its client to speak. It is also called during the dial, because
+   * a call may time out first, and its error should have that hint.
    */
   constructor(
     private readonly address: string,
@@ -59,11 +64,12 @@ export class Dial {
     );
   }
 
-  /** Gives the dial up. */
+  /** Ends the dial without a connection. */
   abort(): void {
     this.end(this.failure ?? unreachable(this.address));
   }
 
+  /** Starts to connect, once the name is resolved. */
   private race(targets: Target[]): void {
     if (!this.resolveResult) return;
     this.timeout.cancel();
@@ -71,9 +77,11 @@ export class Dial {
     this.startNext(targets, Math.min(ATTEMPT_DELAY_MS, CONNECT_TIMEOUT_MS / 2 / targets.length));
   }
 
+  /** Starts an attempt at the next address. The one after it follows in `delayMs`, or as soon as an attempt fails. */
   private startNext(untried: Target[], delayMs: number): void {
     this.nextAttempt?.cancel();
     const target = untried.shift();
+    // Every address has failed.
     if (!target && this.attempts.size === 0) this.abort();
     if (!target || !this.resolveResult) return;
     const attempt = new DialAttempt(target, this.options, this.time, () => {
@@ -89,13 +97,14 @@ export class Dial {
       },
       (reason: DisconnectReason) => {
         this.attempts.delete(attempt);
-        // A reply explains more than silence.
+        // A TLS or protocol error explains more than a host that cannot be reached.
         if (!this.failure || reason.kind !== "lost") this.failure = reason;
         this.startNext(untried, delayMs);
       },
     );
   }
 
+  /** Delivers the result, unless there is one already, and aborts the attempts that are still running. */
   private end(result: Connection | DisconnectReason): void {
     this.timeout.cancel();
     this.nextAttempt?.cancel();
@@ -106,6 +115,7 @@ export class Dial {
   }
 }
 
+/** Splits `host:port`, and removes the brackets of an IPv6 address. */
 function split(address: string): { readonly host: string; readonly port: number } {
   const colon = address.lastIndexOf(":");
   const host = address.slice(0, colon).replace(/^\[(.*)\]$/, "$1");
@@ -125,7 +135,10 @@ function lookUp(host: string, options: DialOptions): Promise<string[]> {
   });
 }
 
-/** Keeps the resolver's order within IPv6 and IPv4, so a family that does not work costs a single delay. */
+/**
+ * Interleaves the IPv6 and IPv4 addresses, each in the resolver's order. A family that does not work then costs a
+ * single delay.
+ */
 function alternateFamilies(ips: readonly string[]): string[] {
   const family = isIP(ips[0] ?? "");
   const others = ips.filter((ip) => isIP(ip) !== family);

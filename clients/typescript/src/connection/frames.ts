@@ -1,6 +1,9 @@
 /**
- * The frames of the protocol: `[op: 1 byte][header][body]\n`. The header's length depends on the op.
- * It is binary and may hold a newline, so it is counted and not searched.
+ * The codec: encodes requests and decodes replies, as docs/reference/PROTOCOL.md specifies them.
+ *
+ * A frame is `[op: 1 byte][header][body]\n`. The op is a letter, and fixes the length of the header. The header is
+ * binary and may contain a newline, so the search for the frame's end starts after it. Most requests have an owner,
+ * which is an id that the reply repeats. Attributes are frames of their own, and precede the frame that they belong to.
  */
 
 import type { AcquireRequest, Attributes, Command, Holder } from "../backend.js";
@@ -11,11 +14,12 @@ export const LABEL_BYTES_MAX = 128;
 
 export const STICKY_SECONDS_MAX = 366 * 86_400;
 
-/** A lease without an end in a request, and in a reply. */
+/** The lease without an end, in a request. */
 export const FOREVER = 2 ** 32 - 1;
+/** The time that is left of such a lease, in a reply. */
 const NO_END = 2n ** 64n - 1n;
 
-/** The token of an `s` that is an acquire or a look-up. No grant has it. */
+/** The token that makes an `s` an acquire or a look-up by name. No grant has it. */
 const BY_NAME = 2n ** 64n - 1n;
 
 /** The longest wait in a frame. */
@@ -36,7 +40,7 @@ export const PING = Buffer.from("p\n");
 /** Every server ignores it. */
 export const KEEP_ALIVE = Buffer.from("\n");
 
-/** The longest frame in bytes, without its newline. */
+/** The maximum size of a frame without its newline: at level 1, and for the frames that later levels added. */
 const FRAME_BYTES_MAX = 192;
 const LONG_FRAME_BYTES_MAX = 512;
 
@@ -47,33 +51,33 @@ const NEWLINE = 0x0a;
 
 /** The length of the header of each of a server's ops. */
 const HEADER_BYTES = new Map([
-  ["A", 16],
-  ["T", 8],
-  ["B", 8],
-  ["R", 8],
-  ["N", 8],
-  ["M", 0],
-  ["L", 0],
-  ["E", 0],
-  ["H", 1],
-  ["g", 20],
-  ["b", 9],
-  ["k", 12],
-  ["d", 9],
-  ["h", 18],
-  ["e", 8],
-  ["S", 25],
-  ["U", 10],
-  ["+", 0],
+  ["A", 16], // A grant, at level 1.
+  ["T", 8], // A timeout.
+  ["B", 8], // Busy, at level 1.
+  ["R", 8], // Released.
+  ["N", 8], // Not released, because the token is not current.
+  ["M", 0], // A refusal of the session, with the leader's address.
+  ["L", 0], // An announcement of the leader.
+  ["E", 0], // An error, which ends the session.
+  ["H", 1], // The level on offer.
+  ["g", 20], // A grant.
+  ["b", 9], // A refusal of one request, with its cause.
+  ["k", 12], // Renewed.
+  ["d", 9], // Withdrawn, or released by claim or by name.
+  ["h", 18], // The holders of a key. One `e` follows for each.
+  ["e", 8], // One holder.
+  ["S", 25], // The name holds the sticky lock.
+  ["U", 10], // The step of a run is done.
+  ["+", 0], // An attribute of the next frame.
 ]);
 
-/** A server's frame. */
+/** Any reply, including the two of level 1 that level1.ts translates. */
 export type WireReply =
   | (Addressed & { readonly op: "A"; readonly token: bigint })
   | (Addressed & { readonly op: "B" })
   | Reply;
 
-/** A frame that a session handles. */
+/** A reply that a session handles. */
 export type Reply =
   | (Addressed & { readonly op: "T" })
   | { readonly op: "R" | "N"; readonly token: bigint; readonly key: string }
@@ -83,7 +87,7 @@ export type Reply =
   | (Addressed & { readonly op: "g"; readonly token: bigint; readonly waitedMs: number })
   | QueryReply;
 
-/** The answer to a renewal, a withdrawal, a poll or a command. An acquire can get a `b`, too. */
+/** The reply to a renewal, a withdrawal, a poll or a command. An acquire can get a refusal (`b`) too. */
 export type QueryReply =
   | (Addressed & { readonly op: "b"; readonly cause: Cause | undefined })
   | (Addressed & { readonly op: "k"; readonly leaseMs: number })
@@ -94,6 +98,7 @@ export type QueryReply =
 
 type HoldersReply = Addressed & { readonly op: "h"; readonly version: bigint; readonly holders: Holder[] };
 
+/** The fields by which a reply is matched to its request. */
 interface Addressed {
   readonly owner: bigint;
   readonly key: string;
@@ -144,7 +149,7 @@ export function releaseFrame(token: bigint, key: string): Buffer {
   return frame;
 }
 
-/** Returns the frame that asks for a lock under a claim. */
+/** Returns the frame that asks for a lock under a claim, waiting `wait` seconds. It is an `n` for a sticky lock. */
 export function claimedFrame(
   wait: number,
   owner: bigint,
@@ -162,6 +167,7 @@ export function claimedFrame(
   return frame;
 }
 
+/** Returns the frame that renews a grant for `lease` seconds. */
 export function renewFrame(lease: number, owner: bigint, token: bigint, claim: Uint8Array, key: string): Buffer {
   const frame = emptyFrame("r", 33, key);
   frame[1] = lease;
@@ -180,6 +186,7 @@ export function withdrawFrame(owner: bigint, token: bigint, claim: Uint8Array, k
   return frame;
 }
 
+/** Returns the frame that waits up to `wait` seconds for the holders of a key to differ from `version`. */
 export function watchFrame(wait: number, owner: bigint, version: bigint, key: string): Buffer {
   const frame = emptyFrame("o", 17, key);
   frame[1] = wait;
@@ -188,8 +195,10 @@ export function watchFrame(wait: number, owner: bigint, version: bigint, key: st
   return frame;
 }
 
+/** Returns the frame that extends a sticky lock (`s`), releases one (`x`), or takes a step of a run (`u`). */
 export function commandFrame(owner: bigint, command: Command): Buffer {
   const { op, key, name, label, limit, step = 0, seconds = 0, token = 0n, claim = new Uint8Array(16) } = command;
+  // The header is: step (only `u`), seconds (not `x`), owner, token, claim (not `x`).
   const ownerAt = { x: 1, s: 5, u: 6 }[op];
   const body = label === undefined ? `${key} ${name}` : `${key} ${name} ${label}`;
   const frame = emptyFrame(op, op === "x" ? 16 : ownerAt + 31, body);
@@ -199,6 +208,7 @@ export function commandFrame(owner: bigint, command: Command): Buffer {
   if (op === "u") frame[1] = step;
   frame.writeUInt32BE(seconds, ownerAt - 4);
   frame.set(claim, ownerAt + 16);
+  // An acquire by name has no claim, and puts its limit into the last two bytes of that field.
   if (limit !== undefined) frame.writeUInt16BE(limit, ownerAt + 30);
   return frame;
 }
@@ -208,7 +218,7 @@ export function lookUpFrame(owner: bigint, key: string, name: string): Buffer {
   return commandFrame(owner, { op: "s", key, name, seconds: 1, token: BY_NAME, claim: new Uint8Array(16).fill(0xff) });
 }
 
-/** Returns a frame whose header is still to be filled. */
+/** Returns a frame with its op, body and newline. The caller must fill the whole header, which is uninitialized. */
 export function emptyFrame(op: string, headerBytes: number, body: string): Buffer {
   const frame = Buffer.allocUnsafe(2 + headerBytes + Buffer.byteLength(body));
   frame.write(op, 0);
@@ -219,6 +229,7 @@ export function emptyFrame(op: string, headerBytes: number, body: string): Buffe
 
 /** Takes a server's bytes in pieces and returns the frames in them. */
 export class ReplyDecoder {
+  /** The start of a frame whose end has not arrived yet. */
   private rest = Buffer.alloc(0);
   /** An `h` whose holders have not all arrived, and their number. */
   private list: { readonly reply: HoldersReply; readonly count: number } | undefined;
@@ -240,8 +251,12 @@ export class ReplyDecoder {
     this.rest = Buffer.from(bytes.subarray(start));
   }
 
-  /** Returns the reply that this frame completes. */
+  /**
+   * Consumes one frame, and returns the reply that it completes. There is none after an attribute, or while a list of
+   * holders is incomplete.
+   */
   private take(bytes: Buffer, start: number, end: number): WireReply | undefined {
+    // A holder is the only valid frame while a list is incomplete, and is invalid at any other time.
     if ((bytes[start] === "e".charCodeAt(0)) !== (this.list !== undefined)) {
       throw new MalformedFrame("a list of holders has another length than it says");
     }
@@ -271,7 +286,7 @@ export class ReplyDecoder {
   }
 }
 
-/** Returns the place of the newline behind the frame at `start`, if that has arrived. */
+/** Returns the index of the newline that ends the frame at `start`, if that has arrived. */
 function frameEnd(bytes: Buffer, start: number): number | undefined {
   if (start >= bytes.length) return undefined;
   const op = String.fromCharCode(bytes[start] ?? 0);
@@ -285,6 +300,7 @@ function frameEnd(bytes: Buffer, start: number): number | undefined {
   return end < 0 ? undefined : end;
 }
 
+/** Decodes one whole frame, other than an attribute or a holder. */
 function parse(bytes: Buffer, start: number, end: number): WireReply {
   const op = String.fromCharCode(bytes[start] ?? 0) as WireReply["op"];
   const body = (header: number) => text(bytes.subarray(start + 1 + header, end));

@@ -16,7 +16,7 @@ export type Challenge =
   /** More bytes are needed. */
   | undefined;
 
-/** Reads the challenge, or the error that a server sends instead of it or behind it. */
+/** Parses the bytes received so far: the challenge, or an error that the server sends instead of it or after it. */
 export function readChallenge(bytes: Buffer): Challenge {
   const end = bytes.indexOf("\n");
   if (end < 0) return bytes.length > LINE_BYTES_MAX ? NO_CHALLENGE : undefined;
@@ -24,12 +24,12 @@ export function readChallenge(bytes: Buffer): Challenge {
   const rest = bytes.toString("latin1", end + 1);
   const nonce = /^SHA-256 ([A-Za-z0-9_-]{8})$/.exec(line)?.[1];
   if (nonce !== undefined && rest === "") return { nonce };
-  // A server that stops says so without waiting for the answer to its challenge.
+  // A server that is shutting down sends its error without waiting for the proof.
   const reason = /^E([ -~]+)\n?$/.exec(nonce === undefined ? line : rest)?.[1];
   return reason === undefined ? NO_CHALLENGE : { failure: { kind: "lost", detail: reason } };
 }
 
-/** Returns the line that proves the auth token against the nonce. */
+/** Returns the line that answers the challenge: the SHA-256 of the auth token followed by the nonce. */
 export function proof(authToken: string | Uint8Array, nonce: string): string {
   return `${createHash("sha256").update(authToken).update(nonce).digest("base64url")}\n`;
 }

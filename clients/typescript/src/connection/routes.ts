@@ -1,31 +1,32 @@
 /**
- * Chooses the connection for the next request. Plain data: events in, a choice out.
+ * What the client knows about who leads, and so the choice of a session for the next request. It does no I/O: the
+ * dispatcher reports events, and asks for a choice.
  *
- * There is one connection to each configured address. A client that follows the leader also dials the
- * addresses that nodes name, and drops one when a dial fails and no node names it any more. The nodes
- * of a cluster announce who leads (`L`), and the newest announcement counts, whichever node made it.
- * It can be wrong, as a leader that was cut off still announces itself. That costs one refusal, which
- * is definitive.
+ * There is one connection to each configured address. A client that follows the leader also dials the addresses that
+ * nodes name. It drops such a followed address when a dial fails and no node names it any more.
  *
- * Fault answered: calls that wait for ever although a connected leader would serve them. A node
- * announces a leader only once, so a wrong announcement that comes later must not erase the others,
- * and a right one may be missing. Therefore:
+ * Each node of a cluster announces the leader that it knows, and the newest announcement counts, whichever node made
+ * it. It can be wrong, because a leader that was cut off still announces itself. That costs one refusal, which is
+ * definitive. If no node announces a leader at a configured address, any connection is tried after a short pause. That
+ * is the case for a single server, and for nodes that know each other by other addresses.
  *
- * - Each connection keeps the last announcement of its node. When the leader's connection ends, the
- *   newest of those that can still be true counts, first that of a node that announced itself.
+ * Handles: calls that wait for ever although a connected leader would serve them. A node announces a leader only once,
+ * so a wrong announcement that comes later must not erase the others, and a right one may be missing. Therefore:
+ *
+ * - Each connection keeps the last announcement of its node. When the leader's connection ends, the newest one that can
+ *   still be true counts. Nodes that announced themselves come first.
  * - When no leader was connected for `LEADER_TIMEOUT_MS`, every connected node is tried in turn.
  * - A node that refused a request counts as the leader again only when it announces itself.
  *
- * If no node announces a leader at a configured address (a single server, or nodes that know each
- * other by other addresses), any connection is tried after a short pause.
+ * A configured address may be an alias of a node that announces another one, so announcements are also compared with
+ * each other. Suppose that the client lists three IP addresses, and all three nodes announce `n1`. Then one of them
+ * announces `n2`. The client cannot tell which connection is `n1`, so the two that still name it become outdated. (If
+ * both names were configured, that would be unnecessary.)
  *
- * A listed address may be an alias of a node that announces another one, so announcements are also
- * compared with each other. When one connection changes from naming X to naming Y, and they are not
- * both listed, all that still name X are outdated. They are not chosen, their announcements do not
- * count, and their calls move. That avoids a silent leader, and spares the successor's connection until
- * it can serve. The first announcement on a connection outdates nothing, because it may be old news. A
- * connection stops being outdated when it announces anything, when X is announced again without
- * dispute, or when its turn comes after `LEADER_TIMEOUT_MS`.
+ * An outdated connection is not chosen, its announcement does not count, and its calls move. That avoids a silent
+ * leader, and spares the successor's connection until it can serve. The first announcement on a connection outdates
+ * nothing, because it may be old news. A connection stops being outdated when it announces anything, when its leader is
+ * announced again without dispute, or when its turn comes after `LEADER_TIMEOUT_MS`.
  */
 
 import { type DisconnectReason, TicketingError, isDistrust, isRefusal, unsentError } from "../errors.js";
@@ -33,7 +34,7 @@ import { type DisconnectReason, TicketingError, isDistrust, isRefusal, unsentErr
 /** The time that a new connection has for an announcement before its node is tried without one. */
 const ANNOUNCEMENT_TIMEOUT_MS = 50;
 
-/** The same in a cluster, whose nodes announce a leader as soon as they know one: an election. */
+/** The time for which the client waits for a cluster to announce a leader, which covers an election. */
 const LEADER_TIMEOUT_MS = 3000;
 
 export const UNLISTED = "is not among the addresses: add it, or set followLeader or TICKETING_FOLLOW";
@@ -59,12 +60,13 @@ interface ConnectedNode<S> {
   readonly session: S;
   readonly since: number;
   announced: Announcement;
-  /** The address in its last `L`. */
+  /** The address in the node's last announcement, even if the client does not list it. */
   named?: string;
+  /** True if the node still names a leader that another node has reported as replaced. */
   isOutdated: boolean;
 }
 
-/** One configured address, and what is known of the node there. */
+/** One configured or followed address, and what is known of the node there. */
 interface ConfiguredNode<S> {
   readonly address: string;
   connected?: ConnectedNode<S> | undefined;
@@ -76,24 +78,25 @@ interface ConfiguredNode<S> {
   isMute?: boolean;
 }
 
-/** The way of the next call. */
+/** Where the next request goes. */
 export type Route<S> =
   | { readonly session: S }
-  /** There is none yet. Ask again when something happens, or at this time. */
+  /** There is no session yet. Choose again after the next event, or at this time. */
   | { readonly waitUntil: number | undefined }
-  /** There is none, for this reason, and waiting does not help. */
+  /** There is no session, for this reason, and waiting does not help. */
   | { readonly failure: DisconnectReason };
 
 /** All configured addresses, and what is known of their nodes. `S` is a connection. */
 export class Routes<S> {
   /** The configured nodes, then the followed ones. A place without an address is free. */
   private readonly nodes: ConfiguredNode<S>[];
+  /** The number of configured nodes, which come first in `nodes`. */
   private readonly configured: number;
   /** The node that counts as the leader, connected or not. */
   private leader: number | undefined;
-  /** The node that answered last, if no connected node counts as the leader. */
+  /** The node that last showed by a reply that it leads. It is used if no connected node counts as the leader. */
   private servingNode: number | undefined;
-  /** The time since which neither of these two is connected. */
+  /** The time since which neither `leader` nor `servingNode` is connected. */
   private leaderlessSince: number | undefined;
   /**
    * When a call first found no leader after connections became outdated. Their timeout starts no
@@ -102,8 +105,9 @@ export class Routes<S> {
   private searchingSince: number | undefined;
   /** The leader's address, if a node refused a request for it and no leader has served since. */
   private referredTo: string | undefined;
-  /** True once a node has spoken of leaders. */
+  /** True once a node has announced a leader, or reported that it knows none. */
   private isCluster = false;
+  /** The number of announcements so far, which orders them. */
   private announcements = 0;
   /** The node to try next when no leader is known. */
   private next = 0;
@@ -122,7 +126,7 @@ export class Routes<S> {
     return this.node(index).address;
   }
 
-  /** Adds the address of a leader, if it is new and there is room. Returns its index. */
+  /** Adds the address of a leader, if it is new and there is room. Returns its index if it was added. */
   follow(address: string): number | undefined {
     if (this.indexOf(address) >= 0) return undefined;
     const free = this.indexOf("");
@@ -170,6 +174,7 @@ export class Routes<S> {
     return this.node(index).connected?.isOutdated ?? false;
   }
 
+  /** Returns whether the node's last announcement named the node itself. */
   announcesItself(index: number): boolean {
     const announced = this.node(index).connected?.announced;
     return typeof announced === "object" && announced.leader === index;
@@ -192,7 +197,7 @@ export class Routes<S> {
     return this.nodes.flatMap((node) => (node.connected ? [node.connected.session] : []));
   }
 
-  /** Returns the error of a call whose time is over before a connection could take it. */
+  /** Returns the error of a call that timed out before a session could accept it, with the most helpful cause. */
   unservedError(): TicketingError {
     const lasting = this.lastingFailure();
     if (lasting) return unsentError(lasting);
@@ -212,11 +217,12 @@ export class Routes<S> {
     return new TicketingError("not_connected", detail && hint ? `${detail}; ${hint}` : (hint ?? detail));
   }
 
+  /** Notes whether the address accepts TCP but sends no challenge. That only adds a hint to errors. */
   setMute(index: number, isMute: boolean): void {
     this.node(index).isMute = isMute;
   }
 
-  /** The node at `index` is connected. */
+  /** Records a new connection to the node at `index`. */
   connected(index: number, session: S, now: number): void {
     const node = this.node(index);
     node.connected = { session, since: now, announced: "nothing", isOutdated: false };
@@ -224,9 +230,10 @@ export class Routes<S> {
     this.updateLeaderless(now);
   }
 
-  /** The connection to the node at `index` has ended or could not be made. */
+  /** Records that the connection to the node at `index` has ended, or could not be made. */
   disconnected(index: number, reason: DisconnectReason, now: number): void {
     const node = this.node(index);
+    // The nodes that named this one as the leader will probably announce a successor: see `earliestTry`.
     for (const other of node.connected ? this.nodes : []) {
       const announced = other.connected?.announced;
       if (typeof announced === "object" && announced.leader === index) announced.awaitsNews = true;
@@ -240,7 +247,10 @@ export class Routes<S> {
     this.updateLeaderless(now);
   }
 
-  /** Takes an `L` before {@link leaderAnnounced} does. Returns the connections that it outdates. */
+  /**
+   * Compares an announcement of the node at `from` with its previous one, and returns the sessions that become outdated
+   * by the change. Call this before {@link leaderAnnounced}.
+   */
   compareAnnouncement(from: number, address: string, now: number): S[] {
     const source = this.node(from).connected;
     if (!source) return [];
@@ -249,6 +259,7 @@ export class Routes<S> {
     source.isOutdated = false;
     const areListed = this.isConfigured(this.indexOf(former)) && this.isConfigured(this.indexOf(address));
     const outdated = former === address || areListed ? [] : this.outdate(former, now);
+    // If every current connection agrees on this leader, the outdated ones that name it were right after all.
     const open = this.nodes.flatMap((node) => node.connected ?? []);
     if (open.every(({ isOutdated, named }) => isOutdated || named === undefined || named === address)) {
       for (const connected of open) connected.isOutdated &&= connected.named !== address;
@@ -256,6 +267,7 @@ export class Routes<S> {
     return outdated;
   }
 
+  /** Marks the connections that still name the leader `former` as outdated, and returns their sessions. */
   private outdate(former: string, now: number): S[] {
     const outdated: S[] = [];
     for (const [index, { address, connected }] of this.nodes.entries()) {
@@ -272,8 +284,8 @@ export class Routes<S> {
   }
 
   /**
-   * The node at `from` announces that `address` leads. Returns the index of that address if it is
-   * configured and worth dialling now.
+   * Records that the node at `from` announces `address` as the leader, and switches to that leader if it is usable.
+   * Returns the index of the address if it is known and worth dialling now.
    */
   leaderAnnounced(from: number, address: string, now: number): number | undefined {
     this.isCluster = true;
@@ -288,7 +300,7 @@ export class Routes<S> {
     const leader = this.node(index);
     if (index === from) leader.refused = false;
     if (index === from && announcing) announcing.isOutdated = false;
-    // A node that refused announces itself as soon as it can serve.
+    // Don't trust others about a node that has refused or is outdated. It announces itself as soon as it can serve.
     if (leader.refused || leader.connected?.isOutdated) return leader.connected ? undefined : index;
     // Until a followed address is connected, it may be an unreachable name of the node that serves.
     if (!leader.connected && !this.isConfigured(index) && this.leaderSession() !== undefined) return index;
@@ -298,16 +310,19 @@ export class Routes<S> {
     const former = formerIndex === undefined ? undefined : this.node(formerIndex).connected;
     this.leader = index;
     this.updateLeaderless(now);
-    // The leader's alias keeps its calls when its own name connects. A repeated release would not report success.
+    // If the former session is the same leader under an alias, it keeps its calls. A release that was repeated on the
+    // new session would not report success.
     const isAlias = formerIndex !== from && former?.named === address && !this.isConfigured(index);
     if (former && formerIndex !== index && !isAlias) this.superseded(former.session);
     return index;
   }
 
-  /** The node at `from` refused a request because `address` leads. Returns the same. */
+  /**
+   * Records that the node at `from` refused its session because `address` leads. Returns as {@link leaderAnnounced}.
+   */
   redirected(from: number, address: string, now: number): number | undefined {
     if (this.node(from).address === address) {
-      // It says that it leads, but its refusal proves the opposite.
+      // The node names itself, but its refusal proves that it does not lead.
       this.noLeaderKnown();
       return undefined;
     }
@@ -315,13 +330,13 @@ export class Routes<S> {
     return this.leaderAnnounced(from, address, now);
   }
 
-  /** A node says that it knows no leader. */
+  /** Records that a node knows no leader. */
   noLeaderKnown(): void {
     this.referredTo = undefined;
     this.isCluster = true;
   }
 
-  /** The node at `index` gave an answer from the lock table. */
+  /** Records a reply that only a leader gives. The node then gets the requests, unless a leader is connected. */
   answered(index: number): void {
     this.referredTo = undefined;
     const node = this.node(index);
@@ -333,7 +348,7 @@ export class Routes<S> {
     }
   }
 
-  /** Chooses the way of the next call. */
+  /** Chooses where the next request goes. */
   choose(now: number): Route<S> {
     const { index, waitUntil } = this.chooseNode(now);
     const session = index === undefined ? undefined : this.node(index).connected?.session;
@@ -342,11 +357,12 @@ export class Routes<S> {
     return failure ? { failure } : { waitUntil };
   }
 
-  /** Returns the connected node to ask or, if there is none yet, the time from which on there is. */
+  /** Returns the connected node to use or, if there is none yet, the time at which one may be tried. */
   private chooseNode(now: number): { index?: number; waitUntil?: number } {
     if (this.nodes.length === 1 && this.node(0).connected) return { index: 0 };
     const known = this.connectedLeader() ?? this.servingNode;
     if (known !== undefined) return { index: known };
+    // No leader is connected. Take the first node, in turn, that has had its time to announce one.
     this.searchingSince ??= now;
     let earliest = Infinity;
     for (let offset = 0; offset < this.nodes.length; offset += 1) {
@@ -373,11 +389,14 @@ export class Routes<S> {
     return earliest === Infinity ? {} : { waitUntil: earliest };
   }
 
-  /** Returns the time from which on a connected node is tried although none is known to lead. */
+  /**
+   * Returns the time from which a connected node is tried although none is known to lead. That is soon if no usable
+   * announcement is to be expected, and otherwise after the time for an election.
+   */
   private earliestTry({ announced, since, isOutdated }: ConnectedNode<S>, searchingSince: number): number {
     if (isOutdated) return Math.max(this.leaderlessSince ?? since, searchingSince) + LEADER_TIMEOUT_MS;
-    // A followed address may be unreachable from here, and another name of a configured one.
-    // One that has just worked is worth the wait, because this node may have gone silent long ago.
+    // A followed address may be unreachable from here, and only another name of a configured one, so it is not worth a
+    // long wait. One that has just worked is, because this node may have gone silent long ago.
     const namesReachable =
       typeof announced === "object" && (announced.awaitsNews || this.isConfigured(announced.leader));
     const isLeaderUnknown =
@@ -394,7 +413,7 @@ export class Routes<S> {
       if (typeof announced !== "object" || connected?.isOutdated) continue;
       const leader = this.node(announced.leader);
       if (!leader.connected || leader.refused || leader.connected.isOutdated) continue;
-      // That of a node that announced itself comes first.
+      // A node that announced itself ranks above all that were only named by others.
       const rank = announced.number + (announced.leader === from ? this.announcements : 0);
       if (rank > best.rank) best = { rank, leader: announced.leader };
     }
@@ -412,7 +431,7 @@ export class Routes<S> {
 
   /**
    * Returns the reason why no address will serve, if there is one: each was tried, none is connected,
-   * and at least one failed in a way that waiting does not mend.
+   * and at least one failed in a way that waiting does not fix.
    */
   private lastingFailure(): DisconnectReason | undefined {
     if (this.nodes.some((node) => node.down === undefined)) return undefined;

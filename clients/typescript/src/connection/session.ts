@@ -1,13 +1,19 @@
 /**
- * One connection: what was sent on it and has no answer yet.
+ * One authenticated connection, with the requests on it that have no reply yet.
  *
- * A lease counts from before its request was sent, plus the time that the grant reports as waited.
+ * The dispatcher passes its queues to `write`. The session encodes the requests, matches each reply to its request, and
+ * reports the result through `SessionEvents`. There are three kinds of request: attempts of acquires, releases, and
+ * queries, such as renewals and polls. Most replies repeat the request's id, which is called its owner.
  *
- * A cluster's leader announces itself before it decides an acquire. So a grant or a `T` without any announcement
+ * The session also sends two requests of its own, both as a release of token 0, which changes nothing:
+ *
+ * - The hello asks for the protocol level. It is sent only when the connection gets its first call. A node of level 1
+ *   that does not lead refuses a hello, so one on every new connection would end each of them.
+ * - The leader check shows whether the node leads, because only a leader replies to it. Any other node refuses the
+ *   session.
+ *
+ * A cluster's leader announces itself before it decides an acquire. So a grant or a timeout without any announcement
  * proves a single server, which is an error if the client has other addresses: they would each grant the same lock.
- *
- * The level is negotiated when the connection gets its first call. A node of level 1 that does not lead
- * refuses a hello, so one on every new connection would end each of them.
  */
 
 import { DETAILS, LEADER_CHECK_KEY, type ReleaseOutcome } from "../backend.js";
@@ -32,10 +38,10 @@ import { Adapter } from "../level1.js";
 import { Grant } from "../lease/grant.js";
 import { type ClockReading, type Time, type Timer, elapsed } from "../lease/time.js";
 
-/** The time that a server has to answer a request that does not wait, before the connection is lost. */
+/** The time that a server has to reply to a request that does not wait. Then the connection counts as lost. */
 const REPLY_TIMEOUT_MS = 6500;
 
-/** The shortest silence for which a renewal closes a connection on which acquires wait. */
+/** The shortest silence after which an overdue renewal closes a connection on which acquires wait. */
 const SILENCE_MS_MIN = 1500;
 
 /** The approximate number of bytes that are written at once. */
@@ -49,12 +55,12 @@ export interface Link {
   close(how: "orderly" | "reset"): void;
 }
 
-/** What a session tells the dispatcher. */
+/** What a session reports to the dispatcher. */
 export interface SessionEvents {
-  /** Returns the number for a request. */
+  /** Returns the id for a new request. */
   newOwner(): bigint;
   attemptSent(attempt: AcquireAttempt): void;
-  /** The lock table's answer to an acquire. */
+  /** The leader has granted or refused an attempt. */
   attemptAnswered(attempt: AcquireAttempt, answer: Grant | TicketingError): void;
   queryAnswered(call: QueryCall, reply: QueryReply): void;
   /** The server dropped a queued acquire, because the connection was silent. */
@@ -62,17 +68,18 @@ export interface SessionEvents {
   querySent(call: QueryCall): void;
   /** The node is too old for the call, which was not sent. */
   unsupported(call: Call): void;
-  /** A renewal has no answer, so another node may lead. */
+  /** A renewal is overdue, so another node may lead. */
   renewalOverdue(session: Session): void;
-  /** Replaces a connection whose probe got no answer. */
+  /** Replaces a connection whose probe got no reply. */
   foundDead(session: Session): void;
+  /** Returns whether the node still names a leader that another node has reported as replaced. */
   isOutdated(session: Session): boolean;
   /** The node has shown that it leads, though another one counts as the leader. */
   foundLeading(session: Session): void;
   releaseAnswered(call: ReleaseCall, outcome: ReleaseOutcome): void;
-  /** There is a grant that belongs to no request. */
+  /** Releases a grant that no caller will receive. */
   releaseStrayGrant(key: string, token: bigint): void;
-  /** The first answer from the lock table came. */
+  /** The first reply has arrived that only a leader gives. */
   served(session: Session): void;
   /** Returns the error for an acquire that a single server has decided, unless the client may use one. */
   singleServerError(session: Session): TicketingError | undefined;
@@ -80,23 +87,28 @@ export interface SessionEvents {
   leaderAnnounced(session: Session, address: string): boolean;
   /** The node refuses the session; the leader is at `address`, if it knows one. */
   refused(session: Session, address: string | undefined): void;
-  /** The connection takes bytes again. */
+  /** The session can accept more requests. */
   writable(): void;
   ended(session: Session, reason: DisconnectReason): void;
 }
 
-/** A release that was sent; without a call it is a hello, a check of the leader, or for a single server's grant. */
+/** A release that was sent, and has no reply yet. */
 export interface SentRelease {
   readonly key: string;
   readonly token: bigint;
+  /** The time just before it was sent. */
   readonly at: ClockReading;
+  /** The time at which its reply is overdue. */
   readonly due: number;
+  /** Is missing for the session's own releases: a hello, a leader check, or giving back a single server's grant. */
   readonly call: ReleaseCall | undefined;
+  /** True if an earlier try may have ended the grant. */
   readonly wasTriedBefore: boolean;
-  /** The number of the request, if it was sent with a claim. */
+  /** The id of the request, if it was sent with a claim. Otherwise the reply is matched by key and token. */
   readonly owner: bigint | undefined;
 }
 
+/** A query that was sent after `at`, with the timers that notice a missing reply. */
 interface SentQuery {
   readonly call: QueryCall;
   readonly at: ClockReading;
@@ -107,36 +119,43 @@ export class Session {
   /** The protocol level in use: 1 or {@link LEVEL}, and 0 while it is unknown. */
   level = 0;
   private hasSentHello = false;
+  /** True if the node has offered a level below ours. That counts only once the node has shown that it leads. */
   private wasOfferedLess = false;
-  /** True if a release of token 0 is to be sent, whose answer shows whether the node leads. */
+  /** True if the next write is to include a leader check. */
   private wantsCheck = false;
+  /** True if the next reply to a release is to make this node the client's leader. */
   private isAskedIfLeading = false;
   readonly heartbeat: Heartbeat;
-  /** The number of replies so far. */
+  /** The number of replies so far. Timers compare it to notice a silent server. */
   replies = 0;
   private readonly level1: Adapter;
   /** The releases that were sent with a claim, by owner. They are in `releases` too. */
   private readonly claimedReleases = new Map<bigint, SentRelease>();
-  /** The renewals, withdrawals and polls without an answer, by owner. */
+  /** The queries without a reply, by owner. */
   readonly queries = new Map<bigint, SentQuery>();
-  /** The acquires without an answer, by owner. */
+  /** The attempts without a reply, by owner. */
   readonly attempts = new Map<bigint, AcquireAttempt>();
-  /** The releases without an answer, in the order of sending. */
+  /** The releases without a reply, in the order of sending. */
   readonly releases = new Set<SentRelease>();
-  /** True once the lock table has answered. */
+  /** True once the node has given a reply that only a leader gives. */
   hasServed = false;
-  /** The time at which the newest answered release was sent. */
+  /** The time at which the newest release that has a reply was sent. */
   answeredSentAt: ClockReading | undefined;
-  /** True if the node may have announced itself as the leader, which it does before it serves. */
+  /**
+   * True if the node may have announced itself as the leader, which it does before it serves. If it has not, its
+   * refusal also proves that it executed none of the releases and queries.
+   */
   private mayHaveLed = false;
+  /** True once the node has announced any leader, which shows that it belongs to a cluster. */
   private hasAnnounced = false;
+  /** True until the socket has accepted the last write. Meanwhile requests collect in the dispatcher's queues. */
   private isWriting = false;
   /** The reason why the connection ended, once it has. */
   endReason: DisconnectReason | undefined;
   private releaseTimer: Timer | undefined;
   private readonly decoder = new ReplyDecoder();
 
-  /** `roundTripMs` is that of the handshake at first, then that of the newest release. */
+  /** `index` is the node's number in the routes. `roundTripMs` is that of the handshake, then of the newest release. */
   constructor(
     readonly index: number,
     public roundTripMs: number,
@@ -148,7 +167,10 @@ export class Session {
     this.heartbeat = new Heartbeat(this, time);
   }
 
-  /** Sends calls from the front of the queues, and a ping or a check if one is due, unless bytes are on their way. */
+  /**
+   * Removes requests from the front of the queues, and sends them in one write, together with any ping, leader check or
+   * hello that is due. Does nothing while an earlier write is in progress.
+   */
   write(...queues: Set<Call>[]): void {
     const hasCalls = queues.some((queue) => queue.size > 0);
     const { heartbeat } = this;
@@ -161,16 +183,18 @@ export class Session {
     this.hasSentHello ||= hasCalls;
     const unsupported: Call[] = [];
     let bytes = 0;
+    // The encoding depends on the level, so requests stay queued until the hello has its reply.
     for (const queue of this.level === 0 ? [] : queues) {
       for (const call of queue) {
         if (bytes >= WRITE_BYTES) break;
-        // Its timer ends it in this moment.
+        // This attempt's wait has expired, and its timer is about to fail it.
         if (call instanceof AcquireAttempt && call.request.deadline <= now) continue;
         queue.delete(call);
         if (this.level1.refuses(call)) {
           unsupported.push(call);
           continue;
         }
+        // Acquires and the polls of watches may wait long for their replies, so they need the heartbeat.
         if (call instanceof AcquireAttempt && !this.level1.isNeeded) heartbeat.beforeAcquire(frames);
         else if (call instanceof QueryCall && call.query.op === "h") heartbeat.start();
         const frame = this.frameOf(call, now, at);
@@ -183,25 +207,31 @@ export class Session {
       this.link.send(Buffer.concat(frames));
       this.startReleaseTimer();
     }
+    // This comes after the write, because failing a call can start another one.
     for (const call of unsupported) this.events.unsupported(call);
   }
 
-  /** Moves the client here if this node leads. A follower names the leader. */
+  /**
+   * Sends a leader check, and moves the client here if this node leads. A follower names the leader instead. No check
+   * is sent while a release is in flight.
+   */
   askIfLeading(): void {
     this.isAskedIfLeading ||= this.releases.size === 0;
     this.checkLeader();
   }
 
+  /** Sends a leader check, unless a release is in flight, whose reply shows the same. */
   checkLeader(): void {
     this.wantsCheck ||= this.releases.size === 0;
     this.write();
   }
 
+  /** Returns whether the poll of a watch is waiting for its reply. */
   hasWatches(): boolean {
     return this.hasQuery(({ query }) => query.op === "h");
   }
 
-  /** Ends the connection if this query is unanswered on it. */
+  /** Ends the connection if this query has no reply on it yet. */
   endIfCarrying(call: QueryCall): void {
     if (this.hasQuery((each) => each === call)) this.endAsSilent();
   }
@@ -219,24 +249,26 @@ export class Session {
     this.events.foundDead(this);
   }
 
+  /** Ends a connection that stayed silent after a keep-alive, if its node still names a former leader. */
   replaceIfOutdated(): void {
-    // Only this one: the others work, and a name server may have failed with the leader.
+    // Replace only this one: the others work, and a name server may have failed together with the leader.
     if (this.events.isOutdated(this)) this.end({ kind: "replaced", detail: "no answer in time" });
   }
 
-  /** The bytes of the last write are sent. */
+  /** Continues to write, now that the socket has accepted the last write. */
   written(): void {
     this.isWriting = false;
     this.events.writable();
     this.write();
   }
 
-  /** Bytes have arrived. */
+  /** Handles bytes from the server. A malformed frame ends the session. */
   received(bytes: Buffer): void {
     this.heartbeat.received();
     try {
       for (const reply of this.decoder.decode(bytes)) {
         if (this.endReason) return;
+        // Ops in lower case belong to the levels above 1.
         if (reply.op >= "a" && this.level < LEVEL) throw new MalformedFrame("a level that was not offered");
         this.handleReply(this.level1.translate(reply));
       }
@@ -246,7 +278,7 @@ export class Session {
     }
   }
 
-  /** Ends the connection. */
+  /** Closes the connection, and leaves its unanswered requests to the dispatcher. */
   end(reason: DisconnectReason): void {
     if (this.endReason) return;
     this.endReason = reason;
@@ -257,22 +289,28 @@ export class Session {
     // After a plain close the kernel keeps sending. That is useful for a release, but an acquire could be granted
     // after an outage, when its call has ended, and a release by name could arrive after the name has acquired again.
     const mustDiscard = this.attempts.size > 0 || this.hasQuery(({ query }) => query.mustNotBeLate);
+    // A server that has refused the session grants nothing more on it, so a plain close will do.
     const isRefused = isRefusal(reason) || reason.kind === "auth";
     this.link.close(mustDiscard && !isRefused ? "reset" : "orderly");
     this.events.ended(this, reason);
   }
 
-  /** Returns whether the lock table answered a request that was sent after `at`. */
+  /** Returns whether the node has replied to a release that was sent after `at`. */
   hasAnsweredSince(at: ClockReading): boolean {
     return this.answeredSentAt !== undefined && this.answeredSentAt.awake > at.awake;
   }
 
+  /**
+   * Encodes a request, and registers it as sent. `now` is the time for deadlines, and `at` is the same moment on the
+   * clocks that count leases.
+   */
   private frameOf(call: Call, now: number, at: ClockReading): Buffer {
     if (call instanceof AcquireAttempt) return this.acquireFrame(call, now, at);
     if (call instanceof QueryCall) return this.queryFrame(call, at);
     return this.releaseFrame(call.key, call.token, call, now, at);
   }
 
+  /** Encodes an attempt, and counts it as open: from now on it may hold the key. */
   private acquireFrame(attempt: AcquireAttempt, now: number, at: ClockReading): Buffer {
     const { request, claim, owner } = attempt;
     const wait = attempt.waitSeconds(now);
@@ -289,17 +327,19 @@ export class Session {
       claim.attemptNumber += 1;
       claim.openAttempts += 1;
       frame = claimedFrame(wait, owner, claim.secret, claim.attemptNumber, request);
+      // The grant has its slot only if the request asks for details.
       if (request.limit > 1) frame = withAttributes(frame, DETAILS);
     }
     this.events.attemptSent(attempt);
     return frame;
   }
 
+  /** Encodes and registers a query, and starts the timers that notice a missing reply. */
   private queryFrame(call: QueryCall, at: ClockReading): Buffer {
     const { waitMs = 0, patienceMs } = call.query;
     const [owner, replies] = [this.events.newOwner(), this.replies];
     const timers: Timer[] = [];
-    // A server that still answers has a backlog, which sending everything again would only make longer.
+    // A server that replies to other requests is only busy, and sending everything again would add to its load.
     const endIfSilentFor = (ms: number, before: number) => {
       timers[0] = this.time.after(ms, () => {
         if (this.replies === before) this.endAsSilent();
@@ -316,10 +356,11 @@ export class Session {
     return call.query.frame(owner, this.hasServed);
   }
 
+  /** Handles a renewal that has had no reply for `patienceMs`. `replies` is the count from when it was sent. */
   private renewalOverdue(replies: number, patienceMs: number): void {
     this.events.renewalOverdue(this);
-    // A new connection helps if only this one is dead. It would end the acquires here as unknown, so a
-    // short lease does not close it under them.
+    // A new connection helps if only this one is dead. But closing makes the outcome of its attempts unknown, which the
+    // brief patience of a short lease does not justify.
     const mayClose = this.attempts.size === 0 || patienceMs >= SILENCE_MS_MIN;
     if (this.replies === replies && mayClose) this.endAsSilent();
   }
@@ -328,6 +369,7 @@ export class Session {
     this.end({ kind: "lost", detail: "no answer in time" });
   }
 
+  /** Encodes and registers a release. The session's own releases have no `call`. */
   private releaseFrame(
     key: string,
     token: bigint,
@@ -337,6 +379,7 @@ export class Session {
     grant = call?.grant,
   ): Buffer {
     const due = now + REPLY_TIMEOUT_MS;
+    // Name the claim if possible, because a single server reuses tokens after a restart.
     const claim = grant?.claim.isStored && !this.level1.isNeeded ? grant.claim : undefined;
     const owner = claim && this.events.newOwner();
     const sent = { key, token, at, due, call, owner, wasTriedBefore: call?.wasTried ?? false };
@@ -348,34 +391,34 @@ export class Session {
   }
 
   private handleReply(reply: Reply): void {
-    // A node whose lock table is stuck still answers probes, so they must not count as progress.
+    // A node whose lock table is stuck still replies to probes with its level, so those must not count as progress.
     if (reply.op !== "H" || this.level === 0) this.replies += 1;
     switch (reply.op) {
-      case "g":
+      case "g": // A grant.
         return this.handleGrant(reply);
-      case "T":
+      case "T": // A timeout.
         return this.handleRefusal(reply, this.singleServerError() ?? new TicketingError("timeout"));
-      case "b": {
+      case "b": { // A refusal of one request.
         if (!this.attempts.has(reply.owner)) return this.handleQueryReply(reply);
         const error = reply.cause === "silent" ? undefined : refusalError(reply.cause);
         return this.handleRefusal(reply, namedRefusal(reply.attributes) ?? error);
       }
-      case "k":
-      case "d":
-      case "h":
-      case "S":
-      case "U":
+      case "k": // Renewed.
+      case "d": // Withdrawn, or released by claim or by name.
+      case "h": // The holders of a key.
+      case "S": // A sticky grant.
+      case "U": // A step of a run is done.
         return this.handleQueryReply(reply);
       case "H":
         return this.handleLevel(reply.level);
-      case "R":
-      case "N":
+      case "R": // Released by token.
+      case "N": // The token is not current.
         return this.handleReleaseReply(this.findRelease(reply.token, reply.key), reply.op === "R");
-      case "L":
+      case "L": // An announcement of the leader.
         this.hasAnnounced = true;
         if (this.events.leaderAnnounced(this, reply.address)) this.mayHaveLed = true;
         return;
-      case "M":
+      case "M": // A refusal of the session that names the leader.
         this.events.refused(this, reply.address);
         return this.end({ kind: this.mayHaveLed ? "refused" : "not_leading" });
       case "E":
@@ -383,46 +426,54 @@ export class Session {
     }
   }
 
+  /** Handles the server's offer of a level. That is the reply to a hello or a probe, or comes unasked. */
   private handleLevel(level: number): void {
     if (!this.hasSentHello) throw new MalformedFrame("an answer without a request");
     const hello = this.findRelease(0n, HELLO_KEY);
     if (hello) this.removeRelease(hello);
+    // A caller's own release of token 0 under the hello's key gets this reply too.
     if (hello?.call) this.events.releaseAnswered(hello.call, "not_current");
     if (level >= LEVEL) return this.setLevel(LEVEL);
     if (this.hasServed) return this.setLevel(1);
-    // A follower may lag behind the leader, whose level alone counts and which alone answers a release.
+    // A follower may lag behind the leader, and only the leader's level counts. So accept level 1 only after a leader
+    // check has succeeded.
     this.wasOfferedLess = true;
     this.checkLeader();
   }
 
+  /** Raises the level, which never falls, and lets the queued requests be written. */
   private setLevel(level: number): void {
     if (level <= this.level) return;
     this.level = level;
     this.events.writable();
   }
 
+  /** Turns the server's grant into a `Grant`. One that matches no attempt is released. */
   private handleGrant(reply: Reply & { readonly op: "g" }): void {
     const { key, token } = reply;
     const attempt = this.removeAttempt(reply.owner, key);
     if (!attempt?.sent) return this.events.releaseStrayGrant(key, token);
     const leaseMs = attempt.request.leaseSeconds * 1000;
     const { at } = attempt.sent;
+    // The lease counts from before the request was sent, plus its time in the server's queue. That time cannot exceed
+    // what has passed here.
     const term = { since: at, ms: leaseMs + Math.min(reply.waitedMs, elapsed(at, this.time.read())) };
     const grant = new Grant(attempt.sentUnder, token, leaseMs, term, this.time);
     // An exclusive request does not ask for its slot.
     if (grant.claim.isStored) grant.slot = attempt.request.limit === 1 ? 0 : numberOf(reply.attributes?.slot);
     const error = this.singleServerError();
-    // Here, because no other address knows this grant.
+    // Release it on this connection, because no other address knows this grant.
     if (error) this.giveBack(grant);
     this.events.attemptAnswered(attempt, error ?? grant);
     this.markServed();
   }
 
+  /** Returns an error if this node is a single server, and the client needs a cluster. */
   private singleServerError(): TicketingError | undefined {
     return this.hasAnnounced ? undefined : this.events.singleServerError(this);
   }
 
-  /** Writes at once, because the error of its call may end the program. */
+  /** Releases a grant at once, bypassing the queue, because the error of its call may end the program. */
   private giveBack(grant: Grant): void {
     const { key, token } = grant;
     this.isWriting = true;
@@ -430,7 +481,7 @@ export class Session {
     this.startReleaseTimer();
   }
 
-  /** Without an error the acquire was dropped as silent. */
+  /** Handles a reply that refuses an attempt. Without `error`, the server dropped it because pings stopped. */
   private handleRefusal(reply: { readonly owner: bigint; readonly key: string }, error?: TicketingError): void {
     const attempt = this.removeAttempt(reply.owner, reply.key);
     if (!attempt) throw new MalformedFrame("an answer without a request");
@@ -439,6 +490,7 @@ export class Session {
     this.markServed();
   }
 
+  /** Handles the reply to a query, or to a release with a claim, which gets the same replies as a withdrawal. */
   private handleQueryReply(reply: QueryReply): void {
     const release = this.claimedReleases.get(reply.owner);
     if (release?.key === reply.key && (reply.op === "d" || reply.op === "b")) {
@@ -455,6 +507,7 @@ export class Session {
     this.markServed();
   }
 
+  /** Handles an error frame, which always ends the session. Its reason decides what the requests' outcome is. */
   private handleError(reason: string): void {
     switch (reason) {
       case "no_leader":
@@ -474,12 +527,13 @@ export class Session {
       case "bad_holder":
         return this.end({ kind: "protocol", detail: reason });
       default:
-        // A newer server may have new reasons. They refuse nothing. Nor does "bad_request", which
-        // comes when the link or this process stood still inside a frame.
+        // A newer server may have new reasons, which do not prove that a request was refused. Neither does
+        // "bad_request", which comes when the link or this process has stalled inside a frame.
         return this.end({ kind: "lost", detail: `the server said ${reason}` });
     }
   }
 
+  /** Removes and returns the attempt that a reply belongs to, if there is one. */
   private removeAttempt(owner: bigint, key: string): AcquireAttempt | undefined {
     const attempt = this.attempts.get(owner);
     if (attempt?.request.key !== key) return undefined;
@@ -487,35 +541,40 @@ export class Session {
     return attempt;
   }
 
+  /** Handles the reply to a release, which also proves that the node leads. */
   private handleReleaseReply(sent: SentRelease | undefined, isReleased: boolean): void {
     if (!sent) throw new MalformedFrame("an answer without a request");
     this.removeRelease(sent);
     if (!this.hasAnsweredSince(sent.at)) this.answeredSentAt = sent.at;
     if (sent.call) {
+      // If an earlier try lost its reply, that try may be what ended the grant.
       const ended = sent.wasTriedBefore ? "over" : "not_current";
       this.events.releaseAnswered(sent.call, isReleased ? "released" : ended);
     }
     this.markServed();
-    // A leader that knows only level 1 answers the hello like any release.
+    // The leader has offered a lower level, or knows only level 1 and treats the hello like any release.
     if (this.wasOfferedLess || sent.key === HELLO_KEY) this.setLevel(1);
     if (this.isAskedIfLeading && !this.endReason) this.events.foundLeading(this);
     this.isAskedIfLeading = false;
   }
 
+  /** Returns the oldest unanswered release without a claim that has this token and key. */
   private findRelease(token: bigint, key: string): SentRelease | undefined {
-    // Answers come in the order of sending, so it is nearly always the first.
+    // Replies arrive in the order of sending, so it is nearly always the first.
     for (const sent of this.releases) {
       if (sent.token === token && sent.key === key && sent.owner === undefined) return sent;
     }
     return undefined;
   }
 
+  /** Removes a release that has its reply, and measures the round trip by it. */
   private removeRelease(sent: SentRelease): void {
     this.releases.delete(sent);
     if (sent.owner !== undefined) this.claimedReleases.delete(sent.owner);
     this.roundTripMs = this.time.now() - sent.at.awake;
   }
 
+  /** Reports to the dispatcher, the first time only, that the node has replied as the leader. */
   private markServed(): void {
     if (this.hasServed) return;
     this.hasServed = true;

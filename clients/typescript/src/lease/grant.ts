@@ -1,8 +1,13 @@
 /**
- * A grant's lease as the client counts it.
+ * One lock as the server granted it, with its lease as the client counts it. A ticket reads its state from here.
  *
- * A lease ends for the client no later than for the server: each term is counted from before its request
- * was sent, and only an answer extends it. A loss is final, because the holder may have acted on it.
+ * A lease ends for the client no later than for the server: each term is counted from before its request was sent, and
+ * only a reply extends it. A loss is final, because the holder may have acted on it.
+ *
+ * The deadline is the end of the lease, or of the maximum hold if that is earlier. A renewed lock counts as lost one
+ * margin before its deadline, so that the work has time to stop. With a lease of 30 s and a margin of 10 s, that is
+ * 20 s after the last renewal. `graceLeftMs` has the exceptions. A grant has no timer: a loss is noticed when its state
+ * is read.
  */
 
 import type { Claim } from "../call/claim.js";
@@ -27,7 +32,7 @@ export const LOSSES: Record<Loss, string> = {
 
 export const STALLED = "the process was paused, or its event loop was blocked";
 
-/** A time for which a grant lasts at least. */
+/** A span of time: `ms` from `since`. */
 export interface Term {
   readonly since: ClockReading;
   readonly ms: number;
@@ -39,30 +44,34 @@ export class Grant {
   private isLastTerm = false;
   /** The caller's maximum hold. */
   private maxHold: Term | undefined;
-  /** They are called when the loss comes sooner than expected. */
+  /** These are called when a loss may come sooner than their timers expect. */
   readonly listeners = new Set<() => void>();
   private lostBy: Loss | undefined;
   readonly key: string;
-  /** The number of holders that it accepts. */
+  /** The maximum number of holders that its acquire accepted: 1 for an exclusive lock. */
   limit = 1;
   slot: number | undefined;
   /** The time before the deadline at which the lock counts as lost, so that the work has time to stop. */
   marginMs = 0;
-  /** One work budget from the start of the work. During it, the margin does not apply to a maximum hold. */
+  /** One work budget, from the start of the work. During it, the margin does not apply to a maximum hold. */
   grace: Term | undefined;
-  /** True if it does not apply to the lease either, because a block or a job has declared that budget. */
+  /** True if `grace` suspends the margin of the lease too, because a block or a job has declared that budget. */
   hasFullGrace = false;
-  /** True while the default margin is suspended: no renewal has had its chance, and the holder has not asked. */
+  /**
+   * True while the default margin does not apply, because no renewal has had time to fail, and the holder has not
+   * checked its lock. So a process that resumes from a stall inside the margin can still renew: see renewal.ts.
+   */
   isMarginSuspended = false;
-  /** The advice after an expiry, if nothing renews the lease, in the background or by hand. */
+  /** The advice to add to the error after an expiry, if nothing renews the lease, in the background or by hand. */
   remedy: string | undefined;
   /** Returns why the latest renewal has not succeeded. It is unset after a success. */
   obstacle: (() => string) | undefined;
   /** Describes the loss, once there is one. */
   explanation: string | undefined;
-  /** It is set while a ticket holds the grant and no loss is logged. */
+  /** Is set while a ticket holds the grant and no loss has been logged. */
   logger: { warn(message: string): void } | undefined;
 
+  /** `leaseMs` is the lease that was requested. `term` is the time for which the server surely keeps the lock. */
   constructor(
     readonly claim: Claim,
     readonly token: bigint,
@@ -73,7 +82,7 @@ export class Grant {
     this.key = claim.key;
   }
 
-  /** Returns the time that is surely left of the lease; 0 once the lock is lost. */
+  /** Returns the time until the deadline, or 0 once the lock is lost. This is where an expiry is recorded. */
   remainingMs(): number {
     const ms = Math.min(this.msLeftOf(this.term), this.msLeftOf(this.maxHold));
     const isDue = ms <= 0 || (ms <= this.marginMs && this.graceLeftMs() <= 0);
@@ -100,7 +109,7 @@ export class Grant {
     if (ms !== Infinity) this.maxHold = { since: this.time.read(), ms };
   }
 
-  /** Returns whether the lease ends before any maximum hold. */
+  /** Returns whether a renewal could move the deadline, because the lease ends before any maximum hold. */
   isExtendable(): boolean {
     // One reading for both, or the answer could change back and forth while the two ends are close.
     const now = this.time.read();
@@ -116,40 +125,48 @@ export class Grant {
     return this.remainingMs() > 0 ? undefined : this.lostBy;
   }
 
-  /** Applies the answer to a renewal that was sent after `since`. */
+  /** Applies the reply to a renewal that was sent after `since`. It never shortens the lease, or undoes a loss. */
   extend(since: ClockReading, requestedMs: number, grantedMs: number): void {
     if (this.loss) return;
+    // The server grants less than was requested only at the identity's maximum hold.
     this.isLastTerm ||= grantedMs < requestedMs;
     const term = { since, ms: Math.min(grantedMs, requestedMs) };
     if (this.msLeftOf(term) > this.msLeftOf(this.term)) this.term = term;
   }
 
-  /** Ends the lease now. */
+  /** Makes the lock lost now, and notifies the ticket. An earlier loss keeps its reason. */
   endAsLost(loss: Loss): void {
     this.recordLoss(this.loss ?? loss);
     this.notify();
   }
 
-  /** Lets the default margin apply. */
+  /** Lets the default margin apply again, which may make the lock lost at once. */
   resumeMargin(): void {
     this.isMarginSuspended = false;
     this.notify();
   }
 
-  /** The holder asks for the state of its lock, and may then start a step that needs the whole margin. */
+  /**
+   * Handles the holder's check for a loss. Inside a suspended margin, the check makes the lock lost, because the holder
+   * may next start a step that needs the whole margin.
+   */
   holderChecks(): void {
     if (!this.isMarginSuspended || this.remainingMs() > this.marginMs) return;
     this.obstacle = () => STALLED;
     this.resumeMargin();
   }
 
-  /** Work that has blocked the event loop got no renewal and no signal. It is done, so only the deadline counts. */
+  /**
+   * Drops the margin, because the work is done and needs no time to stop. Work that blocked the event loop got no
+   * renewal and no signal, but has succeeded if it ended before the deadline.
+   */
   workEnded(): void {
     this.marginMs = 0;
   }
 
   /** Ends, in the background, a grant that no caller has received. */
   giveBack(): void {
+    // The withdrawal of the claim ends the grant. At level 1 there is none, and the second call releases it.
     this.claim.withdrawIfOpen();
     this.claim.grantUnused(this.token);
   }
@@ -165,6 +182,7 @@ export class Grant {
     for (const listener of [...this.listeners]) listener();
   }
 
+  /** Records and logs the first loss, with its explanation. */
   private recordLoss(loss: Loss): void {
     if (this.lostBy) return;
     this.lostBy = loss;
@@ -173,13 +191,15 @@ export class Grant {
     this.logLoss(this.explanation);
   }
 
-  /** Returns the time for which the margin does not apply. */
+  /** Returns the time for which the margin does not apply. The deadline applies regardless. */
   private graceLeftMs(): number {
+    // Only a lock that is renewed in the background has a grace, or a margin.
     if (!this.grace) return 0;
     if (this.hasFullGrace || !this.isExtendable()) return this.msLeftOf(this.grace);
     return this.isMarginSuspended ? Infinity : 0;
   }
 
+  /** Returns the time until the end of `term`, which is infinite if there is none. */
   private msLeftOf(term: Term | undefined, now?: ClockReading): number {
     return term ? term.ms - elapsed(term.since, now ?? this.time.read()) : Infinity;
   }

@@ -1,4 +1,7 @@
-/** The grants of a client's tickets that are neither released nor collected. */
+/**
+ * The grants of a client's tickets that are neither released nor garbage collected. They show whether a call waits for
+ * its own client's lock, and whether the client needs to reconnect quickly.
+ */
 
 import type { Grant } from "./grant.js";
 
@@ -15,7 +18,7 @@ export class HeldGrants {
     else this.byKey.delete(grant.key);
   }
 
-  /** Returns a grant beside which a request with this key and limit cannot be granted. */
+  /** Returns a grant of this client that blocks a request with this key and limit, because either one is exclusive. */
   conflictingWith(key: string, limit: number): Grant | undefined {
     return this.byKey.get(key)?.find((grant) => Math.min(grant.limit, limit) === 1 && !grant.loss);
   }

@@ -1,18 +1,19 @@
 /**
- * Renews a lease in the background.
+ * Renews the lease of one grant in the background. None of its timers keeps the process running.
  *
- * - If the leader fails, a renewal that starts after a third of the time until the lock is lost has two
- *   thirds to find the next.
- * - If the process stalls past the default margin, nothing says that the cluster is out of reach. So that margin
- *   applies only once a renewal has gone unanswered while the process ran. This is counted in ticks, and a stall is
- *   one tick. It is safe, because the deadline still ends the lock. A holder that is cut off has used up its ticks
- *   long before the margin, so it is told no later. After a stall, the ticks leave the work at least half of the time
- *   until the deadline to stop. A holder that checks its lock inside the margin does not wait for them.
- * - If an operator releases the lock by force, a watch shows that the token is gone, and a renewal confirms
- *   it at once. The watch alone proves nothing, as a deposed leader may have answered it. Only exclusive
- *   locks are watched: n holders of a shared one would each receive n entries at every change.
+ * A lock counts as lost one margin before its lease ends. With a lease of 30 s and the default margin of 10 s, that is
+ * 20 s after the last renewal. This handles:
  *
- * None of its timers keeps the process running.
+ * - A leader that fails. A renewal starts after a third of those 20 s, which leaves two thirds to find the next leader.
+ * - A process that stalls into the default margin, say for 24 s. Nothing shows that the cluster is out of reach, so
+ *   that margin applies only after a try: a short time in which a renewal got no reply while the process ran. The try
+ *   is counted in ticks, and a stall is only one tick. This is safe, because the end of the lease still ends the lock.
+ *   A holder that is cut off has used up its ticks long before the margin, so it gets the signal no later. After a
+ *   stall, the ticks leave the work at least half of the remaining time to stop. A holder that checks its lock inside
+ *   the margin does not wait for them.
+ * - An operator who releases the lock by force. A watch shows that the token is gone, and a renewal confirms it at
+ *   once. The watch alone proves nothing, because a deposed leader may have answered it. Only exclusive locks are
+ *   watched: n holders of a shared one would each receive n entries at every change.
  */
 
 import { type Backend, type Cancel, WATCH_WAIT_SECONDS } from "../backend.js";
@@ -26,22 +27,29 @@ const WATCH_AFTER_MS = 1000;
 /** The time between two polls of a watch. */
 const WATCH_PAUSE_MS = 100;
 
-/** The longest pause before a renewal that failed is retried. */
+/** The maximum pause before a renewal that failed is retried. */
 const RETRY_PAUSE_MS = 200;
 
-/** The longest time that a renewal gets after a stall, which covers a new connection, and the ticks that count it. */
+/** The maximum length of a try, which covers a new connection, and the number of ticks that count it. */
 const TRY_MS_MAX = 2000;
 const TRY_TICKS = 4;
 
 /** The time for which {@link soon} collects its callbacks. */
 const COLLECT_MS = 250;
 
-/** The shortest lease whose renewal may start through {@link soon}. A renewal is due after a sixth at the earliest. */
+/**
+ * The shortest lease whose renewal may start through {@link soon}. A renewal is due after a sixth of the lease at the
+ * earliest, and must be set up by then.
+ */
 export const SOON_LEASE_MS_MIN = 6 * COLLECT_MS;
 
+/** For each client, the callbacks that {@link soon} has yet to call. */
 const collected = new WeakMap<Backend, Set<() => void>>();
 
-/** Calls `start` shortly, with one timer for all callers. Most blocks have ended by then, and need no other. */
+/**
+ * Calls `start` within 250 ms, with one timer for all callers. Most blocks have ended by then, and so never need timers
+ * of their own.
+ */
 export function soon(backend: Backend, time: Time, start: () => void): Timer {
   const starts = collected.get(backend) ?? new Set();
   if (!collected.has(backend)) {
@@ -58,14 +66,18 @@ export function soon(backend: Backend, time: Time, start: () => void): Timer {
 
 /** Renews one grant until it is lost, `isWanted` returns false, or {@link stop} is called. */
 export class Renewal {
+  /** Fires when the next renewal is due. */
   private timer: Timer | undefined;
   private watchTimer: Timer | undefined;
-  /** Is set from the first try of a renewal until one succeeds. */
+  /** Counts the ticks of a try. It stays set from the start of a renewal until one succeeds. */
   private tryTimer: Timer | undefined;
+  /** True if the caller set no work budget. Only then does the margin wait for a try. */
   private readonly hasDefaultMargin: boolean;
   private cancelRenewal: Cancel | undefined;
   private cancelPoll: Cancel | undefined;
+  /** True while a renewal is in flight. */
   private isRenewing = false;
+  /** True while this grant uses one of the client's limited number of watches. */
   private isWatching = false;
   private isStopped = false;
 
@@ -89,40 +101,48 @@ export class Renewal {
     this.grant.resumeMargin();
   }
 
+  /** Sets the timer for the next renewal, at least `pauseMs` from now. */
   private schedule(pauseMs: number): void {
     const { grant } = this;
-    // At the maximum hold no renewal is due. The timer then only reports the loss, so it must not be early.
+    // A renewal is due when two thirds of the time from a renewal to the lost signal are left. At the maximum hold none
+    // is due. The timer then only reports the loss, so it must not be early.
     const dueMs = grant.isExtendable()
       ? grant.remainingMs() - grant.marginMs - ((grant.leaseMs - grant.marginMs) * 2) / 3
       : grant.untilLostMs() + RETRY_PAUSE_MS;
     this.timer = this.time.after(grant.loss ? 0 : Math.max(pauseMs, dueMs), () => this.renew(), "background");
   }
 
+  /** Sends one renewal, and schedules the next when it has succeeded or failed. */
   private renew(): void {
     const { grant } = this;
     this.timer?.cancel();
     if (grant.loss || !this.isWanted()) return this.stop();
     this.isRenewing = true;
-    // A renewal that is answered in time leaves a third of the time until the next margin, and the try must fit in.
+    // The try gets a quarter of the time from a renewal to the margin. A renewal that succeeds in time leaves at least
+    // a third of that, so the next try fits in.
     const tryMs = Math.min(TRY_MS_MAX, (grant.leaseMs - grant.marginMs) / 4);
     if (this.hasDefaultMargin && !this.tryTimer) this.countTicks(TRY_TICKS, tryMs / TRY_TICKS);
+    // Keep trying until the margin begins. After a stall it has begun already, and the renewal gets one try.
     const timeoutMs = Math.min(grant.untilLostMs(), Math.max(grant.remainingMs() - grant.marginMs, tryMs));
     this.cancelRenewal = this.backend.renew(grant, timeoutMs, (error) => {
       this.isRenewing = false;
       if (this.isStopped || error?.code === "closed") return this.stop();
       if (error) return this.schedule(RETRY_PAUSE_MS * (0.5 + 0.5 * Math.random()));
+      // The server has replied, so the next renewal gets a new try.
       this.tryTimer?.cancel();
       [this.tryTimer, grant.isMarginSuspended] = [undefined, this.hasDefaultMargin];
       this.schedule(0);
     });
   }
 
+  /** Lets the margin apply after `left` more ticks. Together they take at most half of the remaining lease. */
   private countTicks(left: number, tickMs: number): void {
     if (left === 0) return this.grant.resumeMargin();
     const ms = Math.min(tickMs, Math.floor(this.grant.remainingMs() / 2 / left));
     this.tryTimer = this.time.after(ms, () => this.countTicks(left - 1, ms), "background");
   }
 
+  /** Starts to watch the key for a release by force, unless the client has too many watches. */
   private startWatch(): void {
     if (this.backend.spareWatches === 0) return;
     this.backend.spareWatches -= 1;
@@ -130,13 +150,15 @@ export class Renewal {
     this.poll(0n);
   }
 
+  /** Waits for the holders to differ from the version `known`, and renews at once if this token is missing. */
   private poll(known: bigint): void {
     const { key, token } = this.grant;
     this.cancelPoll = this.backend.poll(key, known, { waitSeconds: WATCH_WAIT_SECONDS }, (state) => {
       // Without the right to watch, the next renewal reports a forced release.
       if (state instanceof TicketingError) return this.stopWatch();
       const isMissing = !state.holders.some((holder) => holder.token === token);
-      // A renewal in flight may have been decided before the release, so check again after it.
+      // A renewal in flight may have been decided before the release. So poll again with version 0, which gets an
+      // immediate reply, until a new renewal can be sent.
       const next = isMissing && this.isRenewing ? 0n : state.version;
       this.watchTimer = this.time.after(WATCH_PAUSE_MS, () => this.poll(next), "background");
       if (isMissing && !this.isRenewing) this.renew();

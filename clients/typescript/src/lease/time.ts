@@ -1,16 +1,16 @@
 /**
- * The clock that counts leases, and the timers that end calls.
+ * The clocks that count leases, and the timers that end calls.
  *
- * Fault answered: a client that relies on a lock after the cluster has given it to another client.
- * The clock behind `performance.now` stops while the machine sleeps, and the lease does not. So a
- * second clock is read that goes on: the machine's uptime on Linux, the wall clock elsewhere. If more
- * time has passed on that one, it counts, so an error can only make a lease look shorter.
+ * Handles: a client that relies on a lock after the cluster has given it to another client. The clock behind
+ * `performance.now` stops while the machine sleeps, and the lease does not. So a second clock is read, which continues:
+ * the machine's uptime on Linux, the wall clock elsewhere. If more time has passed on that one, it counts, so an error
+ * can only make a lease look shorter.
  */
 
 import { uptime } from "node:os";
 import { type Timeout, clearTimeout, setTimeout } from "node:timers";
 
-/** The precision of the second clock, the age of its reading included. A shorter sleep is none. */
+/** The precision of the second clock, including the age of a cached reading. A smaller difference is not a sleep. */
 const PRECISION_MS = 11;
 
 /** The longest delay of a timer in Node.js. */
@@ -20,7 +20,7 @@ export const TIMER_MS_MAX = 2 ** 31 - 1;
 export interface ClockReading {
   /** Stops while the machine sleeps. */
   readonly awake: number;
-  /** Goes on while the machine sleeps. */
+  /** Continues while the machine sleeps. */
   readonly always: number;
 }
 
@@ -39,7 +39,7 @@ export interface Time {
   after(ms: number, callback: () => void, background?: "background"): Timer;
 }
 
-/** The newest reading of the second clock. Reading the uptime opens a file, so it is done once in a ms. */
+/** The cached reading of the second clock. Reading the uptime opens a file, so it is done about once per ms. */
 const newest = { awake: -Infinity, wall: 0, always: 0 };
 
 export const systemTime: Time = {
@@ -47,7 +47,7 @@ export const systemTime: Time = {
   read() {
     const awake = performance.now();
     const wall = Date.now();
-    // The wall clock is only a hint that the machine has slept.
+    // Read again if either clock has moved. After a sleep, only the wall clock has.
     if (wall !== newest.wall || awake - newest.awake >= 1) {
       Object.assign(newest, { awake, wall, always: process.platform === "linux" ? uptime() * 1000 : wall });
     }
