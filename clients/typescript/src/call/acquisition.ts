@@ -112,11 +112,11 @@ export class Acquisition {
     if (!error.definitive) return error;
     // A timeout from the leader proves that no earlier attempt holds the key, because the leader would have replaced
     // that grant instead. A refusal as forbidden or as held by the name is passed on too, for the caller to act on.
-    const provesNotHeld =
+    const isConclusive =
       error.code === "timeout" || error instanceof ForbiddenError || error instanceof HeldByNameError;
     // Any other error would hide that an open attempt may hold the key. A server of level 1 stores no claim, so even a
     // timeout proves nothing about an attempt that was sent there.
-    if (this.claim.openLevel1Attempts > 0 || (this.claim.openAttempts > 0 && !provesNotHeld)) {
+    if (this.claim.openLevel1Attempts > 0 || (this.claim.openAttempts > 0 && !isConclusive)) {
       const detail = `an earlier attempt had no answer, and then: ${error.message}`;
       return new TicketingError("indeterminate", detail);
     }
