@@ -6,8 +6,8 @@ import java.util.List;
 import java.util.Objects;
 
 /**
- * How a lock is acquired and held. Options are immutable, so each {@code with} method returns a copy. Fractions of a second in
- * the wait and the lease are rounded up.
+ * How a lock is acquired and held. Start from {@link #DEFAULT}. Options are immutable, so each {@code with} method
+ * returns a copy. Fractions of a second in the wait and the lease are rounded up.
  *
  * <p>A cluster that has not finished its upgrade may serve only plain locks. There {@link #withRenew}, {@link #withMaxHold},
  * {@link #withShared} and {@link #withPermits} make the call fail with an {@link UnsupportedException}.
@@ -23,7 +23,8 @@ public final class AcquireOptions {
      * An exclusive lock with a wait of 10 s, for which {@link Locker#withLock} renews a lease of 30 s. {@code acquire},
      * {@code tryAcquire} and {@code lockAll} also need {@link #withWorkBudget}, {@link #withLease} or {@link #withRenew}.
      */
-    public static final AcquireOptions DEFAULT = new AcquireOptions(Duration.ofSeconds(10), null, null, false);
+    public static final AcquireOptions DEFAULT =
+            new AcquireOptions(Duration.ofSeconds(10), null, null, false, "", 1, false, FOREVER);
 
     private final Duration maxWait;
     private final boolean retry;
@@ -37,7 +38,7 @@ public final class AcquireOptions {
     private final Duration workBudget;
 
     /** Checks the options, which the accessors describe. {@code lease} and {@code workBudget} are null for their defaults. */
-    public AcquireOptions(Duration maxWait, Duration lease, Duration workBudget, boolean retry, String label, int limit,
+    private AcquireOptions(Duration maxWait, Duration lease, Duration workBudget, boolean retry, String label, int limit,
             boolean renew, Duration maxHold) {
         this.maxWait = shorter(maxWait, FOREVER);
         this.lease = lease;
@@ -48,11 +49,6 @@ public final class AcquireOptions {
         this.renew = renew;
         this.maxHold = shorter(maxHold, FOREVER);
         check();
-    }
-
-    /** Creates the options of an exclusive lock without a label and without {@link #withRenew}. */
-    public AcquireOptions(Duration maxWait, Duration lease, Duration workBudget, boolean retry) {
-        this(maxWait, lease, workBudget, retry, "", 1, false, FOREVER);
     }
 
     private void check() {
@@ -143,11 +139,13 @@ public final class AcquireOptions {
     }
 
     /**
-     * Returns the time after the grant at which a renewed lock ends, even if its work hangs. The lost signal comes one work
-     * budget earlier. By default there is no limit. Outside {@link Locker#withLock}, a maximum hold needs {@link #withRenew}.
+     * Returns the limit on the work under a renewed lock, which counts from the grant. The lost signal comes one work
+     * budget earlier. By default there is no limit. Outside {@link Locker#withLock}, a maximum hold needs
+     * {@link #withRenew}.
      *
-     * <p>A maximum hold that is shorter than the lease signals the work in time, but the key of work that hangs is free only
-     * when the first lease ends.
+     * <p>If the work ignores the signal, its key is free when the last lease ends. That is normally within a second
+     * of the maximum hold, unless the first lease is longer. With a maximum hold of 6 s and the default lease, the work
+     * is signalled after 3 s, but the key is free only after 30 s. To free it sooner, choose a shorter lease.
      */
     public Duration maxHold() {
         return maxHold;
@@ -196,11 +194,6 @@ public final class AcquireOptions {
      * {@link Locker#withLock} does not need this option.
      */
     public AcquireOptions withRenew() {
-        return withRenew(maxHold);
-    }
-
-    /** Returns the same as {@code withRenew().withMaxHold(maxHold)}. */
-    public AcquireOptions withRenew(Duration maxHold) {
         return new AcquireOptions(maxWait, lease, workBudget, retry, label, limit, true, maxHold);
     }
 

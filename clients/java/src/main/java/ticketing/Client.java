@@ -70,13 +70,19 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
             return this;
         }
 
-        /** Connects with TLS, and reads the authorities from a PEM file: now, and again after a failed check. */
+        /**
+         * Connects with TLS, and trusts only the authorities in a PEM file, which may be UTF-16 with a byte order mark.
+         * The client reads the file now, and again after a failed check.
+         */
         public Builder caFile(Path file) throws IOException, GeneralSecurityException {
             tls(Tls.trust(file)).caFile = file;
             return this;
         }
 
-        /** Connects with TLS. {@link Tls} makes contexts. The JDK refuses to verify a host name with an underscore. */
+        /**
+         * Connects with TLS. {@link SSLContext#getDefault} trusts the authorities that Java comes with. For your own,
+         * use {@link #caFile}. The JDK refuses to verify a host name with an underscore.
+         */
         public Builder tls(SSLContext tls) {
             this.tls = tls;
             caFile = null;
@@ -222,26 +228,16 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      */
     public StickyGrant acquireSticky(String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
-        return acquireStickyPermit(key, holder, lease, options).grant();
-    }
-
-    /** Does what {@link #acquireSticky} does, and also returns the slot. */
-    public StickyPermit acquireStickyPermit(String key, String holder, Duration lease, AcquireOptions options)
-            throws InterruptedException {
         return Sticky.acquire(backend, key, holder, Objects.requireNonNull(lease), options);
     }
 
     /**
-     * Makes the name's lock last at least {@code lease} from now. This is tried for 5 s.
+     * Makes the name's lock last at least {@code lease} from now. Null stands for the lock's own lease. This is tried
+     * for 5 s.
      *
      * @throws LockLostException if the name does not hold the key
      */
     public StickyGrant renewSticky(String key, String holder, Duration lease) throws InterruptedException {
-        return renewStickyPermit(key, holder, lease).grant();
-    }
-
-    /** Does what {@link #renewSticky} does, and also returns the slot. {@code lease} is null for the lock's own. */
-    public StickyPermit renewStickyPermit(String key, String holder, Duration lease) throws InterruptedException {
         return Sticky.renew(backend, key, holder, lease);
     }
 

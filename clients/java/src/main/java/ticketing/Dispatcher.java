@@ -222,7 +222,7 @@ final class Dispatcher extends Backend {
         Duration left = Duration.ofNanos(Math.max(0, stuck.leftMs() * 1_000_000 - time.read().since(result.sentAt())));
         Optional<Duration> remaining = stuck.leftMs() < 0 ? Optional.empty() : Optional.of(left);
         OptionalInt slot = step.limit() == 1 ? OptionalInt.of(0) : result.attributes().integer("slot");
-        return new Step.Result(new StickyPermit(new StickyGrant(stuck.token(), remaining), slot), null, result.attributes());
+        return new Step.Result(new StickyGrant(stuck.token(), remaining, slot), null, result.attributes());
     }
 
     private void warnUnless(boolean isDurable) {

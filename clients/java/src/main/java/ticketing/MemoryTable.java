@@ -165,7 +165,7 @@ final class MemoryTable extends Backend {
             return CompletableFuture.failedFuture(Cause.ENDED.exception());
         }
         if (step.kind() == Step.Kind.STICK) {
-            StickyPermit held = stick(named == null ? own : named, step.name(), step);
+            StickyGrant held = stick(named == null ? own : named, step.name(), step);
             if (named != null && own != null) free(key, own.grant.token());
             return CompletableFuture.completedFuture(new Step.Result(held, null, Attributes.NONE));
         }
@@ -266,7 +266,7 @@ final class MemoryTable extends Backend {
     }
 
     /** Gives a grant a name and the step's label, and extends it. */
-    private StickyPermit stick(Held held, String name, Step step) {
+    private StickyGrant stick(Held held, String name, Step step) {
         long seconds = step.seconds() == 0 ? held.seconds : step.seconds();
         if (extend(held, seconds * 1_000_000_000L) || held.name == null) held.seconds = seconds;
         held.name = name;
@@ -279,7 +279,7 @@ final class MemoryTable extends Backend {
         serve(key);
         Duration left = Duration.ofNanos(held.grant.remaining(time.read()));
         Optional<Duration> remaining = held.seconds == Step.ENDLESS ? Optional.empty() : Optional.of(left);
-        return new StickyPermit(new StickyGrant(held.grant.token(), remaining), held.grant.slot());
+        return new StickyGrant(held.grant.token(), remaining, held.grant.slot());
     }
 
     private boolean free(Key key, long token) {

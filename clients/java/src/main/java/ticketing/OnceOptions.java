@@ -164,7 +164,8 @@ public final class OnceOptions {
 
     /**
      * Returns the same with a {@linkplain AcquireOptions#maxHold maximum hold}. A run that reaches it is lost and not
-     * recorded, and its lease expires even if the work hangs.
+     * recorded. If the work hangs, the next caller takes over when the last lease ends: with a maximum hold of 6 s and
+     * the default lease, that is after 30 s.
      */
     public OnceOptions withMaxHold(Duration maxHold) {
         return new OnceOptions(naming, policy, lock.withMaxHold(maxHold), rememberSeconds, graceSeconds, maxWait, workBudget);

@@ -35,7 +35,7 @@ record Step(Kind kind, String key, String name, String label, long seconds, Gran
     }
 
     /** {@code held} answers a {@code STICK}. {@code record} is the label of a run's record, or null without one. */
-    record Result(StickyPermit held, String record, Attributes attributes) {}
+    record Result(StickyGrant held, String record, Attributes attributes) {}
 
     /** Returns the step that makes a short grant what this acquire by name asks for. */
     Step converting(Grant brief) {

@@ -35,7 +35,7 @@ final class Sticky {
         }
     }
 
-    static StickyPermit acquire(Backend backend, String key, String holder, Duration lease, AcquireOptions options)
+    static StickyGrant acquire(Backend backend, String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
         if (options.renew() || options.hasMaxHold() || !options.workBudget().isZero()) {
             throw new IllegalArgumentException("a sticky lock takes no renewal, maximum hold or work budget");
@@ -54,7 +54,7 @@ final class Sticky {
     }
 
     /** {@code lease} is null for the grant's own. */
-    static StickyPermit renew(Backend backend, String key, String holder, Duration lease) throws InterruptedException {
+    static StickyGrant renew(Backend backend, String key, String holder, Duration lease) throws InterruptedException {
         Step.Result held = await(backend, byName(key, holder, "", lease, 0), Backend.RELEASE_TIMEOUT);
         if (held != null) return held.held();
         throw new LockLostException(TicketingException.Reason.LEASE_OVER, key, holder + " does not hold it");

@@ -13,14 +13,12 @@ import java.security.cert.CertificateFactory;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
 
-/**
- * Makes the usual settings of TLS. {@link SSLContext#getDefault} trusts the authorities that Java comes with.
- */
-public final class Tls {
+/** Makes the TLS context for a CA file. */
+final class Tls {
     private Tls() {}
 
     /** Trusts the certificate authorities in this PEM file, and no others. It may be UTF-16 with a byte order mark. */
-    public static SSLContext trust(Path pemFile) throws IOException, GeneralSecurityException {
+    static SSLContext trust(Path pemFile) throws IOException, GeneralSecurityException {
         KeyStore trusted = KeyStore.getInstance(KeyStore.getDefaultType());
         trusted.load(null, null);
         InputStream pem = new ByteArrayInputStream(Input.toUtf8(Files.readAllBytes(pemFile)));

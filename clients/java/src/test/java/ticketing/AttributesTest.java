@@ -23,14 +23,14 @@ public class AttributesTest {
     public void testAPermitHasTheLowestFreeSlot() throws Exception {
         onBoth(client -> {
             Ticket first = client.acquire("k", POOL);
-            Check.equal(client.acquireStickyPermit("k", "h", HOUR, POOL).slot(), OptionalInt.of(1));
+            Check.equal(client.acquireSticky("k", "h", HOUR, POOL).slot(), OptionalInt.of(1));
             Check.equal(client.lockAll(List.of("k", "m"), POOL).slots(), Map.of("k", 2, "m", 0));
             first.release();
-            Check.equal(client.acquireStickyPermit("k", "h", HOUR, POOL).slot(), OptionalInt.of(1));
-            Check.equal(client.renewStickyPermit("k", "h", null).slot(), OptionalInt.of(1));
+            Check.equal(client.acquireSticky("k", "h", HOUR, POOL).slot(), OptionalInt.of(1));
+            Check.equal(client.renewSticky("k", "h").slot(), OptionalInt.of(1));
             Check.equal(client.acquire("k", POOL).slot(), OptionalInt.of(0));
             Check.equal(client.acquire("one", POOL.withPermits(1)).slot(), OptionalInt.of(0));
-            Check.equal(client.acquireStickyPermit("two", "h", HOUR, AcquireOptions.DEFAULT).slot(), OptionalInt.of(0));
+            Check.equal(client.acquireSticky("two", "h", HOUR, AcquireOptions.DEFAULT).slot(), OptionalInt.of(0));
             Check.equal(first.run(), Optional.empty());
         });
     }

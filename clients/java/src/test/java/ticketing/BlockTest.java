@@ -118,7 +118,7 @@ public class BlockTest {
     public void testARenewedLockLeavesAThirdOfItsLeaseToStop() throws Exception {
         var signals = List.of(
                 Map.entry(PLAIN.withRenew(), 20_000),
-                Map.entry(PLAIN.withRenew(Duration.ofSeconds(8)), 4_000),
+                Map.entry(PLAIN.withRenew().withMaxHold(Duration.ofSeconds(8)), 4_000),
                 Map.entry(PLAIN.withRenew().withWorkBudget(Duration.ofSeconds(1)), 29_000),
                 Map.entry(PLAIN.withRenew().withWorkBudget(Duration.ZERO), 30_000));
         for (var signal : signals) {

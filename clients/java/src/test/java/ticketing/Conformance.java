@@ -126,10 +126,10 @@ public final class Conformance {
             switch (told.get("do")) {
                 case "acquire_sticky" -> {
                     told.putAll(Map.of("lease_s", "1", "retry", "true"));
-                    reportSticky(call, client.acquireStickyPermit(key, holder, lease, options(told)));
+                    reportSticky(call, client.acquireSticky(key, holder, lease, options(told)));
                 }
                 case "renew_sticky" ->
-                        reportSticky(call, client.renewStickyPermit(key, holder, told.containsKey("lease_s") ? lease : null));
+                        reportSticky(call, client.renewSticky(key, holder, told.containsKey("lease_s") ? lease : null));
                 case "release_sticky" -> {
                     long token = Long.parseUnsignedLong(told.getOrDefault("token", "0"));
                     reportRelease(call, client.releaseSticky(key, holder, token), "");
@@ -184,9 +184,9 @@ public final class Conformance {
         }
     }
 
-    private static void reportSticky(String call, StickyPermit held) {
-        Long left = held.grant().remaining().map(Duration::toMillis).orElse(null);
-        report(call, "granted", ",\"token\":" + quoted(held.grant().token()) + slot(held.slot()) + ",\"remaining_ms\":" + left);
+    private static void reportSticky(String call, StickyGrant held) {
+        Long left = held.remaining().map(Duration::toMillis).orElse(null);
+        report(call, "granted", ",\"token\":" + quoted(held.token()) + slot(held.slot()) + ",\"remaining_ms\":" + left);
     }
 
     private static String slot(OptionalInt slot) {
@@ -224,15 +224,15 @@ public final class Conformance {
     }
 
     private static AcquireOptions options(Map<String, String> told) {
-        return new AcquireOptions(
-                seconds(told, "wait_s"),
-                told.containsKey("lease_s") ? seconds(told, "lease_s") : null,
-                told.containsKey("work_budget_s") ? seconds(told, "work_budget_s") : null,
-                Boolean.parseBoolean(told.get("retry")),
-                told.getOrDefault("label", "").replace("\\n", "\n"),
-                Integer.parseInt(told.getOrDefault("limit", "1")),
-                Boolean.parseBoolean(told.get("renew")),
-                seconds(told, "max_hold_s"));
+        AcquireOptions options = AcquireOptions.DEFAULT;
+        if (Boolean.parseBoolean(told.get("retry"))) options = options.withRetry();
+        if (Boolean.parseBoolean(told.get("renew"))) options = options.withRenew();
+        if (told.containsKey("lease_s")) options = options.withLease(seconds(told, "lease_s"));
+        if (told.containsKey("work_budget_s")) options = options.withWorkBudget(seconds(told, "work_budget_s"));
+        return options.withMaxWait(seconds(told, "wait_s"))
+                .withLabel(told.getOrDefault("label", "").replace("\\n", "\n"))
+                .withPermits(Integer.parseInt(told.getOrDefault("limit", "1")))
+                .withMaxHold(seconds(told, "max_hold_s"));
     }
 
     private static <T> void hold(String call, CompletableFuture<T> asked, Function<T, Held> wrap) {

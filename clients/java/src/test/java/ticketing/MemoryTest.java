@@ -178,7 +178,8 @@ public class MemoryTest {
     public void testTheWaitForALaterKeyCountsAsHeld() throws Exception {
         onBoth(client -> {
             try (Ticket blocker = client.acquire("y", LONG)) {
-                AcquireOptions limited = LONG.withMaxWait(Duration.ofSeconds(20)).withRenew(Duration.ofSeconds(2));
+                AcquireOptions limited =
+                        LONG.withMaxWait(Duration.ofSeconds(20)).withRenew().withMaxHold(Duration.ofSeconds(2));
                 Check.thrown(LockLostException.class, () -> client.lockAll(List.of("x", blocker.key()), limited));
             }
         });

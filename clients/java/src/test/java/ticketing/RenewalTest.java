@@ -77,7 +77,7 @@ public class RenewalTest {
         int[][] cases = {{30, 8, 6, 6}, {30, 10, 10, 10}, {8, 8, 6, 6}, {10, 12, 10, 10}, {30, 8, 3, 5}, {8, 20, 6, 16}};
         for (int[] seconds : cases) {
             RenewalTest test = new RenewalTest();
-            Ticket ticket = test.hold(budgeted(seconds[0], seconds[2]).withRenew(Duration.ofSeconds(seconds[1])));
+            Ticket ticket = test.hold(budgeted(seconds[0], seconds[2]).withMaxHold(Duration.ofSeconds(seconds[1])));
             test.checkRenewedUntilMaxHold(seconds[3] * 1000, Integer.MAX_VALUE, ticket.lease.loss);
         }
     }
@@ -92,7 +92,7 @@ public class RenewalTest {
     }
 
     public void testTheBudgetOfSeveralKeysCountsFromTheLastGrant() {
-        AcquireOptions options = budgeted(30, 6).withRenew(Duration.ofSeconds(8));
+        AcquireOptions options = budgeted(30, 6).withMaxHold(Duration.ofSeconds(8));
         SetAcquisition acquisition = new SetAcquisition(cluster.dispatcher, List.of("a", "b"), options);
         leader.grant(7, leader.next('a'));
         Request second = leader.next('a');
@@ -112,7 +112,7 @@ public class RenewalTest {
     }
 
     public void testALeaseThatEndsBeforeTheMaximumHoldKeepsItsMargin() {
-        checkLostAfter(4000, hold(budgeted(8, 6).withRenew(Duration.ofSeconds(9))));
+        checkLostAfter(4000, hold(budgeted(8, 6).withMaxHold(Duration.ofSeconds(9))));
     }
 
     private static AcquireOptions budgeted(int leaseSeconds, int budgetSeconds) {
@@ -207,8 +207,8 @@ public class RenewalTest {
     }
 
     public void testALockIsLostAtTheCallersMaximumHold() {
-        checkMaxHoldAfter(1500, hold(READER.withRenew(Duration.ofMillis(1500))));
-        Ticket ticket = hold(READER.withRenew(Duration.ofMillis(34_500)));
+        checkMaxHoldAfter(1500, hold(READER.withMaxHold(Duration.ofMillis(1500))));
+        Ticket ticket = hold(READER.withMaxHold(Duration.ofMillis(34_500)));
         Request last = renewalAfter(10_000);
         Check.equal(last.lease(), 25);
         leader.renewed(last, 25_000);

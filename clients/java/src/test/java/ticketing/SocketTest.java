@@ -201,7 +201,7 @@ public class SocketTest {
                         () -> options.withLabel("x".repeat(129)),
                         () -> options.withPermits(0),
                         () -> options.withPermits(1025),
-                        () -> options.withRenew(Duration.ZERO),
+                        () -> options.withRenew().withMaxHold(Duration.ZERO),
                         () -> options.withLease(Duration.ofMillis(250_001)),
                         () -> options.withWorkBudget(Duration.ofMillis(30_001)))) {
             Check.thrown(IllegalArgumentException.class, step);

@@ -8,6 +8,7 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.OptionalInt;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
@@ -71,7 +72,7 @@ public class StickyTest {
                     Check.that(held.token() == token && minutes > 60 && minutes <= 120, held.toString());
                 }
                 Check.equal(client.holders("k"), List.of(new Holder(token, "a b")));
-                StickyGrant endless = new StickyGrant(token, Optional.empty());
+                StickyGrant endless = new StickyGrant(token, Optional.empty(), OptionalInt.of(0));
                 Check.equal(client.acquireSticky("k", "h", AcquireOptions.FOREVER, TRY.withLabel("new")), endless);
                 Check.equal(client.renewSticky("k", "h", HOURS), endless);
                 Check.equal(client.holders("k"), List.of(new Holder(token, "new")));
@@ -337,7 +338,7 @@ public class StickyTest {
         node.grantShort();
         node.answer('s', node::reconnect);
         node.answer('s', request -> node.peer.send(Request.reply2('S', "k", 1, 1, request.owner(), 7, -1)));
-        Check.equal(call.get(), new StickyGrant(7, Optional.empty()));
+        Check.equal(call.get(), new StickyGrant(7, Optional.empty(), OptionalInt.empty()));
     }
 
     public void testAFinishIsRepeatedAndReleasesTheLock() throws Exception {
