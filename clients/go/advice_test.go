@@ -60,7 +60,7 @@ func TestRenewIsStillAdvisedIfOnlyLockAllHasRenewed(t *testing.T) {
 	// LockAll renews the first key while it waits for the second, or at the end to cover the work budget.
 	for _, c := range []struct{ waited, budget time.Duration }{{longLease / 2, 0}, {longLease / 4, longLease * 7 / 8}} {
 		client, log := loggedInMemory(t)
-		set := &TicketSet{holdings: &holdings{lost: make(chan struct{}), ended: make(chan struct{})}}
+		set := &TicketSet{holdingSet: &holdingSet{lost: make(chan struct{}), ended: make(chan struct{})}}
 		blocker, _ := client.Acquire(background, "k", Options{Lease: longLease})
 		done := start(func() (any, error) {
 			asked := Options{Wait: patience, Lease: longLease, WorkBudget: c.budget}

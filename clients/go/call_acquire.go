@@ -17,24 +17,24 @@ type claim struct {
 	id       claimID
 	key      string
 	attempts uint32
-	// open counts the attempts that may hold the key or wait for it: all but those that a server refused.
-	open int
-	// isAbandoned is true once the call has ended without a ticket.
-	isAbandoned   bool
+	// openAttempts counts the attempts that may hold the key or wait for it: all but those that a server refused.
+	openAttempts int
+	// isUnwanted is true once the call has ended without a ticket.
+	isUnwanted    bool
 	isWithdrawing bool
-	// hasBacklog is true if a release or withdrawal that gets no answer continues in the backlog.
-	hasBacklog    bool
+	// mayUseBacklog is true if a release or withdrawal that gets no answer continues in the backlog.
+	mayUseBacklog bool
 	wasBacklogged bool
 }
 
 func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
-	claim := &claim{key: r.key, hasBacklog: r.retries && r.holder == "" && !r.isJob}
+	claim := &claim{key: r.key, mayUseBacklog: r.retries && r.holder == "" && !r.isJob}
 	if _, err := rand.Read(claim.id[:]); err != nil {
 		return grant{}, fmt.Errorf("no random bytes for a claim: %w", err)
 	}
 	defer c.delayClose()()
 	defer c.use()()
-	granted, err := c.askLeader(ctx, r, claim)
+	granted, err := c.makeAttempts(ctx, r, claim)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -51,8 +51,8 @@ func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
 	return grant{}, err
 }
 
-// askLeader sends an acquire until a node does not refuse it and, if it retries, until it has an answer that is final.
-func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (grant, error) {
+// makeAttempts sends an acquire until a node does not refuse it and, if it retries, until it has an answer that is final.
+func (c *connections) makeAttempts(ctx context.Context, r request, claim *claim) (grant, error) {
 	// isLost is true if a request without the claim may have been granted. No later answer tells what became of it.
 	wasQueued, isLost := false, false
 	failed := func(err error) (grant, error) {
@@ -61,7 +61,7 @@ func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (g
 		// A 'T' shows that the claim does not hold the key, and a forbidden or invalid call fails with each of its attempts.
 		// If the name holds the key, the call continues by name, and the claim is withdrawn.
 		isFinal := err == ErrTimeout || err == ErrForbidden || err == errHeldByName || errors.Is(err, ErrInvalidInput)
-		isUnknown := isLost || claim.open > 0 && !isFinal
+		isUnknown := isLost || claim.openAttempts > 0 && !isFinal
 		if isUnknown && IsDefinitive(err) {
 			return grant{}, unknownOutcome(err)
 		}
@@ -70,13 +70,13 @@ func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (g
 		}
 		return grant{}, err
 	}
-	isLasting := r.retries && !r.isTry
+	waitsAndRetries := r.retries && !r.isTry
 	for refusals := 0; ; {
-		session, err := c.route(ctx, r.deadline, need{isLevel4: r.needsLevel4, isLasting: isLasting})
+		session, err := c.route(ctx, r.deadline, need{isLevel4: r.needsLevel4, awaitsCredentials: waitsAndRetries})
 		if err != nil {
 			return failed(err)
 		}
-		granted, isClaimed, err := session.acquire(ctx, r, claim)
+		granted, isClaimed, err := session.runAttempt(ctx, r, claim)
 		switch {
 		case err == nil:
 			return granted, nil
@@ -84,10 +84,10 @@ func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (g
 			continue
 		case err == errRefusedInQueue:
 			wasQueued, err = true, ErrTimeout
-		case isLasting && err == ErrAuth:
+		case waitsAndRetries && err == ErrAuth:
 		case r.retries && err == ErrIndeterminate:
 			isLost = isLost || !isClaimed
-		case isLasting && isPassing(err):
+		case waitsAndRetries && isPassing(err):
 			refusals++
 			sleep(shorter(pause(refusals, mathrand.Float64()), time.Until(r.deadline)), ctx.Done(), c.closing)
 		default:
@@ -119,26 +119,26 @@ func (c *connections) giveBack(g grant) {
 	if g.claim != nil {
 		c.withdraw(g.claim)
 	} else {
-		c.endInBackground(releaseQuestion(g.key, g.token), func() {})
+		c.releaseInBackground(releaseQuery(g.key, g.token), func() {})
 	}
 }
 
 // withdraw abandons a claim, and ends in the background whatever it may hold or wait for. The caller has the lock mu.
 func (c *connections) withdraw(claim *claim) {
-	claim.isAbandoned = true
-	if claim.open == 0 || claim.isWithdrawing {
+	claim.isUnwanted = true
+	if claim.openAttempts == 0 || claim.isWithdrawing {
 		return
 	}
 	claim.isWithdrawing = true
-	c.endInBackground(withdrawalQuestion(claim, 0), func() { claim.isWithdrawing = false })
+	c.releaseInBackground(withdrawalQuery(claim, 0), func() { claim.isWithdrawing = false })
 }
 
-// endInBackground needs the lock mu, and calls ended under it.
-func (c *connections) endInBackground(q question, ended func()) {
+// releaseInBackground needs the lock mu, and calls ended under it.
+func (c *connections) releaseInBackground(q query, ended func()) {
 	c.calls++
 	go func() {
 		// A failure is logged.
-		_, _ = c.end(q)
+		_, _ = c.runRelease(q)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		ended()

@@ -19,258 +19,259 @@ var (
 	errRepeat = errors.New("repeat the request")
 )
 
-// An acquireCall is one acquire frame on one session. It counts as sent once it is in the output. From then on only an
+// An attempt is one acquire frame on one session. It counts as sent once it is in the output. From then on only an
 // answer is definitive:
 //
 //   - At the end of its wait the call continues for one round trip, in which it takes a refusal and no grant.
 //     After that its outcome is unknown.
 //   - A grant that no caller waits for is left to its claim, or released if it has none. If no answer comes to
 //     a call that is over, the connection is closed, which removes the request from the server's queue.
-type acquireCall struct {
+type attempt struct {
 	request
 	// claim is nil if the node takes none: see level1.go.
 	claim  *claim
 	sentAt reading
-	// due is the time at which the server's wait is over.
-	due time.Time
+	// waitEndsAt is the time at which the server's wait is over.
+	waitEndsAt time.Time
 	// isPartial is true if the call's wait is longer than a frame can say.
 	isPartial bool
-	// answer takes one value.
-	answer chan acquireAnswer
+	// result takes one value.
+	result chan attemptResult
 	// isLate is true once the wait is over: a grant that comes now is not used.
 	isLate bool
-	// abandoned closes the connection if no answer comes.
-	abandoned *time.Timer
+	// overdue closes the connection if no answer comes.
+	overdue *time.Timer
 }
 
-type acquireAnswer struct {
+type attemptResult struct {
 	grant grant
 	err   error
 }
 
-// acquire sends one attempt, and reports whether that went under the claim. The server counts whole seconds, so its
+// runAttempt sends one attempt, and reports whether that went under the claim. The server counts whole seconds, so its
 // answer can come up to a second after the deadline.
-func (s *session) acquire(ctx context.Context, r request, claim *claim) (granted grant, isClaimed bool, err error) {
-	c := s.client
+func (s *session) runAttempt(ctx context.Context, r request, claim *claim) (granted grant, isClaimed bool, err error) {
+	c := s.backend
 	c.mu.Lock()
 	if s.isEnded || c.isClosing {
 		c.mu.Unlock()
 		return grant{}, false, errRefused
 	}
-	c.owners++
-	owner := c.owners
-	call := s.sendAcquire(owner, r, claim)
+	c.lastOwner++
+	owner := c.lastOwner
+	attempt := s.sendAttempt(owner, r, claim)
 	c.mu.Unlock()
-	granted, err = s.await(ctx, owner, call)
-	if err == ErrTimeout && call.isPartial {
+	granted, err = s.awaitResult(ctx, owner, attempt)
+	if err == ErrTimeout && attempt.isPartial {
 		err = errRepeat
 	}
-	return granted, call.claim != nil, err
+	return granted, attempt.claim != nil, err
 }
 
-func (s *session) sendAcquire(owner uint64, r request, claim *claim) *acquireCall {
+func (s *session) sendAttempt(owner uint64, r request, claim *claim) *attempt {
 	now := time.Now()
 	wait := uint8(0)
 	if !r.isTry {
 		wait = waitSeconds(r.deadline.Sub(now))
 	}
-	call := &acquireCall{
-		request: r, sentAt: readClocks(), due: now.Add(time.Duration(wait) * time.Second), answer: make(chan acquireAnswer, 1),
+	attempt := &attempt{
+		request: r, sentAt: readClocks(), waitEndsAt: now.Add(time.Duration(wait) * time.Second),
+		result: make(chan attemptResult, 1),
 	}
-	call.isPartial = !r.isTry && r.deadline.After(call.due)
-	s.acquires[owner] = call
-	if !s.sendUnclaimed(call, wait, owner) {
-		call.claim = claim
+	attempt.isPartial = !r.isTry && r.deadline.After(attempt.waitEndsAt)
+	s.attempts[owner] = attempt
+	if !s.sendUnclaimed(attempt, wait, owner) {
+		attempt.claim = claim
 		claim.attempts++
-		claim.open++
+		claim.openAttempts++
 		s.beforeAcquire()
 		s.output = append(s.output, askForSlot(r.limit)...)
 		s.output = appendClaimedAcquire(s.output, wait, owner, r, claim.id, claim.attempts)
 	}
 	s.wake()
-	return call
+	return attempt
 }
 
-func (s *session) await(ctx context.Context, owner uint64, call *acquireCall) (grant, error) {
-	c := s.client
-	isRepeated := call.isPartial && call.claim != nil
-	until := call.due
-	if call.isTry {
-		until = call.deadline
+func (s *session) awaitResult(ctx context.Context, owner uint64, attempt *attempt) (grant, error) {
+	c := s.backend
+	isRepeated := attempt.isPartial && attempt.claim != nil
+	until := attempt.waitEndsAt
+	if attempt.isTry {
+		until = attempt.deadline
 	} else if isRepeated {
 		until = until.Add(-repeatMargin)
 	}
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
 	select {
-	case answer := <-call.answer:
-		return s.settled(owner, call, answer)
+	case result := <-attempt.result:
+		return s.acceptResult(owner, attempt, result)
 	case <-ctx.Done():
-		return grant{}, s.giveUp(owner, call, &causedError{ErrIndeterminate, ctx.Err()})
+		return grant{}, s.stopWaiting(owner, attempt, &causedError{ErrIndeterminate, ctx.Err()})
 	case <-c.closing:
-		return grant{}, s.giveUp(owner, call, ErrIndeterminate)
+		return grant{}, s.stopWaiting(owner, attempt, ErrIndeterminate)
 	case <-timer.C:
 	}
 	c.mu.Lock()
-	call.isLate = true
+	attempt.isLate = true
 	grace := shorter(s.roundTrip, roundTripMax)
 	if isRepeated {
-		call.end(errRepeat)
+		attempt.report(errRepeat)
 	}
 	c.mu.Unlock()
 	timer.Reset(grace)
 	select {
-	case answer := <-call.answer:
+	case result := <-attempt.result:
 		// A grant here came in the moment before.
-		return s.settled(owner, call, answer)
+		return s.acceptResult(owner, attempt, result)
 	case <-timer.C:
-		return grant{}, s.giveUp(owner, call, ErrIndeterminate)
+		return grant{}, s.stopWaiting(owner, attempt, ErrIndeterminate)
 	}
 }
 
-// settled returns an answer. If that is the order to send the next attempt, it leaves this one behind.
-func (s *session) settled(owner uint64, call *acquireCall, answer acquireAnswer) (grant, error) {
-	if answer.err == errRepeat {
-		s.client.mu.Lock()
-		defer s.client.mu.Unlock()
-		s.leave(owner, call)
+// acceptResult returns an answer. If that is the order to send the next attempt, it leaves this one behind.
+func (s *session) acceptResult(owner uint64, attempt *attempt, result attemptResult) (grant, error) {
+	if result.err == errRepeat {
+		s.backend.mu.Lock()
+		defer s.backend.mu.Unlock()
+		s.abandon(owner, attempt)
 	}
-	return answer.grant, answer.err
+	return result.grant, result.err
 }
 
-// giveUp ends a call whose answer its caller does not wait for.
-func (s *session) giveUp(owner uint64, call *acquireCall, err error) error {
-	c := s.client
+// stopWaiting ends a call whose answer its caller does not wait for.
+func (s *session) stopWaiting(owner uint64, attempt *attempt, err error) error {
+	c := s.backend
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.leave(owner, call)
+	s.abandon(owner, attempt)
 	select {
-	case answer := <-call.answer:
-		switch answer.err {
+	case result := <-attempt.result:
+		switch result.err {
 		case nil:
-			if call.claim == nil {
-				c.giveBack(answer.grant)
+			if attempt.claim == nil {
+				c.giveBack(result.grant)
 			}
 		case errRefused, errRefusedInQueue, errRepeat:
 		default:
-			return answer.err
+			return result.err
 		}
 	default:
 	}
 	return err
 }
 
-// leave notes that no caller waits for an answer. The connection is closed if that is overdue. Closing it earlier would
+// abandon notes that no caller waits for an answer. The connection is closed if that is overdue. Closing it earlier would
 // end all other calls on it as unknown.
-func (s *session) leave(owner uint64, call *acquireCall) {
-	call.isLate = true
-	if s.acquires[owner] == call {
-		timeout := lateAnswerTimeout + longer(time.Until(call.due), 0)
-		call.abandoned = time.AfterFunc(timeout, func() {
-			s.client.mu.Lock()
-			defer s.client.mu.Unlock()
-			if s.acquires[owner] == call {
+func (s *session) abandon(owner uint64, attempt *attempt) {
+	attempt.isLate = true
+	if s.attempts[owner] == attempt {
+		timeout := lateAnswerTimeout + longer(time.Until(attempt.waitEndsAt), 0)
+		attempt.overdue = time.AfterFunc(timeout, func() {
+			s.backend.mu.Lock()
+			defer s.backend.mu.Unlock()
+			if s.attempts[owner] == attempt {
 				s.end(endLost, "")
 			}
 		})
 	}
 }
 
-// granted takes an 'A', or a 'g' whose request waited so long.
-func (s *session) granted(token, owner uint64, key string, waited time.Duration) {
-	call := s.acquires[owner]
-	if call == nil || call.key != key {
-		s.client.giveBack(grant{key: key, token: token})
+// handleGrant takes an 'A', or a 'g' whose request waited so long.
+func (s *session) handleGrant(token, owner uint64, key string, waited time.Duration) {
+	attempt := s.attempts[owner]
+	if attempt == nil || attempt.key != key {
+		s.backend.giveBack(grant{key: key, token: token})
 		return
 	}
-	s.forget(owner, call)
-	granted := call.grant(token, call.sentAt)
-	granted.claim = call.claim
+	s.removeAttempt(owner, attempt)
+	granted := attempt.grant(token, attempt.sentAt)
+	granted.claim = attempt.claim
 	if err := s.singleServerError(); err != nil {
-		call.settle()
+		attempt.markNotGranted()
 		s.giveBackHere(granted)
-		call.end(err)
+		attempt.report(err)
 		return
 	}
-	if call.isLate {
+	if attempt.isLate {
 		// While its call continues, the claim's next attempt replaces this grant.
-		if call.claim == nil || call.claim.isAbandoned {
-			s.client.giveBack(granted)
+		if attempt.claim == nil || attempt.claim.isUnwanted {
+			s.backend.giveBack(granted)
 		}
-		call.end(ErrIndeterminate)
+		attempt.report(ErrIndeterminate)
 		return
 	}
-	if call.claim != nil {
-		granted.slot = s.attributes.slot(call.limit)
-		granted.since = call.sentAt.add(shorter(waited, readClocks().since(call.sentAt)))
+	if attempt.claim != nil {
+		granted.slot = s.attributes.slot(attempt.limit)
+		granted.since = attempt.sentAt.add(shorter(waited, readClocks().since(attempt.sentAt)))
 	} else {
-		granted = s.unclaimedGrant(call, token)
+		granted = s.unclaimedGrant(attempt, token)
 	}
 	// This is dropped if its caller was already told to send the next attempt.
-	offer(call.answer, acquireAnswer{grant: granted})
+	offer(attempt.result, attemptResult{grant: granted})
 }
 
-func (s *session) acquireRefused(owner uint64, key string, cause refusalCause) {
+func (s *session) handleAcquireRefusal(owner uint64, key string, cause refusalCause) {
 	if err := s.attributes.refusal(); err != nil {
-		s.notAcquired(owner, key, err)
+		s.handleNotGranted(owner, key, err)
 	} else if cause != causeRepeated {
-		s.notAcquired(owner, key, refusal(cause))
-	} else if call := s.takeAcquire(owner, key); call != nil {
+		s.handleNotGranted(owner, key, refusal(cause))
+	} else if attempt := s.takeAttempt(owner, key); attempt != nil {
 		// The claim holds the key or waits for it, so it stays open.
-		call.end(ErrIndeterminate)
+		attempt.report(ErrIndeterminate)
 	}
 }
 
-func (s *session) notAcquired(owner uint64, key string, err error) {
-	if call := s.takeAcquire(owner, key); call != nil {
-		call.settle()
-		call.end(err)
+func (s *session) handleNotGranted(owner uint64, key string, err error) {
+	if attempt := s.takeAttempt(owner, key); attempt != nil {
+		attempt.markNotGranted()
+		attempt.report(err)
 	}
 }
 
-// takeAcquire removes the acquire that a refusal answers. Without one it ends the session, and returns nil.
-func (s *session) takeAcquire(owner uint64, key string) *acquireCall {
-	call := s.acquires[owner]
-	if call == nil || call.key != key {
+// takeAttempt removes the acquire that a refusal answers. Without one it ends the session, and returns nil.
+func (s *session) takeAttempt(owner uint64, key string) *attempt {
+	attempt := s.attempts[owner]
+	if attempt == nil || attempt.key != key {
 		s.end(endProtocol, "")
 		return nil
 	}
-	s.forget(owner, call)
-	return call
+	s.removeAttempt(owner, attempt)
+	return attempt
 }
 
-func (s *session) forget(owner uint64, call *acquireCall) {
-	delete(s.acquires, owner)
-	s.client.notifyClose()
-	if call.abandoned != nil {
-		call.abandoned.Stop()
+func (s *session) removeAttempt(owner uint64, attempt *attempt) {
+	delete(s.attempts, owner)
+	s.backend.notifyClose()
+	if attempt.overdue != nil {
+		attempt.overdue.Stop()
 	}
 }
 
-// settle notes that this attempt was not granted, and never will be.
-func (call *acquireCall) settle() {
-	if call.claim != nil {
-		call.claim.open--
+// markNotGranted notes that this attempt was not granted, and never will be.
+func (attempt *attempt) markNotGranted() {
+	if attempt.claim != nil {
+		attempt.claim.openAttempts--
 	}
 }
 
-// end tells the caller, if it still waits.
-func (call *acquireCall) end(err error) {
-	offer(call.answer, acquireAnswer{err: err})
+// report tells the caller, if it still waits.
+func (attempt *attempt) report(err error) {
+	offer(attempt.result, attemptResult{err: err})
 }
 
-// lastAnswer returns the outcome of an acquire that ends with its connection.
-func (s *session) lastAnswer(call *acquireCall, reason endReason, text string) error {
+// outcomeWithoutReply returns the outcome of an acquire that ends with its connection.
+func (s *session) outcomeWithoutReply(attempt *attempt, reason endReason, text string) error {
 	// The lock table answered a request that was sent later, so a leader had this one.
-	wasQueued := s.answered.after(call.sentAt)
+	wasQueued := s.answeredUpTo.after(attempt.sentAt)
 	switch reason {
 	case endRefused, endNotLeading:
-		isOver := call.isLate && !call.isPartial
+		isOver := attempt.isLate && !attempt.isPartial
 		switch {
 		case isOver && wasQueued:
 			return ErrTimeout
 		case isOver:
-			return s.client.noLeader()
+			return s.backend.noLeaderError()
 		case wasQueued:
 			return errRefusedInQueue
 		}

@@ -25,24 +25,24 @@ const (
 // Sticky locks and runs stay out: a late release could overtake a finish, and cost the record. Close does not wait for
 // an answer to the backlog.
 type backlog struct {
-	waiting []unanswered
+	waiting []backlogEntry
 	senders int
 }
 
-type unanswered struct {
-	question
+type backlogEntry struct {
+	query
 	deadline time.Time
 }
 
 // addToBacklog takes a release or withdrawal that has failed, and reports whether it continues.
-func (c *connections) addToBacklog(q question) bool {
+func (c *connections) addToBacklog(q query) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if q.claim == nil || !q.claim.hasBacklog || c.isClosing || len(c.backlog.waiting) >= backlogMax {
+	if q.claim == nil || !q.claim.mayUseBacklog || c.isClosing || len(c.backlog.waiting) >= backlogMax {
 		return false
 	}
 	q.claim.wasBacklogged = true
-	c.backlog.waiting = append(c.backlog.waiting, unanswered{q, time.Now().Add(backlogTimeout)})
+	c.backlog.waiting = append(c.backlog.waiting, backlogEntry{q, time.Now().Add(backlogTimeout)})
 	if c.backlog.senders < backlogInFlightMax {
 		c.backlog.senders++
 		c.tasks.Add(1)
@@ -59,7 +59,7 @@ func (c *connections) drainBacklog() {
 		next := c.backlog.waiting[0]
 		c.backlog.waiting = c.backlog.waiting[1:]
 		c.mu.Unlock()
-		if _, err := c.ask(context.Background(), next.deadline, next.question); err != nil && err != ErrClosed {
+		if _, err := c.runQuery(context.Background(), next.deadline, next.query); err != nil && err != ErrClosed {
 			_ = c.releaseFailed(next.key, err)
 		}
 		c.mu.Lock()

@@ -18,84 +18,84 @@ var (
 	errNoContact     = errors.New("no leader has the watch")
 )
 
-// A question is a request that is safe to repeat on any node: a renewal, a release, a withdrawal, a watch or a step.
-type question struct {
+// A query is a request that is safe to repeat on any node: a renewal, a release, a withdrawal, a watch or a step.
+type query struct {
 	need
 	key string
 	// token is that of a release by token alone, whose answer has no owner.
 	token uint64
 	// claim is that of a withdrawal, or of a release by token and claim.
 	claim *claim
-	// answerOp is the op of its answer, unless that is a 'b' or an 'N'.
-	answerOp byte
-	frame    func(out []byte, owner uint64) []byte
+	// replyOp is the op of its answer, unless that is a 'b' or an 'N'.
+	replyOp byte
+	frame   func(out []byte, owner uint64) []byte
 	// holder is that of a release by name.
 	holder     string
 	attributes attributes
-	// patience is the time after which a connection that has not answered it is closed.
-	patience time.Duration
+	// timeout is the time after which a connection that has not answered it is closed.
+	timeout time.Duration
 	// isTicketWatch is true for a watch that must stay within ticketWatchesMax.
 	isTicketWatch bool
 	// needsContact makes it fail with errNoContact if it is overdue, or no leader has had it for contactTimeout.
 	needsContact bool
 }
 
-func releaseQuestion(key string, token uint64) question {
-	return question{
-		need: need{isEnding: true, isLasting: token != 0}, key: key, token: token, answerOp: 'R',
-		patience: releaseAnswerTimeout,
-		frame:    func(out []byte, _ uint64) []byte { return appendRelease(out, token, key) },
+func releaseQuery(key string, token uint64) query {
+	return query{
+		need: need{outlastsClose: true, awaitsCredentials: token != 0}, key: key, token: token, replyOp: 'R',
+		timeout: releaseAnswerTimeout,
+		frame:   func(out []byte, _ uint64) []byte { return appendRelease(out, token, key) },
 	}
 }
 
-func withdrawalQuestion(claim *claim, token uint64) question {
-	return question{
-		need: need{isLevel4: true, hasClaim: true, isEnding: true, isLasting: true}, key: claim.key, answerOp: 'd',
-		patience: releaseAnswerTimeout,
-		frame:    func(out []byte, owner uint64) []byte { return appendWithdraw(out, owner, token, claim.id, claim.key) },
-		claim:    claim,
+func withdrawalQuery(claim *claim, token uint64) query {
+	return query{
+		need: need{isLevel4: true, hasClaim: true, outlastsClose: true, awaitsCredentials: true},
+		key:  claim.key, replyOp: 'd', timeout: releaseAnswerTimeout,
+		frame: func(out []byte, owner uint64) []byte { return appendWithdraw(out, owner, token, claim.id, claim.key) },
+		claim: claim,
 	}
 }
 
-func stepQuestion(s step) question {
-	isEnding := s.kind == stepFinish || s.kind == stepRetry || s.kind == stepLookUp
-	q := question{
-		need: need{isLevel4: true, hasClaim: s.claim != nil, isEnding: isEnding, isLasting: true}, key: s.key,
-		answerOp: 'S', patience: releaseAnswerTimeout, attributes: s.attributes,
+func stepQuery(s step) query {
+	outlastsClose := s.kind == stepFinish || s.kind == stepRetry || s.kind == stepLookUp
+	q := query{
+		need: need{isLevel4: true, hasClaim: s.claim != nil, outlastsClose: outlastsClose, awaitsCredentials: true},
+		key:  s.key, replyOp: 'S', timeout: releaseAnswerTimeout, attributes: s.attributes,
 		frame: func(out []byte, owner uint64) []byte { return appendStep(out, owner, s) },
 	}
 	if s.kind.isOfRun() {
-		q.answerOp = 'U'
+		q.replyOp = 'U'
 	}
 	return q
 }
 
-// A query is a question that was sent on one session.
-type query struct {
-	question
-	queryAnswer
+// A sentQuery is a question that was sent on one session.
+type sentQuery struct {
+	query
+	queryResult
 	// done takes one value: nil once the answer is complete.
 	done       chan error
 	isAnswered bool
 	overdue    *time.Timer
 }
 
-type queryAnswer struct {
+type queryResult struct {
 	reply
 	sentAt  reading
 	holders []Holder
-	// replied has the attributes of the reply.
-	replied attributes
+	// replyAttributes has the attributes of the reply.
+	replyAttributes attributes
 	// wasSent is true if a try without an answer may have been executed.
 	wasSent bool
 }
 
-// ask sends a question to whichever node leads, until it is answered or the deadline has passed.
-func (c *connections) ask(ctx context.Context, deadline time.Time, q question) (queryAnswer, error) {
+// runQuery sends a question to whichever node leads, until it is answered or the deadline has passed.
+func (c *connections) runQuery(ctx context.Context, deadline time.Time, q query) (queryResult, error) {
 	defer c.use()()
 	// Close waits for releases and withdrawals, and ends the others.
 	closing := c.closing
-	if q.isEnding {
+	if q.outlastsClose {
 		closing = nil
 	}
 	timer := time.NewTimer(time.Until(deadline))
@@ -109,10 +109,10 @@ func (c *connections) ask(ctx context.Context, deadline time.Time, q question) (
 			err = errNoContact
 		}
 		if err != nil {
-			return queryAnswer{wasSent: wasSent}, err
+			return queryResult{wasSent: wasSent}, err
 		}
 		c.mu.Lock()
-		sent := session.send(q)
+		sent := session.sendQuery(q)
 		c.mu.Unlock()
 		select {
 		case err = <-sent.done:
@@ -124,16 +124,16 @@ func (c *connections) ask(ctx context.Context, deadline time.Time, q question) (
 			err = fmt.Errorf("%w: no answer came in time", ErrNoLeader)
 		}
 		if err == nil {
-			answer := sent.queryAnswer
-			if answer.op == 'b' && answer.replied.refusal() != nil {
-				return queryAnswer{}, answer.replied.refusal()
+			result := sent.queryResult
+			if result.op == 'b' && result.replyAttributes.refusal() != nil {
+				return queryResult{}, result.replyAttributes.refusal()
 			}
-			answer.wasSent = wasSent
-			return answer, nil
+			result.wasSent = wasSent
+			return result, nil
 		}
 		wasSent = wasSent || err != errRefused
 		if err != errRepeat && err != errRefused {
-			return queryAnswer{wasSent: wasSent}, err
+			return queryResult{wasSent: wasSent}, err
 		}
 		c.mu.Lock()
 		hadLeader = session.hasServed || readClocks().since(sent.sentAt) > contactTimeout
@@ -141,85 +141,85 @@ func (c *connections) ask(ctx context.Context, deadline time.Time, q question) (
 	}
 }
 
-func (s *session) send(q question) *query {
-	sent := &query{question: q, done: make(chan error, 1)}
+func (s *session) sendQuery(q query) *sentQuery {
+	sent := &sentQuery{query: q, done: make(chan error, 1)}
 	switch {
 	case s.isEnded:
-		sent.end(errRefused)
+		sent.report(errRefused)
 		return sent
 	case q.isTicketWatch && s.watches >= ticketWatchesMax:
-		sent.end(errNoRoomToWatch)
+		sent.report(errNoRoomToWatch)
 		return sent
-	case q.answerOp == 'h':
+	case q.replyOp == 'h':
 		s.watches++
 		s.startHeartbeat()
 	}
-	s.client.owners++
-	if id := (releaseID{q.token, q.key}); q.answerOp == 'R' {
+	s.backend.lastOwner++
+	if id := (releaseID{q.token, q.key}); q.replyOp == 'R' {
 		s.releases[id] = append(s.releases[id], sent)
 	} else {
-		s.queries[s.client.owners] = sent
+		s.queries[s.backend.lastOwner] = sent
 	}
 	sent.sentAt = readClocks()
-	sent.overdue = time.AfterFunc(q.patience, func() { s.suspect(sent) })
+	sent.overdue = time.AfterFunc(q.timeout, func() { s.handleOverdue(sent) })
 	s.output = append(s.output, q.attributes...)
-	s.output = q.frame(s.output, s.client.owners)
+	s.output = q.frame(s.output, s.backend.lastOwner)
 	s.wake()
 	return sent
 }
 
-func (s *session) eachQuery(do func(*query)) {
-	for _, query := range s.queries {
-		do(query)
+func (s *session) eachQuery(do func(*sentQuery)) {
+	for _, sent := range s.queries {
+		do(sent)
 	}
 	for _, queries := range s.releases {
-		for _, query := range queries {
-			do(query)
+		for _, sent := range queries {
+			do(sent)
 		}
 	}
 }
 
-func (s *session) hasQuery(matches func(*query) bool) bool {
-	for _, query := range s.queries {
-		if matches(query) {
+func (s *session) hasQuery(matches func(*sentQuery) bool) bool {
+	for _, sent := range s.queries {
+		if matches(sent) {
 			return true
 		}
 	}
 	return false
 }
 
-// suspect closes a connection on which a query is overdue: its host may be gone, or its process stopped.
-func (s *session) suspect(query *query) {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	if query.isAnswered || s.isEnded {
+// handleOverdue closes a connection on which a query is overdue: its host may be gone, or its process stopped.
+func (s *session) handleOverdue(sent *sentQuery) {
+	s.backend.mu.Lock()
+	defer s.backend.mu.Unlock()
+	if sent.isAnswered || s.isEnded {
 		return
 	}
-	if query.answerOp == 'k' {
+	if sent.replyOp == 'k' {
 		// A node that answers other renewals is only slow. A new connection would put this one behind them all.
-		if left := query.patience - time.Since(s.renewedAt); left > 0 {
-			query.overdue.Reset(left)
+		if left := sent.timeout - time.Since(s.renewedAt); left > 0 {
+			sent.overdue.Reset(left)
 			return
 		}
-		s.client.routes.hurry()
+		s.backend.routes.hurry()
 	}
-	if query.needsContact {
-		query.end(errNoContact)
+	if sent.needsContact {
+		sent.report(errNoContact)
 	}
 	s.end(endLost, "")
 }
 
-// released takes an 'R' or an 'N'.
-func (s *session) released(r reply) {
-	if query := s.takeRelease(r); query != nil {
-		s.complete(query)
+// handleReleaseReply takes an 'R' or an 'N'.
+func (s *session) handleReleaseReply(r reply) {
+	if sent := s.takeRelease(r); sent != nil {
+		s.completeQuery(sent)
 	} else {
 		s.end(endProtocol, "")
 	}
 }
 
 // takeRelease removes the release that a reply answers. It returns nil if there is none.
-func (s *session) takeRelease(r reply) *query {
+func (s *session) takeRelease(r reply) *sentQuery {
 	id := releaseID{r.number, r.body}
 	queries := s.releases[id]
 	if len(queries) == 0 {
@@ -228,60 +228,60 @@ func (s *session) takeRelease(r reply) *query {
 	if s.releases[id] = queries[1:]; len(queries) == 1 {
 		delete(s.releases, id)
 	}
-	query := queries[0]
-	query.reply, query.isAnswered = r, true
-	query.overdue.Stop()
-	s.roundTrip = readClocks().since(query.sentAt)
-	return query
+	sent := queries[0]
+	sent.reply, sent.isAnswered = r, true
+	sent.overdue.Stop()
+	s.roundTrip = readClocks().since(sent.sentAt)
+	return sent
 }
 
-func (s *session) queryAnswered(r reply) {
-	query := s.queries[r.number]
+func (s *session) handleQueryReply(r reply) {
+	sent := s.queries[r.number]
 	key := r.body
 	if r.op == 'U' {
 		key, _, _ = strings.Cut(key, " ")
 	}
-	if query == nil || query.key != key || r.op != query.answerOp && r.op != 'b' || r.op == 'h' && r.detail > holdersMax {
+	if sent == nil || sent.key != key || r.op != sent.replyOp && r.op != 'b' || r.op == 'h' && r.detail > holdersMax {
 		s.end(endProtocol, "")
 		return
 	}
-	query.reply, query.replied = r, s.attributes
+	sent.reply, sent.replyAttributes = r, s.attributes
 	if r.op == 'h' && r.detail > 0 {
-		s.listing = query
+		s.listing = sent
 	} else {
-		s.complete(query)
+		s.completeQuery(sent)
 	}
 }
 
-func (s *session) holderListed(holder Holder) {
-	query := s.listing
-	if query.holders = append(query.holders, holder); len(query.holders) == int(query.detail) {
+func (s *session) handleHolder(holder Holder) {
+	sent := s.listing
+	if sent.holders = append(sent.holders, holder); len(sent.holders) == int(sent.detail) {
 		s.listing = nil
-		s.complete(query)
+		s.completeQuery(sent)
 	}
 }
 
-func (s *session) complete(query *query) {
-	if query.answerOp != 'R' {
-		delete(s.queries, query.number)
+func (s *session) completeQuery(sent *sentQuery) {
+	if sent.replyOp != 'R' {
+		delete(s.queries, sent.number)
 	}
-	query.isAnswered = true
-	query.overdue.Stop()
-	switch query.answerOp {
+	sent.isAnswered = true
+	sent.overdue.Stop()
+	switch sent.replyOp {
 	case 'R', 'd':
-		if s.roundTrip = readClocks().since(query.sentAt); query.sentAt.after(s.answered) {
-			s.answered = query.sentAt
+		if s.roundTrip = readClocks().since(sent.sentAt); sent.sentAt.after(s.answeredUpTo) {
+			s.answeredUpTo = sent.sentAt
 		}
 	case 'h':
 		s.watches--
 	case 'k':
 		s.renewedAt = time.Now()
 	}
-	query.end(nil)
+	sent.report(nil)
 }
 
-// end tells the caller, if it still waits.
-func (q *query) end(err error) {
+// report tells the caller, if it still waits.
+func (q *sentQuery) report(err error) {
 	offer(q.done, err)
 }
 
@@ -290,7 +290,7 @@ func (c *connections) release(g grant, isLost bool) (ReleaseOutcome, error) {
 		return c.releaseUnclaimed(g, isLost)
 	}
 	// The claim tells this grant from a later one with the same token, as after the restart of a single server.
-	outcome, err := c.end(withdrawalQuestion(g.claim, g.token))
+	outcome, err := c.runRelease(withdrawalQuery(g.claim, g.token))
 	if err == ErrForbidden {
 		// As for a release by token alone.
 		return NotCurrent, nil
@@ -305,8 +305,8 @@ func (c *connections) release(g grant, isLost bool) (ReleaseOutcome, error) {
 // releaseName looks the token up first. An 'x' without one would end whichever grant the name has when it arrives, which
 // can be long after its connection was closed.
 func (c *connections) releaseName(ctx context.Context, key, holder string, token uint64) (ReleaseOutcome, error) {
-	lookUp := stepQuestion(step{kind: stepLookUp, grant: grant{key: key}, name: holder})
-	found, err := c.ask(context.Background(), time.Now().Add(releaseTimeout), lookUp)
+	lookUp := stepQuery(step{kind: stepLookUp, grant: grant{key: key}, name: holder})
+	found, err := c.runQuery(context.Background(), time.Now().Add(releaseTimeout), lookUp)
 	switch cause := refusalCause(found.detail); {
 	case err != nil:
 		// A look-up releases nothing, so the error is definitive even if the request was sent.
@@ -323,10 +323,10 @@ func (c *connections) releaseName(ctx context.Context, key, holder string, token
 	default:
 		return 0, c.releaseFailed(key, refusal(cause))
 	}
-	outcome, err := c.end(question{
-		need: need{isLevel4: true, isEnding: true, isLasting: true}, key: key, holder: holder, answerOp: 'd',
-		patience: releaseAnswerTimeout,
-		frame:    func(out []byte, owner uint64) []byte { return appendReleaseName(out, owner, token, key, holder) },
+	outcome, err := c.runRelease(query{
+		need: need{isLevel4: true, outlastsClose: true, awaitsCredentials: true}, key: key, holder: holder, replyOp: 'd',
+		timeout: releaseAnswerTimeout,
+		frame:   func(out []byte, owner uint64) []byte { return appendReleaseName(out, owner, token, key, holder) },
 	})
 	if err != nil {
 		c.discardNameRelease(key, holder)
@@ -343,7 +343,7 @@ func (c *connections) discardNameRelease(key, holder string) {
 	defer c.mu.Unlock()
 	for index := range c.routes.nodes {
 		s := c.routes.nodes[index].session
-		if s != nil && s.hasQuery(func(q *query) bool { return q.key == key && q.holder == holder }) {
+		if s != nil && s.hasQuery(func(q *sentQuery) bool { return q.key == key && q.holder == holder }) {
 			s.end(endLost, "")
 		}
 	}
@@ -351,42 +351,42 @@ func (c *connections) discardNameRelease(key, holder string) {
 
 func (c *connections) step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error) {
 	defer c.delayClose()()
-	answer, err := c.ask(ctx, deadline, stepQuestion(s))
-	if err == nil && answer.op == 'b' {
-		if refusalCause(answer.detail) == causeEnded {
+	result, err := c.runQuery(ctx, deadline, stepQuery(s))
+	if err == nil && result.op == 'b' {
+		if refusalCause(result.detail) == causeEnded {
 			return stepAnswer{}, errEnded
 		}
 		// A busy server has not looked at what an earlier try did.
-		err = refusal(refusalCause(answer.detail))
-		answer.wasSent = answer.wasSent && isPassing(err)
+		err = refusal(refusalCause(result.detail))
+		result.wasSent = result.wasSent && isPassing(err)
 	}
-	if err != nil && answer.wasSent && s.kind != stepNameRun {
+	if err != nil && result.wasSent && s.kind != stepNameRun {
 		return stepAnswer{}, unknownOutcome(err)
 	} else if err != nil {
 		return stepAnswer{}, err
 	}
-	done := stepAnswer{attributes: answer.replied, isVolatile: byte(answer.detail) == 0 && s.kind != stepNameRun}
-	done.StickyGrant = StickyGrant{answer.second, Forever, answer.replied.slot(s.limit)}
-	_, done.label, _ = strings.Cut(answer.body, " ")
-	done.isRecorded = answer.detail>>8 == 1
-	if answer.leftMs != math.MaxUint64 {
-		done.Remaining = grant{lease: time.Duration(answer.leftMs) * time.Millisecond, since: answer.sentAt}.remaining()
+	done := stepAnswer{attributes: result.replyAttributes, isVolatile: byte(result.detail) == 0 && s.kind != stepNameRun}
+	done.StickyGrant = StickyGrant{result.second, Forever, result.replyAttributes.slot(s.limit)}
+	_, done.label, _ = strings.Cut(result.body, " ")
+	done.isRecorded = result.detail>>8 == 1
+	if result.leftMs != math.MaxUint64 {
+		done.Remaining = grant{lease: time.Duration(result.leftMs) * time.Millisecond, since: result.sentAt}.remaining()
 	}
 	return done, nil
 }
 
-// end sends a release or a withdrawal, for up to releaseTimeout.
-func (c *connections) end(q question) (ReleaseOutcome, error) {
-	answer, err := c.ask(context.Background(), time.Now().Add(releaseTimeout), q)
+// runRelease sends a release or a withdrawal, for up to releaseTimeout.
+func (c *connections) runRelease(q query) (ReleaseOutcome, error) {
+	result, err := c.runQuery(context.Background(), time.Now().Add(releaseTimeout), q)
 	switch {
-	case err != nil && answer.wasSent:
+	case err != nil && result.wasSent:
 		err = &causedError{ErrIndeterminate, err}
 	case err != nil:
-	case answer.op == 'b':
-		return 0, c.releaseFailed(q.key, refusal(refusalCause(answer.detail)))
-	case answer.op == 'R' || answer.op == 'd' && answer.detail == 1:
+	case result.op == 'b':
+		return 0, c.releaseFailed(q.key, refusal(refusalCause(result.detail)))
+	case result.op == 'R' || result.op == 'd' && result.detail == 1:
 		return Released, nil
-	case answer.wasSent:
+	case result.wasSent:
 		return Over, nil
 	default:
 		return NotCurrent, nil
@@ -406,7 +406,7 @@ func (c *connections) releaseFailed(key string, err error) error {
 
 func (c *connections) waitReady(ctx context.Context) error {
 	// Only a leader answers a release, and token 0 changes nothing.
-	_, err := c.ask(ctx, deadlineOf(ctx), releaseQuestion(readyKey, 0))
+	_, err := c.runQuery(ctx, deadlineOf(ctx), releaseQuery(readyKey, 0))
 	if err == context.DeadlineExceeded {
 		return &causedError{ErrNoLeader, err}
 	}
@@ -417,8 +417,9 @@ func (c *connections) renew(ctx context.Context, g grant, lease time.Duration, d
 	if g.claim == nil {
 		return renewal{}, ErrUnsupported
 	}
-	answer, err := c.ask(ctx, deadline, question{
-		need: need{isLevel4: true, isEnding: g.isJob, isLasting: true}, key: g.key, answerOp: 'k', patience: g.renewalInterval(),
+	result, err := c.runQuery(ctx, deadline, query{
+		need: need{isLevel4: true, outlastsClose: g.isJob, awaitsCredentials: true}, key: g.key, replyOp: 'k',
+		timeout: g.renewalInterval(),
 		frame: func(out []byte, owner uint64) []byte {
 			return appendRenew(out, uint8(lease/time.Second), owner, g.token, g.claim.id, g.key)
 		},
@@ -426,9 +427,9 @@ func (c *connections) renew(ctx context.Context, g grant, lease time.Duration, d
 	switch {
 	case err != nil:
 		return renewal{}, err
-	case answer.op == 'k':
-		return renewal{answer.sentAt, time.Duration(answer.detail) * time.Millisecond}, nil
-	case refusalCause(answer.detail) == causeForbidden:
+	case result.op == 'k':
+		return renewal{result.sentAt, time.Duration(result.detail) * time.Millisecond}, nil
+	case refusalCause(result.detail) == causeForbidden:
 		return renewal{}, &causedError{ErrRenewalRefused, ErrForbidden}
 	}
 	return renewal{}, ErrRenewalRefused
@@ -439,15 +440,15 @@ func (c *connections) holders(ctx context.Context, p poll) (listing, error) {
 	if p.version == 0 {
 		wait = 0
 	}
-	answer, err := c.ask(ctx, p.deadline, question{
-		need: need{isLevel4: true, isLasting: p.isLasting}, key: p.key, answerOp: 'h', patience: wait + releaseAnswerTimeout,
-		isTicketWatch: p.isForTicket, needsContact: p.isLasting && !p.isForTicket,
+	result, err := c.runQuery(ctx, p.deadline, query{
+		need: need{isLevel4: true, awaitsCredentials: p.isWatch}, key: p.key, replyOp: 'h',
+		timeout: wait + releaseAnswerTimeout, isTicketWatch: p.isForTicket, needsContact: p.isWatch && !p.isForTicket,
 		frame: func(out []byte, owner uint64) []byte {
 			return appendWatch(out, uint8(wait/time.Second), owner, p.version, p.key)
 		},
 	})
-	if err == nil && answer.op == 'b' {
-		err = refusal(refusalCause(answer.detail))
+	if err == nil && result.op == 'b' {
+		err = refusal(refusalCause(result.detail))
 	}
-	return listing{answer.second, answer.holders}, err
+	return listing{result.second, result.holders}, err
 }

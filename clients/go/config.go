@@ -112,8 +112,8 @@ func ConfigFromEnv() (Config, error) {
 		read func(value string) error
 	}{
 		{"TICKETING_ADDRS", config.readAddresses},
-		{"TICKETING_AUTH_TOKEN_FILE", config.readAuthToken},
-		{"TICKETING_CA", config.readAuthorities},
+		{"TICKETING_AUTH_TOKEN_FILE", config.useTokenFile},
+		{"TICKETING_CA", config.useCAFile},
 		{"TICKETING_FOLLOW", config.readFollow},
 	} {
 		if value := os.Getenv(variable.name); value != "" {
@@ -137,7 +137,7 @@ func (c *Config) readAddresses(list string) error {
 	return nil
 }
 
-func (c *Config) readAuthToken(path string) error {
+func (c *Config) useTokenFile(path string) error {
 	if len(c.AuthToken) > 0 {
 		return errors.New("TICKETING_AUTH_TOKEN is set too: give one of them")
 	}
@@ -160,7 +160,7 @@ func (c *Config) readTokenFile() error {
 	return err
 }
 
-func (c *Config) readAuthorities(path string) error {
+func (c *Config) useCAFile(path string) error {
 	c.CAFile = path
 	return c.readCAFile()
 }

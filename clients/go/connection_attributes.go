@@ -10,12 +10,12 @@ const (
 	attributesBytesMax = 1024
 	// timeMax is the last second of the year 9999. No number in an attribute is larger.
 	timeMax = 253_402_300_799
-	// details asks for the attributes of the reply, as every other attribute does too.
-	details attributes = "+details\n"
-	// retry makes a finish leave its run to the next caller.
-	retry attributes = "+retry\n"
-	// peek makes a begin only ask whether its run has a record.
-	peek attributes = "+peek\n"
+	// detailsFlag asks for the attributes of the reply, as every other attribute does too.
+	detailsFlag attributes = "+details\n"
+	// retryFlag makes a finish leave its run to the next caller.
+	retryFlag attributes = "+retry\n"
+	// peekFlag makes a begin only ask whether its run has a record.
+	peekFlag attributes = "+peek\n"
 )
 
 // attributes are those of one request or reply, as they are sent: "+name value\n" for each.
@@ -79,7 +79,7 @@ func askForSlot(limit uint16) attributes {
 	if limit == 1 {
 		return ""
 	}
-	return details
+	return detailsFlag
 }
 
 // slot returns the slot in the reply to a request with this limit. A renewal by name has limit 0.

@@ -39,8 +39,8 @@ type connector struct {
 	dialNow chan struct{}
 	// failure is the reason why the address is not connected; nil if it is, or was not tried yet. mu guards it.
 	failure error
-	// refusal is a failure of the credentials. Unlike failure, it stays until the node has accepted them.
-	refusal error
+	// credentialFault is a failure of the credentials. Unlike failure, it stays until the node has accepted them.
+	credentialFault error
 	// config has the credentials. Only the connector's goroutine changes it, between dials.
 	config Config
 	// isMute is true if TCP has connected without TLS, and no challenge has arrived. A server for TLS or HTTP waits for
@@ -70,7 +70,7 @@ func (c *connections) keepConnected(node *connector) {
 			_, _ = node.config.readTokenFile(), node.config.readCAFile()
 		}
 		started := time.Now()
-		session := c.dial(node)
+		session := c.dialSession(node)
 		if session != nil {
 			c.config.Logger.Debug("ticketing: connected", "address", node.address)
 			<-session.ended
@@ -96,15 +96,15 @@ func (c *connections) keepConnected(node *connector) {
 		}
 		log("ticketing: no connection", "address", node.address, "error", failure)
 		logged = failure.Error()
-		c.rest(node, failures, random.Float64())
+		c.waitToRedial(node, failures, random.Float64())
 		failures++
 		isStale = isCredentialFault(failure)
 	}
 }
 
-// rest pauses before the next dial. It does so in steps, so a lease never runs out during a long pause. A client
+// waitToRedial pauses before the next dial. It does so in steps, so a lease never runs out during a long pause. A client
 // that is well connected does not hurry, because thousands of holders would flood a node that is down.
-func (c *connections) rest(node *connector, failures int, share float64) {
+func (c *connections) waitToRedial(node *connector, failures int, share float64) {
 	started, step := time.Now(), time.Duration(float64(pauseInUseMax)*(0.5+0.5*share))
 	for left := pause(failures, share); left > 0; left -= step {
 		if !sleep(shorter(left, step), node.dialNow, c.running.Done()) {
@@ -131,9 +131,9 @@ func pause(failures int, share float64) time.Duration {
 	return time.Duration(float64(longest) * (0.5 + 0.5*share))
 }
 
-// dial makes an authenticated connection. It returns nil if that fails, and notes why.
-func (c *connections) dial(node *connector) *session {
-	result := node.connect(c.running)
+// dialSession makes an authenticated connection. It returns nil if that fails, and notes why.
+func (c *connections) dialSession(node *connector) *session {
+	result := node.dial(c.running)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if result.err != nil {
@@ -147,7 +147,7 @@ func (c *connections) dial(node *connector) *session {
 		result.conn.Close()
 		return nil
 	}
-	session := c.start(node.index, result.conn, result.roundTrip, result.input)
+	session := c.startSession(node.index, result.conn, result.roundTrip, result.input)
 	node.failure = nil
 	c.routes.connected(node.index, session, time.Now())
 	c.notify()
@@ -184,8 +184,8 @@ func describe(err error) string {
 	return err.Error()
 }
 
-// connect resolves the name each time, because a node that moves gets another address.
-func (c *connector) connect(ctx context.Context) (result dialResult) {
+// dial resolves the name each time, because a node that moves gets another address.
+func (c *connector) dial(ctx context.Context) (result dialResult) {
 	var hasConnected atomic.Bool
 	defer func() { c.isMute.Store(hasConnected.Load() && result.err != nil) }()
 	// The address has passed isAddress.
@@ -195,7 +195,7 @@ func (c *connector) connect(ctx context.Context) (result dialResult) {
 		return dialResult{err: err}
 	}
 	return race(ctx, targets, func(ctx context.Context, target net.IPAddr) dialResult {
-		return c.attempt(ctx, host, net.JoinHostPort(target.String(), port), func() {
+		return c.dialTarget(ctx, host, net.JoinHostPort(target.String(), port), func() {
 			hasConnected.Store(true)
 			c.isMute.Store(true)
 		})
@@ -212,10 +212,10 @@ func resolve(ctx context.Context, host string) ([]net.IPAddr, error) {
 	return net.DefaultResolver.LookupIPAddr(ctx, host)
 }
 
-// attempt connects to one of the addresses of host, and authenticates. It calls onPlainTCP once it has connected
+// dialTarget connects to one of the addresses of host, and authenticates. It calls onPlainTCP once it has connected
 // without TLS.
-func (c *connector) attempt(ctx context.Context, host, target string, onPlainTCP func()) (result dialResult) {
-	if result.conn, result.err = c.open(ctx, host, target); result.err != nil {
+func (c *connector) dialTarget(ctx context.Context, host, target string, onPlainTCP func()) (result dialResult) {
+	if result.conn, result.err = c.openSocket(ctx, host, target); result.err != nil {
 		if isTLSFault(result.err) {
 			result.reason = endTLS
 		}
@@ -233,7 +233,7 @@ func (c *connector) attempt(ctx context.Context, host, target string, onPlainTCP
 	return result
 }
 
-func (c *connector) open(ctx context.Context, host, target string) (net.Conn, error) {
+func (c *connector) openSocket(ctx context.Context, host, target string) (net.Conn, error) {
 	dialer := net.Dialer{KeepAlive: keepAliveInterval}
 	if c.config.TLS == nil {
 		return dialer.DialContext(ctx, "tcp", target)
@@ -283,7 +283,7 @@ func authenticate(conn net.Conn, authToken []byte) (time.Duration, []byte, endRe
 				_, err = conn.Write(proof(authToken, challenge))
 				return roundTrip, rest, endLost, "", err
 			}
-			reason, text := refusalOf(string(line))
+			reason, text := handshakeFailure(string(line))
 			return 0, nil, reason, text, errHandshake
 		case len(input) > handshakeLineBytesMax:
 			return 0, nil, endProtocol, "", errHandshake
@@ -293,12 +293,12 @@ func authenticate(conn net.Conn, authToken []byte) (time.Duration, []byte, endRe
 	}
 }
 
-// refusalOf returns the reason in a line that a server sends instead of its challenge.
-func refusalOf(line string) (endReason, string) {
+// handshakeFailure returns the reason in a line that a server sends instead of its challenge.
+func handshakeFailure(line string) (endReason, string) {
 	switch {
 	case line == "Enot_active" || line == "Eno_leader":
 		return endRefused, ""
-	case len(line) > 0 && line[0] == 'E' && !isFault(line[1:]):
+	case len(line) > 0 && line[0] == 'E' && !isProtocolFault(line[1:]):
 		return endUnknown, line[1:]
 	}
 	return endProtocol, ""

@@ -46,17 +46,17 @@ func (s *session) scheduleKeepAlive() {
 		if s.isIdle() {
 			s.output = append(s.output, keepAlive...)
 			s.wake()
-			s.awaitByte(answerTicks)
+			s.replaceIfSilent(answerTicks)
 		}
 	})
 }
 
-func (s *session) awaitByte(ticksLeft int) {
+func (s *session) replaceIfSilent(ticksLeft int) {
 	switch {
 	case !s.isSilent:
 	case ticksLeft > 0:
-		s.afterKeepAliveTick(func() { s.awaitByte(ticksLeft - 1) })
-	case s.isIdle() && s.client.routes.nodes[s.index].isOutdated:
+		s.afterKeepAliveTick(func() { s.replaceIfSilent(ticksLeft - 1) })
+	case s.isIdle() && s.backend.routes.nodes[s.index].isOutdated:
 		// Only this one: the others work, and a name server may have failed with the leader.
 		s.end(endReplaced, "")
 	}
@@ -66,8 +66,8 @@ func (s *session) awaitByte(ticksLeft int) {
 func (s *session) afterKeepAliveTick(step func()) {
 	var timer *time.Timer
 	timer = time.AfterFunc(tickInterval, func() {
-		s.client.mu.Lock()
-		defer s.client.mu.Unlock()
+		s.backend.mu.Lock()
+		defer s.backend.mu.Unlock()
 		// Stop comes too late for a timer that already waits for the lock.
 		if !s.isEnded && s.keepAliveTimer == timer {
 			step()
@@ -83,7 +83,7 @@ func (s *session) cancelKeepAlive() {
 }
 
 func (s *session) isIdle() bool {
-	return len(s.acquires)+len(s.queries)+len(s.releases) == 0
+	return len(s.attempts)+len(s.queries)+len(s.releases) == 0
 }
 
 // beforeAcquire pings unless that is being done anyway, and starts the heartbeat.
@@ -104,15 +104,15 @@ func (s *session) startHeartbeat() {
 }
 
 func (s *session) tick() {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	s.isPinging = s.isLevel4 && len(s.acquires) > 0
-	if s.isTicking = !s.isEnded && len(s.acquires)+s.watches > 0; !s.isTicking {
+	s.backend.mu.Lock()
+	defer s.backend.mu.Unlock()
+	s.isPinging = s.isLevel4 && len(s.attempts) > 0
+	if s.isTicking = !s.isEnded && len(s.attempts)+s.watches > 0; !s.isTicking {
 		return
 	}
 	switch s.quietTicks++; {
 	case s.quietTicks >= probeAfterTicks+answerTicks:
-		s.client.foundDead(s)
+		s.backend.foundDead(s)
 		return
 	case s.quietTicks == probeAfterTicks:
 		// Its 'H' needs no bookkeeping: a server may push one anyway.

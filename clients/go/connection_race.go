@@ -10,9 +10,9 @@ import (
 const (
 	// targetsMax is the maximum number of addresses that one dial tries.
 	targetsMax = 64
-	// attemptDelay is the time between the starts of two attempts. With many addresses it is less, so that all start
+	// targetDelay is the time between the starts of two attempts. With many addresses it is less, so that all start
 	// in the first half of connectTimeout.
-	attemptDelay = 250 * time.Millisecond
+	targetDelay = 250 * time.Millisecond
 )
 
 // A dialResult is an authenticated connection, or the reason why there is none.
@@ -34,14 +34,16 @@ type dialResult struct {
 // Handles: a first address that never replies, and would use up the time of every dial. Unlike in the RFC and in
 // net.Dialer, an attempt includes the handshake, because a frozen server or a proxy without a backend still accepts
 // connections.
-func race(ctx context.Context, targets []net.IPAddr, attempt func(context.Context, net.IPAddr) dialResult) dialResult {
+func race(
+	ctx context.Context, targets []net.IPAddr, dialTarget func(context.Context, net.IPAddr) dialResult,
+) dialResult {
 	if len(targets) == 0 {
 		return dialResult{err: errors.New("the host has no address")}
 	}
 	if targets = alternateFamilies(targets); len(targets) > targetsMax {
 		targets = targets[:targetsMax]
 	}
-	delay := shorter(attemptDelay, connectTimeout/2/time.Duration(len(targets)))
+	delay := shorter(targetDelay, connectTimeout/2/time.Duration(len(targets)))
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	results, running := make(chan dialResult), 0
 	defer func() {
@@ -56,7 +58,7 @@ func race(ctx context.Context, targets []net.IPAddr, attempt func(context.Contex
 	for len(targets) > 0 || running > 0 {
 		var next <-chan time.Time
 		if len(targets) > 0 {
-			go func(target net.IPAddr) { results <- attempt(ctx, target) }(targets[0])
+			go func(target net.IPAddr) { results <- dialTarget(ctx, target) }(targets[0])
 			targets, running, next = targets[1:], running+1, time.After(delay)
 		}
 		select {
@@ -76,7 +78,7 @@ func race(ctx context.Context, targets []net.IPAddr, attempt func(context.Contex
 }
 
 // alternateFamilies keeps the resolver's order within IPv6 and IPv4, so a family that does not work costs a single
-// attemptDelay.
+// targetDelay.
 func alternateFamilies(targets []net.IPAddr) []net.IPAddr {
 	var preferred, others, ordered []net.IPAddr
 	for _, target := range targets {

@@ -56,8 +56,8 @@ type node struct {
 	address     string
 	session     *session
 	connectedAt time.Time
-	// announced is the number of its last announcement on this connection, 0 without one.
-	announced int
+	// announcement is the number of its last announcement on this connection, 0 without one.
+	announcement int
 	// leader is the node that it announced, or none if that is not at a known address.
 	leader int
 	// refused is true if it refused a request and has neither announced itself nor served since.
@@ -156,7 +156,7 @@ func (r *routes) leaderSession() *session {
 
 func (r *routes) connected(index int, session *session, now time.Time) {
 	n := &r.nodes[index]
-	n.session, n.connectedAt, n.announced, n.leader, n.isDue = session, now, 0, none, false
+	n.session, n.connectedAt, n.announcement, n.leader, n.isDue = session, now, 0, none, false
 	r.updateLeaderless(now)
 }
 
@@ -230,7 +230,7 @@ func (r *routes) leaderAnnounced(source int, address string, now time.Time) int 
 	r.isCluster = true
 	r.announcements++
 	leader := r.find(address)
-	r.nodes[source].announced, r.nodes[source].leader = r.announcements, leader
+	r.nodes[source].announcement, r.nodes[source].leader = r.announcements, leader
 	if leader == none {
 		return none
 	}
@@ -257,8 +257,8 @@ func (r *routes) moved(source int, address string, now time.Time) int {
 	return r.leaderAnnounced(source, address, now)
 }
 
-// hasServed notes that the lock table answered on the connection of this node.
-func (r *routes) hasServed(index int) {
+// markServed notes that the lock table answered on the connection of this node.
+func (r *routes) markServed(index int) {
 	r.nodes[index].refused = false
 	for i := range r.nodes {
 		r.nodes[i].isDue = false
@@ -290,7 +290,7 @@ func (r *routes) choose(now time.Time) (*session, time.Time) {
 		if n.session == nil {
 			continue
 		}
-		if from := r.triedFrom(n); from.After(now) {
+		if from := r.eligibleAt(n); from.After(now) {
 			if earliest.IsZero() || from.Before(earliest) {
 				earliest = from
 			}
@@ -307,8 +307,8 @@ func (r *routes) choose(now time.Time) (*session, time.Time) {
 	return nil, earliest
 }
 
-// triedFrom returns the time from which on a connected node is tried although none is known to lead.
-func (r *routes) triedFrom(n *node) time.Time {
+// eligibleAt returns the time from which on a connected node is tried although none is known to lead.
+func (r *routes) eligibleAt(n *node) time.Time {
 	if n.isOutdated {
 		return r.timeoutFrom(r.searchingSince)
 	}
@@ -316,7 +316,7 @@ func (r *routes) triedFrom(n *node) time.Time {
 		return n.connectedAt
 	}
 	isLeaderUnknown := !r.isCluster
-	if n.announced > 0 {
+	if n.announcement > 0 {
 		// A followed address may be unreachable from here, and another name of a configured one.
 		isLeaderUnknown = !r.isConfigured(n.leader) && !r.isConfigured(r.leader)
 	}
@@ -350,8 +350,8 @@ func (r *routes) announcedLeader() int {
 			continue
 		}
 		isOwn := n.leader == source
-		if isOwn && !isBestOwn || isOwn == isBestOwn && n.announced > bestAnnounced {
-			best, bestAnnounced, isBestOwn = n.leader, n.announced, isOwn
+		if isOwn && !isBestOwn || isOwn == isBestOwn && n.announcement > bestAnnounced {
+			best, bestAnnounced, isBestOwn = n.leader, n.announcement, isOwn
 		}
 	}
 	return best

@@ -47,7 +47,7 @@ const (
 // It sends a hello when it is first chosen for a request, and nothing else until the node has shown its level. A level-1
 // follower refuses a hello together with the connection, so sending it earlier would make the client reconnect in a loop.
 type session struct {
-	client    *connections
+	backend   *connections
 	index     int
 	conn      net.Conn
 	roundTrip time.Duration
@@ -61,23 +61,23 @@ type session struct {
 	mayHaveLed bool
 	// hasAnnounced is true once the node has named a leader.
 	hasAnnounced bool
-	acquires     map[uint64]*acquireCall
-	releases     map[releaseID][]*query
-	// answered is the time at which the newest answered release or withdrawal was sent.
-	answered reading
+	attempts     map[uint64]*attempt
+	releases     map[releaseID][]*sentQuery
+	// answeredUpTo is the time at which the newest answered release or withdrawal was sent.
+	answeredUpTo reading
 	heartbeat
-	// probe is set while the probes of level1.go are sent.
-	probe *time.Timer
+	// level1Probe is set while the probes of level1.go are sent.
+	level1Probe *time.Timer
 
 	// isLevel4 is true once the node has offered that level. Until then it gets only the frames of level 1.
 	isLevel4   bool
 	hasOffered bool
 	isGreeted  bool
-	queries    map[uint64]*query
+	queries    map[uint64]*sentQuery
 	// attributes are those of the reply that is arriving, or being handled.
 	attributes attributes
 	// listing is the watch whose holders are arriving.
-	listing *query
+	listing *sentQuery
 	// watches counts the unanswered watches, which the server counts too even if no one waits for them.
 	watches int
 	// renewedAt is the time at which a renewal was last answered.
@@ -89,19 +89,19 @@ type releaseID struct {
 	key   string
 }
 
-// start makes a session of a connection that is through its handshake. input is what was read behind it. The
+// startSession makes a session of a connection that is through its handshake. input is what was read behind it. The
 // caller has the client's lock.
-func (c *connections) start(index int, conn net.Conn, roundTrip time.Duration, input []byte) *session {
+func (c *connections) startSession(index int, conn net.Conn, roundTrip time.Duration, input []byte) *session {
 	s := &session{
-		client:    c,
+		backend:   c,
 		index:     index,
 		conn:      conn,
 		roundTrip: roundTrip,
 		hasOutput: make(chan struct{}, 1),
 		ended:     make(chan struct{}),
-		acquires:  map[uint64]*acquireCall{},
-		releases:  map[releaseID][]*query{},
-		queries:   map[uint64]*query{},
+		attempts:  map[uint64]*attempt{},
+		releases:  map[releaseID][]*sentQuery{},
+		queries:   map[uint64]*sentQuery{},
 	}
 	go s.write()
 	go s.read(input)
@@ -115,12 +115,12 @@ func (s *session) write() {
 		case <-s.ended:
 			return
 		}
-		s.client.mu.Lock()
+		s.backend.mu.Lock()
 		output := s.output
 		s.output = nil
-		s.client.mu.Unlock()
+		s.backend.mu.Unlock()
 		if _, err := s.conn.Write(output); err != nil {
-			s.lose()
+			s.endAsLost()
 			return
 		}
 	}
@@ -134,25 +134,25 @@ func (s *session) wake() {
 func (s *session) read(input []byte) {
 	buffer := make([]byte, readBytes)
 	for {
-		s.client.mu.Lock()
+		s.backend.mu.Lock()
 		s.quietTicks, s.isSilent = 0, false
-		input = s.takeReplies(input)
+		input = s.handleReplies(input)
 		isEnded := s.isEnded
-		s.client.mu.Unlock()
+		s.backend.mu.Unlock()
 		if isEnded {
 			return
 		}
 		count, err := s.conn.Read(buffer)
 		input = append(input, buffer[:count]...)
 		if err != nil && count == 0 {
-			s.lose()
+			s.endAsLost()
 			return
 		}
 	}
 }
 
-// takeReplies takes all complete replies, and returns the rest.
-func (s *session) takeReplies(input []byte) []byte {
+// handleReplies takes all complete replies, and returns the rest.
+func (s *session) handleReplies(input []byte) []byte {
 	for !s.isEnded {
 		found, consumed, err := decode(input)
 		input = input[consumed:]
@@ -163,7 +163,7 @@ func (s *session) takeReplies(input []byte) []byte {
 			break
 		}
 		if found.op != '+' {
-			s.take(found)
+			s.handleReply(found)
 			s.attributes = ""
 		} else if s.attributes += attributes("+" + found.body + "\n"); len(s.attributes) > attributesBytesMax {
 			s.end(endProtocol, "")
@@ -172,67 +172,67 @@ func (s *session) takeReplies(input []byte) []byte {
 	return input
 }
 
-func (s *session) take(r reply) {
+func (s *session) handleReply(r reply) {
 	if (r.op == 'e') != (s.listing != nil) {
 		s.end(endProtocol, "")
 		return
 	}
 	if r.op != 'E' {
-		s.client.accepted(s.index)
+		s.backend.credentialsAccepted(s.index)
 	}
 	switch r.op {
 	case 'H':
-		s.offered(r.detail)
+		s.handleLevel(r.detail)
 		return
 	case 'A':
-		s.granted(r.number, r.second, r.body, 0)
+		s.handleGrant(r.number, r.second, r.body, 0)
 	case 'g':
-		s.granted(r.number, r.second, r.body, time.Duration(r.detail)*time.Millisecond)
+		s.handleGrant(r.number, r.second, r.body, time.Duration(r.detail)*time.Millisecond)
 	case 'T':
 		err := s.singleServerError()
 		if err == nil {
 			err = ErrTimeout
 		}
-		s.notAcquired(r.number, r.body, err)
+		s.handleNotGranted(r.number, r.body, err)
 	case 'B':
-		s.notAcquired(r.number, r.body, ErrBusy)
+		s.handleNotGranted(r.number, r.body, ErrBusy)
 	case 'b':
 		if s.queries[r.number] != nil {
-			s.queryAnswered(r)
+			s.handleQueryReply(r)
 		} else {
-			s.acquireRefused(r.number, r.body, refusalCause(r.detail))
+			s.handleAcquireRefusal(r.number, r.body, refusalCause(r.detail))
 		}
 	case 'k', 'd', 'h', 'S', 'U':
-		s.queryAnswered(r)
+		s.handleQueryReply(r)
 	case 'e':
-		s.holderListed(Holder{Token: r.number, Label: r.body})
+		s.handleHolder(Holder{Token: r.number, Label: r.body})
 	case 'R', 'N':
-		s.released(r)
+		s.handleReleaseReply(r)
 	case 'L':
 		s.hasAnnounced = true
-		s.client.leaderAnnounced(s.index, r.body)
-		s.mayHaveLed = s.mayHaveLed || !s.client.routes.isOtherNode(s.index, r.body)
+		s.backend.leaderAnnounced(s.index, r.body)
+		s.mayHaveLed = s.mayHaveLed || !s.backend.routes.isOtherNode(s.index, r.body)
 		return
 	case 'M':
-		s.client.moved(s.index, r.body)
-		s.refused()
+		s.backend.moved(s.index, r.body)
+		s.endAsRefused()
 		return
 	case 'E':
-		s.takeError(r.body)
+		s.handleError(r.body)
 		return
 	}
 	if !s.hasServed && !s.isEnded {
 		s.hasServed = true
-		s.client.referredTo = ""
-		s.client.routes.hasServed(s.index)
-		s.client.notify()
+		s.backend.referredTo = ""
+		s.backend.routes.markServed(s.index)
+		s.backend.notify()
 	}
 }
 
 func (s *session) greet() {
 	if !s.isGreeted {
 		s.isGreeted = true
-		s.send(releaseQuestion(helloKey, 0))
+		s.sendQuery(releaseQuery(helloKey, 0))
 	}
 }
 
@@ -242,24 +242,24 @@ func (s *session) isNegotiated() bool {
 	return s.isLevel4 || s.hasServed && s.isGreeted
 }
 
-// offered takes an 'H': the answer to a hello, or the news of a higher level.
-func (s *session) offered(level uint32) {
+// handleLevel takes an 'H': the answer to a hello, or the news of a higher level.
+func (s *session) handleLevel(level uint32) {
 	if hello := s.takeRelease(reply{op: 'N', body: helloKey}); hello != nil {
-		hello.end(nil)
+		hello.report(nil)
 	}
 	if !s.hasOffered && level < 4 {
 		// The probe that isNegotiated waits for.
-		s.send(releaseQuestion(readyKey, 0))
+		s.sendQuery(releaseQuery(readyKey, 0))
 	}
 	s.hasOffered, s.isLevel4 = true, s.isLevel4 || level >= 4
-	s.client.notify()
+	s.backend.notify()
 }
 
-func (s *session) takeError(reason string) {
+func (s *session) handleError(reason string) {
 	switch {
 	case reason == "no_leader":
-		s.client.routes.isCluster, s.client.referredTo = true, ""
-		s.refused()
+		s.backend.routes.isCluster, s.backend.referredTo = true, ""
+		s.endAsRefused()
 	case reason == "not_active":
 		s.end(endRefused, "")
 	case reason == "auth_failed":
@@ -267,14 +267,14 @@ func (s *session) takeError(reason string) {
 	case reason == "bad_request":
 		// The link or this process stood still inside a frame. A new connection mends that.
 		s.end(endLost, "")
-	case isFault(reason):
+	case isProtocolFault(reason):
 		s.end(endProtocol, "")
 	default:
 		s.end(endUnknown, reason)
 	}
 }
 
-func (s *session) refused() {
+func (s *session) endAsRefused() {
 	// Only the nodes of a cluster say this, and such a node announces itself before it serves.
 	if s.mayHaveLed {
 		s.end(endRefused, "")
@@ -283,26 +283,26 @@ func (s *session) refused() {
 	}
 }
 
-// lose ends a session whose connection is broken. The caller does not have the client's lock.
-func (s *session) lose() {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
+// endAsLost ends a session whose connection is broken. The caller does not have the client's lock.
+func (s *session) endAsLost() {
+	s.backend.mu.Lock()
+	defer s.backend.mu.Unlock()
 	s.end(endLost, "")
 }
 
-// superseded notes that another node leads: the releases may be tried there as well. However often a token is
+// moveRequests notes that another node leads: the releases may be tried there as well. However often a token is
 // released, that ends at most one grant. Queries can be repeated too. The acquires stay, as this node may have granted
 // them; those that retry under a claim also send their next attempt.
 //
 // If a stale announcement leads back here, a new hello finds out whether this node is silent.
-func (s *session) superseded() {
+func (s *session) moveRequests() {
 	s.isGreeted = false
-	for _, call := range s.acquires {
-		if call.retries && call.claim != nil {
-			call.end(errRepeat)
+	for _, attempt := range s.attempts {
+		if attempt.retries && attempt.claim != nil {
+			attempt.report(errRepeat)
 		}
 	}
-	s.eachQuery(func(query *query) { query.end(errRepeat) })
+	s.eachQuery(func(sent *sentQuery) { sent.report(errRepeat) })
 }
 
 // end closes the connection, and ends all requests on it. text is a server's reason that is not known here.
@@ -314,7 +314,7 @@ func (s *session) end(reason endReason, text string) {
 	close(s.ended)
 	s.cancelKeepAlive()
 	isRefused := reason == endRefused || reason == endNotLeading || reason == endAuth
-	if !isRefused && (len(s.acquires) > 0 || s.hasQuery(func(q *query) bool { return q.holder != "" })) {
+	if !isRefused && (len(s.attempts) > 0 || s.hasQuery(func(q *sentQuery) bool { return q.holder != "" })) {
 		// After a plain close the kernel keeps sending. So after an outage, when their calls have ended, an acquire could be
 		// granted, and a release by name could end a grant that the name has acquired again.
 		reset(s.conn)
@@ -322,23 +322,23 @@ func (s *session) end(reason endReason, text string) {
 		// A late release is useful. With TLS this can wait for the socket.
 		go s.conn.Close()
 	}
-	s.client.disconnected(s.index, reason, text)
-	for _, call := range s.acquires {
-		if call.abandoned != nil {
-			call.abandoned.Stop()
+	s.backend.disconnected(s.index, reason, text)
+	for _, attempt := range s.attempts {
+		if attempt.overdue != nil {
+			attempt.overdue.Stop()
 		}
 		if isRefused {
-			call.settle()
+			attempt.markNotGranted()
 		}
-		call.end(s.lastAnswer(call, reason, text))
+		attempt.report(s.outcomeWithoutReply(attempt, reason, text))
 	}
 	outcome := errRepeat
 	if reason == endNotLeading || reason == endAuth {
 		outcome = errRefused
 	}
-	s.eachQuery(func(query *query) {
-		query.overdue.Stop()
-		query.end(outcome)
+	s.eachQuery(func(sent *sentQuery) {
+		sent.overdue.Stop()
+		sent.report(outcome)
 	})
-	s.acquires, s.releases, s.queries = nil, nil, nil
+	s.attempts, s.releases, s.queries = nil, nil, nil
 }

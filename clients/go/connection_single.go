@@ -19,20 +19,20 @@ func needsCluster(addresses []string) bool {
 
 // singleServerError returns the error of an acquire that this node has granted or timed out, or nil if it may do so.
 func (s *session) singleServerError() error {
-	if s.hasAnnounced || !s.client.needsCluster {
+	if s.hasAnnounced || !s.backend.needsCluster {
 		return nil
 	}
 	return invalid("%s is a single server, which shares no locks with the other addresses: list only that one, or run a "+
-		"cluster", s.client.connectors[s.index].address)
+		"cluster", s.backend.connectors[s.index].address)
 }
 
 // giveBackHere ends a grant on this connection and no other, where its token might be another holder's.
 func (s *session) giveBackHere(g grant) {
-	q := releaseQuestion(g.key, g.token)
+	q := releaseQuery(g.key, g.token)
 	if g.claim != nil {
-		q = withdrawalQuestion(g.claim, g.token)
+		q = withdrawalQuery(g.claim, g.token)
 	}
-	sent, c := s.send(q), s.client
+	sent, c := s.sendQuery(q), s.backend
 	// Close waits for the answer.
 	c.calls++
 	go func() {

@@ -230,8 +230,8 @@ func proof(authToken []byte, nonce string) []byte {
 	return append([]byte(base64.RawURLEncoding.EncodeToString(digest[:])), '\n')
 }
 
-// isFault tells whether a server gives this reason to a client that breaks the protocol.
-func isFault(reason string) bool {
+// isProtocolFault tells whether a server gives this reason to a client that breaks the protocol.
+func isProtocolFault(reason string) bool {
 	switch reason {
 	case "bad_op", "bad_request", "bad_lease", "bad_key", "line_too_long", "bad_limit", "bad_claim", "bad_label",
 		"bad_holder":

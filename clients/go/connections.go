@@ -45,8 +45,8 @@ type connections struct {
 	// referredTo is the address to which a node last referred a request, until a leader serves.
 	referredTo string
 	// changed is closed, and replaced, when something that waits may continue.
-	changed chan struct{}
-	owners  uint64
+	changed   chan struct{}
+	lastOwner uint64
 	// calls counts the acquires, releases and withdrawals in progress.
 	calls int
 	// jobs counts the running jobs, for which the connections outlast close.
@@ -69,10 +69,10 @@ type need struct {
 	// hasClaim is true for a request under a claim that a leader has seen. The cluster is then at level 4, so a new leader
 	// that offers less is about to offer that too, and the request waits for it.
 	hasClaim bool
-	// isEnding is true for what is sent even while the client closes: a release, a withdrawal, and what a running job needs.
-	isEnding bool
-	// isLasting is true if it waits for new credentials after a refusal.
-	isLasting bool
+	// outlastsClose is true for what is sent even while the client closes: a release, a withdrawal, and what a running job needs.
+	outlastsClose bool
+	// awaitsCredentials is true if it waits for new credentials after a refusal.
+	awaitsCredentials bool
 }
 
 func connect(config Config, log Logger) *connections {
@@ -99,7 +99,7 @@ func isUnserved(err error) bool {
 }
 
 func (c *connections) releaseToken(key string, token uint64) (ReleaseOutcome, error) {
-	return c.end(releaseQuestion(key, token))
+	return c.runRelease(releaseQuery(key, token))
 }
 
 func (c *connections) hold(grant, func()) (done func()) { return c.use() }
@@ -164,7 +164,7 @@ func (c *connections) close() {
 		c.notify()
 	}
 	// A grant may be in flight to a withdrawn call. Closing before it arrives would leave the lock held.
-	for c.calls > 0 || c.isAnswerOwed() {
+	for c.calls > 0 || c.hasUnansweredAttempts() {
 		left := lateAnswerTimeout - time.Since(started)
 		if c.calls > 0 {
 			left = releaseTimeout - time.Since(started)
@@ -192,9 +192,9 @@ func (c *connections) close() {
 	c.tasks.Wait()
 }
 
-func (c *connections) isAnswerOwed() bool {
+func (c *connections) hasUnansweredAttempts() bool {
 	for index := range c.routes.nodes {
-		if session := c.routes.nodes[index].session; session != nil && len(session.acquires) > 0 {
+		if session := c.routes.nodes[index].session; session != nil && len(session.attempts) > 0 {
 			return true
 		}
 	}
@@ -216,15 +216,15 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 		}
 		var err error
 		switch {
-		case c.running.Err() != nil || !n.isEnding && c.isClosing:
+		case c.running.Err() != nil || !n.outlastsClose && c.isClosing:
 			err = ErrClosed
 		case session == nil && !now.Before(deadline):
 			// This names the cause, which the error of ctx would not.
-			err = c.unserved()
+			err = c.unservedError()
 		case ctxErr != nil:
 			err = ctxErr
 		case session == nil:
-			if err = c.lastingFailure(); c.outlasts(n, err) {
+			if err = c.permanentFailure(); c.waitsDespite(n, err) {
 				err = nil
 			}
 		case n.isLevel4 && !session.isLevel4:
@@ -247,19 +247,19 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 	}
 }
 
-// outlasts reports whether a request keeps waiting although every address has failed.
-func (c *connections) outlasts(n need, failure error) bool {
+// waitsDespite reports whether a request keeps waiting although every address has failed.
+func (c *connections) waitsDespite(n need, failure error) bool {
 	// The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
-	return n.isEnding && n.isLevel4 || n.isLasting && c.wasAccepted && isCredentialFault(failure)
+	return n.outlastsClose && n.isLevel4 || n.awaitsCredentials && c.wasAccepted && isCredentialFault(failure)
 }
 
 func isCredentialFault(err error) bool {
 	return err == ErrAuth || errors.Is(err, ErrTLS)
 }
 
-// accepted notes that a node has accepted the credentials.
-func (c *connections) accepted(index int) {
-	c.wasAccepted, c.connectors[index].refusal = true, nil
+// credentialsAccepted notes that a node has accepted the credentials.
+func (c *connections) credentialsAccepted(index int) {
+	c.wasAccepted, c.connectors[index].credentialFault = true, nil
 }
 
 func (c *connections) obstacle() error {
@@ -280,23 +280,23 @@ func (c *connections) outage() error {
 			return nil
 		}
 		// A waiter gets no reply, but a node that does not lead would have refused it by now.
-		for _, call := range node.session.acquires {
-			if now.since(call.sentAt) > contactTimeout {
+		for _, attempt := range node.session.attempts {
+			if now.since(attempt.sentAt) > contactTimeout {
 				return nil
 			}
 		}
 	}
-	return c.unserved()
+	return c.unservedError()
 }
 
 // misconfiguration returns a leader outside the list or refused credentials, or nil.
 func (c *connections) misconfiguration() error {
-	if err := c.noLeader(); err != ErrNoLeader {
+	if err := c.noLeaderError(); err != ErrNoLeader {
 		return err
 	}
 	for _, connector := range c.connectors {
-		if connector != nil && connector.refusal != nil {
-			return connector.refusal
+		if connector != nil && connector.credentialFault != nil {
+			return connector.credentialFault
 		}
 	}
 	return nil
@@ -323,9 +323,9 @@ func offer[T any](channel chan<- T, value T) {
 	}
 }
 
-// unserved returns the error of a call that timed out before it could be sent.
-func (c *connections) unserved() error {
-	if err := c.lastingFailure(); err != nil {
+// unservedError returns the error of a call that timed out before it could be sent.
+func (c *connections) unservedError() error {
+	if err := c.permanentFailure(); err != nil {
 		return err
 	}
 	if err := c.misconfiguration(); err != nil {
@@ -359,7 +359,7 @@ func (c *connections) unserved() error {
 	return ErrNotConnected
 }
 
-func (c *connections) noLeader() error {
+func (c *connections) noLeaderError() error {
 	switch {
 	case c.referredTo == "" || c.routes.isConfigured(c.routes.find(c.referredTo)):
 		return ErrNoLeader
@@ -370,9 +370,9 @@ func (c *connections) noLeader() error {
 		"(TICKETING_FOLLOW)", ErrNoLeader, c.referredTo)
 }
 
-// lastingFailure returns the reason why no address will serve: each was tried, none is connected, and at least one
+// permanentFailure returns the reason why no address will serve: each was tried, none is connected, and at least one
 // failed in a way that waiting does not fix.
-func (c *connections) lastingFailure() error {
+func (c *connections) permanentFailure() error {
 	var found error
 	for _, connector := range c.connectors {
 		switch {
@@ -397,13 +397,13 @@ func (c *connections) leaderAnnounced(source int, address string) {
 		c.referredTo = ""
 	}
 	for _, outdated := range c.routes.compareAnnouncement(source, address, time.Now()) {
-		outdated.superseded()
+		outdated.moveRequests()
 		outdated.scheduleKeepAlive()
 	}
 	former := c.routes.leader
 	c.follow(address)
 	c.dialLeader(c.routes.leaderAnnounced(source, address, time.Now()))
-	c.supersede(former, none)
+	c.moveToNewLeader(former, none)
 }
 
 func (c *connections) moved(source int, address string) {
@@ -411,21 +411,21 @@ func (c *connections) moved(source int, address string) {
 	c.referredTo = address
 	c.follow(address)
 	c.dialLeader(c.routes.moved(source, address, time.Now()))
-	c.supersede(former, source)
+	c.moveToNewLeader(former, source)
 	if !c.config.FollowLeader && c.routes.find(address) == none && address != c.unfollowed {
 		c.unfollowed = address
-		go c.config.Logger.Warn("ticketing: the leader is not followed", "error", c.noLeader())
+		go c.config.Logger.Warn("ticketing: the leader is not followed", "error", c.noLeaderError())
 	}
 }
 
-// supersede moves the requests of all other nodes to a new leader, except those that a node is about to refuse.
-func (c *connections) supersede(former, refusing int) {
+// moveToNewLeader moves the requests of all other nodes to a new leader, except those that a node is about to refuse.
+func (c *connections) moveToNewLeader(former, refusing int) {
 	if c.routes.leader == former {
 		return
 	}
 	for index, node := range c.routes.nodes {
 		if node.session != nil && index != c.routes.leader && index != refusing {
-			node.session.superseded()
+			node.session.moveRequests()
 		}
 	}
 }
@@ -467,9 +467,9 @@ func (c *connections) disconnected(index int, reason endReason, text string) {
 		}
 		failure = errors.New(text)
 	}
-	c.connectors[index].failure, c.connectors[index].refusal = failure, nil
+	c.connectors[index].failure, c.connectors[index].credentialFault = failure, nil
 	if isCredentialFault(failure) {
-		c.connectors[index].refusal = failure
+		c.connectors[index].credentialFault = failure
 	}
 	c.routes.disconnected(index, failure == ErrNoLeader, time.Now())
 	c.notify()

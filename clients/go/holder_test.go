@@ -170,7 +170,7 @@ func TestAHolderHurriesToADeadNodeOnlyWithoutTheLeaderOrAMajority(t *testing.T) 
 		r.disconnected(2, false, begin)
 		c := &connections{routes: r, running: context.Background(), uses: 1}
 		started := time.Now()
-		c.rest(&connector{}, 4, 0)
+		c.waitToRedial(&connector{}, 4, 0)
 		if rested := time.Since(started); rested < pause(4, 0) {
 			t.Errorf("it hurried after %v", rested)
 		}

@@ -67,9 +67,9 @@ type holding struct {
 	maxHold   time.Duration
 	heldSince reading
 	// workSince is the start of the work budget: the grant, or the last grant of a set.
-	workSince reading
-	check     *alarm
-	letGo     func()
+	workSince      reading
+	check          *alarm
+	endBackendHold func()
 	// renewals is nil without automatic renewal, and ends with it. isRenewing is true while one is in flight.
 	renewals     context.Context
 	stopRenewals context.CancelFunc
@@ -88,7 +88,7 @@ func hold(c *Client, g grant) *holding {
 	defer t.mu.Unlock()
 	now := readClocks()
 	c.ownKeys.add(g, now)
-	t.letGo = c.backend.hold(g, func() {
+	t.endBackendHold = c.backend.hold(g, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.end(ErrLeaseOver)
@@ -110,7 +110,7 @@ func (t *holding) scheduleCheck() {
 
 // deadlineIn returns the time until the end of the lease or of the maximum hold. The caller has mu.
 func (t *holding) deadlineIn() time.Duration {
-	return shorter(t.renewed.endsIn(), t.holdLeft())
+	return shorter(t.renewed.endsIn(), t.maxHoldLeft())
 }
 
 // marginIn returns the time until the margin begins, given that until the deadline. The caller has mu.
@@ -169,7 +169,7 @@ func (t *holding) end(loss error) {
 	}
 	close(t.ended)
 	t.check.stop()
-	t.letGo()
+	t.endBackendHold()
 	t.client.ownKeys.remove(t.grant)
 	if t.stopRenewals != nil {
 		t.stopRenewals()

@@ -20,8 +20,8 @@ type renewal struct {
 	lasts  time.Duration
 }
 
-// after returns the grant after a renewal, which never shortens a lease.
-func (g grant) after(r renewal) grant {
+// afterRenewal returns the grant after a renewal, which never shortens a lease.
+func (g grant) afterRenewal(r renewal) grant {
 	if since := r.sentAt.add(r.lasts - g.lease); since.after(g.since) {
 		g.since = since
 	}
@@ -49,7 +49,7 @@ const (
 func (t *holding) renew(ctx context.Context, by renewer) error {
 	t.mu.Lock()
 	// The server need not keep the lock beyond the maximum hold.
-	lease := wholeSeconds(shorter(t.grant.lease, t.holdLeft()))
+	lease := wholeSeconds(shorter(t.grant.lease, t.maxHoldLeft()))
 	left := t.remaining()
 	t.mu.Unlock()
 	var renewed renewal
@@ -71,13 +71,13 @@ func (t *holding) renew(ctx context.Context, by renewer) error {
 	case err != nil:
 		return err
 	}
-	t.renewed, t.isCapped = t.renewed.after(renewed), renewed.lasts < lease
+	t.renewed, t.isCapped = t.renewed.afterRenewal(renewed), renewed.lasts < lease
 	t.wasRenewedByHand = t.wasRenewedByHand || by == byProgram
 	return nil
 }
 
-// holdLeft is negative after the caller's maximum hold. The caller has mu.
-func (t *holding) holdLeft() time.Duration {
+// maxHoldLeft is negative after the caller's maximum hold. The caller has mu.
+func (t *holding) maxHoldLeft() time.Duration {
 	if t.maxHold == 0 {
 		return Forever
 	}

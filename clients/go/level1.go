@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-const probeInterval = time.Second
+const level1ProbeInterval = time.Second
 
 func appendAcquire(out []byte, wait, lease uint8, owner uint64, key string) []byte {
 	out = append(out, 'A', wait, lease)
@@ -21,27 +21,27 @@ func appendAcquire(out []byte, wait, lease uint8, owner uint64, key string) []by
 }
 
 // sendUnclaimed sends an acquire without its claim and its label, if the node needs that.
-func (s *session) sendUnclaimed(call *acquireCall, wait uint8, owner uint64) bool {
+func (s *session) sendUnclaimed(attempt *attempt, wait uint8, owner uint64) bool {
 	if s.isLevel4 {
 		return false
 	}
-	s.output = appendAcquire(s.output, wait, uint8(call.lease/time.Second), owner, call.key)
-	if s.probe == nil {
-		s.probe = time.AfterFunc(probeInterval, s.sendProbe)
+	s.output = appendAcquire(s.output, wait, uint8(attempt.lease/time.Second), owner, attempt.key)
+	if s.level1Probe == nil {
+		s.level1Probe = time.AfterFunc(level1ProbeInterval, s.sendLevel1Probe)
 	}
 	return true
 }
 
-func (s *session) sendProbe() {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	s.probe = nil
-	for _, call := range s.acquires {
-		if call.claim == nil {
+func (s *session) sendLevel1Probe() {
+	s.backend.mu.Lock()
+	defer s.backend.mu.Unlock()
+	s.level1Probe = nil
+	for _, attempt := range s.attempts {
+		if attempt.claim == nil {
 			if len(s.releases) == 0 {
-				s.send(releaseQuestion(readyKey, 0))
+				s.sendQuery(releaseQuery(readyKey, 0))
 			}
-			s.probe = time.AfterFunc(probeInterval, s.sendProbe)
+			s.level1Probe = time.AfterFunc(level1ProbeInterval, s.sendLevel1Probe)
 			return
 		}
 	}
@@ -49,11 +49,11 @@ func (s *session) sendProbe() {
 
 // unclaimedGrant returns the grant for an acquire without a claim. It is a plain lease, even if the call would have
 // liked to renew it.
-func (s *session) unclaimedGrant(call *acquireCall, token uint64) grant {
-	granted := call.grant(token, call.sentAt)
+func (s *session) unclaimedGrant(attempt *attempt, token uint64) grant {
+	granted := attempt.grant(token, attempt.sentAt)
 	granted.renews, granted.margin = false, 0
-	if s.answered.after(call.sentAt) {
-		granted.since = s.answered
+	if s.answeredUpTo.after(attempt.sentAt) {
+		granted.since = s.answeredUpTo
 	}
 	return granted
 }
@@ -64,5 +64,5 @@ func (c *connections) releaseUnclaimed(g grant, isLost bool) (ReleaseOutcome, er
 	if isLost {
 		return NotCurrent, nil
 	}
-	return c.end(releaseQuestion(g.key, g.token))
+	return c.runRelease(releaseQuery(g.key, g.token))
 }

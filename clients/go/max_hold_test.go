@@ -54,7 +54,7 @@ func TestTheBudgetOfASetCountsFromItsLastGrant(t *testing.T) {
 	// The first key has been held for some time when the last one is granted.
 	for _, waited := range []time.Duration{0, tick} {
 		client := NewMemoryClient().Client
-		set := &TicketSet{holdings: &holdings{lost: make(chan struct{}), ended: make(chan struct{})}}
+		set := &TicketSet{holdingSet: &holdingSet{lost: make(chan struct{}), ended: make(chan struct{})}}
 		blocker, _ := client.Acquire(background, "k", Options{Lease: longLease})
 		done := start(func() (any, error) {
 			return nil, set.acquire(background, client, []string{"a", "k"}, budgeted(10, 6, 8))

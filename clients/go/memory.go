@@ -270,7 +270,7 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 		return stepAnswer{isRecorded: true, label: record.label, attributes: attribute("outcome", record.outcome)}, nil
 	case record == nil && len(t.key(run.key).holders) > 0:
 		return stepAnswer{}, refusal(causeLimit)
-	case s.attributes == peek:
+	case s.attributes == peekFlag:
 		return stepAnswer{}, nil
 	case s.kind == stepBegin:
 		return stepAnswer{attributes: key.job.begin(s)}, nil
@@ -293,7 +293,7 @@ func (t *memoryTable) stick(holder *memoryHolder, s step) stepAnswer {
 	if s.lasts == 0 {
 		s.lasts = holder.lasts
 	}
-	extended := holder.after(renewal{readClocks(), shorter(s.lasts, longestWait)})
+	extended := holder.afterRenewal(renewal{readClocks(), shorter(s.lasts, longestWait)})
 	if holder.name == "" || extended.since != holder.since && holder.lasts != Forever {
 		holder.lasts = s.lasts
 	}
@@ -368,7 +368,7 @@ func (t *memoryTable) renew(ctx context.Context, g grant, lease time.Duration, _
 		return renewal{}, ErrRenewalRefused
 	}
 	renewed := renewal{readClocks(), lease}
-	holder.grant = holder.after(renewed)
+	holder.grant = holder.afterRenewal(renewed)
 	return renewed, nil
 }
 

@@ -83,7 +83,7 @@ func (c *Client) Once(
 	ctx context.Context, key string, options OnceOptions, work func(context.Context, *Ticket) error,
 ) (OnceResult, error) {
 	calledAt := readClocks()
-	lock, err := options.lock(key)
+	lock, err := options.lockOptions(key)
 	if err != nil {
 		return OnceResult{}, err
 	}
@@ -93,7 +93,7 @@ func (c *Client) Once(
 	}
 	defer c.backend.keepOpen()()
 	ticket.startRenewing(options.MaxHold)
-	begin := options.begin(name, lock.Label)
+	begin := options.beginStep(name, lock.Label)
 	hasBegun, isFinished, isReleased := false, false, false
 	// The work may panic.
 	defer func() {
@@ -109,13 +109,13 @@ func (c *Client) Once(
 	isTooLate := func() bool { return readClocks().since(calledAt) >= name.early+begin.lasts }
 	if begin.grant = ticket.grant; isTooLate() {
 		// This call will not work, so it must not record a start, or set the due time back.
-		begin.kind, begin.label, begin.attributes = stepBegin, "", peek
+		begin.kind, begin.label, begin.attributes = stepBegin, "", peekFlag
 	}
 	begun, err := c.step(ctx, time.Now().Add(ticket.Remaining()), begin)
 	if err != nil {
 		return OnceResult{}, err
 	}
-	c.logWarning(begin, begun.attributes)
+	c.logServerWarning(begin, begun.attributes)
 	if begun.isRecorded {
 		skipped := OnceResult{Label: begun.label, outcome: begun.attributes.outcome()}
 		c.logSkip(begin, skipped)
@@ -154,23 +154,23 @@ func (c *Client) Once(
 		return OnceResult{Ran: true}, err
 	case err != nil && options.RetryFailed:
 		// If the report fails, the ticket's release follows.
-		finish.kind, finish.attributes = stepRetry, finish.attributes+retry
+		finish.kind, finish.attributes = stepRetry, finish.attributes+retryFlag
 		_, failure := c.step(context.Background(), time.Now().Add(releaseTimeout), finish)
 		isReleased = failure == nil
 		return OnceResult{Ran: true}, err
 	}
-	if failure := c.record(ctx, finish, orDefault(options.Wait, name.wait)); failure != nil {
+	if failure := c.sendFinish(ctx, finish, orDefault(options.Wait, name.wait)); failure != nil {
 		return OnceResult{Ran: true}, withCause(withCause(ErrNotRecorded, failure), err)
 	}
 	isFinished, isReleased = true, true
 	return OnceResult{Ran: true, Label: finish.label, outcome: outcome}, err
 }
 
-// record sends the finish until a leader answers: for finishTimeout, or for the call's wait if that is longer.
+// sendFinish sends the finish until a leader answers: for finishTimeout, or for the call's wait if that is longer.
 //
 // Handles: a job that ends during an outage, and would be repeated by the next caller. The lease does not limit this,
 // because the cluster does not count the time without a leader, and refuses a finish whose grant has ended.
-func (c *Client) record(ctx context.Context, finish step, wait time.Duration) error {
+func (c *Client) sendFinish(ctx context.Context, finish step, wait time.Duration) error {
 	sending, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	giveUpAfter := func(event <-chan struct{}, grace time.Duration) {

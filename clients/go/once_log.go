@@ -50,7 +50,7 @@ func (c *Client) warnWithoutLeader(key string, interval time.Duration, done <-ch
 	}
 }
 
-func (c *Client) logWarning(run step, reply attributes) {
+func (c *Client) logServerWarning(run step, reply attributes) {
 	if warning, found := reply.get("warning"); found && c.warnedRuns.add(recordKey(run)) {
 		c.log.Warn("ticketing: a run is probably not what was meant", "record", recordKey(run), "warning", warning)
 	}

@@ -56,8 +56,8 @@ type OnceOptions struct {
 	Grace time.Duration
 }
 
-// lock checks the options, and returns those for the job's key, except for the wait.
-func (o OnceOptions) lock(key string) (Options, error) {
+// lockOptions checks the options, and returns those for the job's key, except for the wait.
+func (o OnceOptions) lockOptions(key string) (Options, error) {
 	lock := Options{Lease: o.Lease, Label: o.Label, Renew: true, MaxHold: o.MaxHold, WorkBudget: o.WorkBudget, Retry: true}
 	switch {
 	case len(without([]bool{o.Schedule != "", o.Per != 0, o.ID != ""}, false)) != 1 || o.Per < 0 || o.Per%time.Second != 0:
@@ -101,9 +101,11 @@ func fitsAttribute(text string) bool {
 	return len(text) <= scheduleBytesMax && utf8.ValidString(text) && !strings.Contains(text, "\n")
 }
 
-// begin returns the first step of a run, without its grant.
-func (o OnceOptions) begin(name runName, who string) step {
-	begin := step{kind: stepBegin, name: name.id, lasts: wholeSeconds(orDefault(o.Remember, name.remember)), attributes: details}
+// beginStep returns the first step of a run, without its grant.
+func (o OnceOptions) beginStep(name runName, who string) step {
+	begin := step{
+		kind: stepBegin, name: name.id, lasts: wholeSeconds(orDefault(o.Remember, name.remember)), attributes: detailsFlag,
+	}
 	if o.AtMostOnce {
 		begin.kind, begin.label = stepBeginAtMostOnce, recordLabel(who, RunStarted)
 	}

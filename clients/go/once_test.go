@@ -94,7 +94,7 @@ func TestARunReservesAThirdOfItsLease(t *testing.T) {
 		{WorkBudget: 4 * time.Second}: 4 * time.Second, {WorkBudget: -1}: 0,
 	} {
 		options.ID, options.Remember = "v1", time.Hour
-		lock, err := options.lock("k")
+		lock, err := options.lockOptions("k")
 		expectError(t, err, nil)
 		expect(t, lock.request("k").margin, margin)
 	}

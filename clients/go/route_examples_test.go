@@ -33,7 +33,7 @@ func TestConnectionsAreChosenAsInTheOtherLibraries(t *testing.T) {
 				}
 				r.leaderAnnounced(number, words[2], now)
 			case "serves":
-				r.hasServed(number)
+				r.markServed(number)
 			case "refuses":
 				r.disconnected(number, true, now)
 			case "opens":

@@ -166,7 +166,7 @@ func stickStep(key, holder string, lease time.Duration) (step, error) {
 		lease = wholeSeconds(lease)
 	}
 	// The details are the slot, or the server's reason for a refusal.
-	return step{grant: grant{key: key}, name: holder, lasts: lease, attributes: details}, checkKey(key)
+	return step{grant: grant{key: key}, name: holder, lasts: lease, attributes: detailsFlag}, checkKey(key)
 }
 
 func (c *Client) step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error) {

@@ -78,7 +78,7 @@ func awaitQueued(t *testing.T, client *Client, count int) {
 		c := client.backend.(*connections)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.routes.nodes[0].session != nil && len(c.routes.nodes[0].session.acquires) == count
+		return c.routes.nodes[0].session != nil && len(c.routes.nodes[0].session.attempts) == count
 	})
 }
 

@@ -16,11 +16,11 @@ const KeysMax = 16
 // renewed. Its methods can be called from any goroutine.
 type TicketSet struct {
 	// Goroutines refer only to this, so the tickets are collected with the set.
-	*holdings
+	*holdingSet
 	owned []*Ticket
 }
 
-type holdings struct {
+type holdingSet struct {
 	contexts contexts
 	// lost is closed when a ticket is lost; ended also by a release.
 	lost  chan struct{}
@@ -45,7 +45,7 @@ func (c *Client) LockAll(ctx context.Context, keys []string, options Options) (*
 	}
 	// Close ends this call, and must wait for the releases of the earlier keys.
 	defer c.backend.delayClose()()
-	set := &TicketSet{holdings: &holdings{lost: make(chan struct{}), ended: make(chan struct{})}}
+	set := &TicketSet{holdingSet: &holdingSet{lost: make(chan struct{}), ended: make(chan struct{})}}
 	if err := set.acquire(ctx, c, keys, options); err != nil {
 		// A release that fails is logged, and the lease ends the lock.
 		_, _ = set.Release(ctx)
@@ -118,7 +118,7 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 	return nil
 }
 
-func (s *holdings) add(ticket *holding) {
+func (s *holdingSet) add(ticket *holding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.tickets = append(s.tickets, ticket)
@@ -132,7 +132,7 @@ func (s *holdings) add(ticket *holding) {
 }
 
 // Tokens returns the fencing token of each key.
-func (s *holdings) Tokens() map[string]uint64 {
+func (s *holdingSet) Tokens() map[string]uint64 {
 	tokens := map[string]uint64{}
 	for _, ticket := range s.tickets {
 		tokens[ticket.Key()] = ticket.Token()
@@ -141,7 +141,7 @@ func (s *holdings) Tokens() map[string]uint64 {
 }
 
 // Slots returns the slot of each key that has one. See Ticket.Slot.
-func (s *holdings) Slots() map[string]int {
+func (s *holdingSet) Slots() map[string]int {
 	slots := map[string]int{}
 	for _, ticket := range s.tickets {
 		if slot, ok := ticket.Slot(); ok {
@@ -152,7 +152,7 @@ func (s *holdings) Slots() map[string]int {
 }
 
 // Remaining returns the time for which all locks are surely still held.
-func (s *holdings) Remaining() time.Duration {
+func (s *holdingSet) Remaining() time.Duration {
 	left := Forever
 	for _, ticket := range s.tickets {
 		left = shorter(left, ticket.Remaining())
@@ -161,15 +161,15 @@ func (s *holdings) Remaining() time.Duration {
 }
 
 // Done returns a channel that is closed when any lock is lost. It stays open if the set is released before.
-func (s *holdings) Done() <-chan struct{} { return s.lost }
+func (s *holdingSet) Done() <-chan struct{} { return s.lost }
 
 // Err checks each lock for a loss, as Ticket.Err does. The error names the first key that was lost, and matches its reason.
-func (s *holdings) Err() error { return s.firstLoss((*holding).Err) }
+func (s *holdingSet) Err() error { return s.firstLoss((*holding).Err) }
 
-func (s *holdings) signalled() error { return s.firstLoss((*holding).signalled) }
+func (s *holdingSet) signalled() error { return s.firstLoss((*holding).signalled) }
 
 // firstLoss ends the set if a ticket is lost.
-func (s *holdings) firstLoss(lossOf func(*holding) error) error {
+func (s *holdingSet) firstLoss(lossOf func(*holding) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, ticket := range s.tickets {
@@ -186,7 +186,7 @@ func (s *holdings) firstLoss(lossOf func(*holding) error) error {
 }
 
 // end needs mu.
-func (s *holdings) end() {
+func (s *holdingSet) end() {
 	if isClosed(s.ended) {
 		return
 	}
@@ -195,14 +195,14 @@ func (s *holdings) end() {
 }
 
 // Context returns a context that is cancelled when any lock is lost, or the set is released. See Ticket.Context.
-func (s *holdings) Context(parent context.Context) context.Context {
+func (s *holdingSet) Context(parent context.Context) context.Context {
 	return s.contexts.until(parent, s.ended, s.Err)
 }
 
 // Renew renews each lock, and stops at the first error. See Ticket.Renew.
-func (s *holdings) Renew(ctx context.Context) error { return s.renew(ctx, byProgram) }
+func (s *holdingSet) Renew(ctx context.Context) error { return s.renew(ctx, byProgram) }
 
-func (s *holdings) renew(ctx context.Context, by renewer) error {
+func (s *holdingSet) renew(ctx context.Context, by renewer) error {
 	if loss := s.signalled(); loss != nil {
 		return loss
 	}

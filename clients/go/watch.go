@@ -31,8 +31,8 @@ type poll struct {
 	key      string
 	version  uint64
 	deadline time.Time
-	// isLasting is true for the polls of a watch.
-	isLasting, isForTicket bool
+	// isWatch is true for the polls of a watch.
+	isWatch, isForTicket bool
 }
 
 type listing struct {
@@ -94,7 +94,7 @@ func stream[Update any](
 // followHolders calls changed with each state of a key, until ctx ends or an error lasts. A ticket's watch is optional,
 // so any refusal ends it.
 func (c *Client) followHolders(ctx context.Context, p poll, changed func([]Holder)) error {
-	p.deadline, p.isLasting = time.Now().Add(longestWait), true
+	p.deadline, p.isWatch = time.Now().Add(longestWait), true
 	for refusals, version, hadContact := 0, uint64(0), true; ; {
 		listed, err := c.backend.holders(ctx, p)
 		if hadContact && err == errNoContact || !hadContact && err == nil {
