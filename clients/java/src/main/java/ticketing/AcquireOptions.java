@@ -38,8 +38,8 @@ public final class AcquireOptions {
     private final Duration workBudget;
 
     /** Checks the options, which the accessors describe. {@code lease} and {@code workBudget} are null for their defaults. */
-    private AcquireOptions(Duration maxWait, Duration lease, Duration workBudget, boolean retry, String label, int limit,
-            boolean renew, Duration maxHold) {
+    private AcquireOptions(Duration maxWait, Duration lease, Duration workBudget, boolean retry, String label,
+            int limit, boolean renew, Duration maxHold) {
         this.maxWait = shorter(maxWait, FOREVER);
         this.lease = lease;
         this.workBudget = workBudget;
