@@ -20,7 +20,7 @@ fast: ## run the checks that start no server
 gate: ## run the gate; ARGS=full runs the full one, ARGS='PART...' picks parts
 	.ci/run $(ARGS)
 
-lint: ## lint new Python, Go, TypeScript and shell files
+lint: ## lint new Python, Go, TypeScript, Java and shell files
 	.ci/run lint
 
 clients: ## test the clients; ARGS=LANGUAGE picks one
