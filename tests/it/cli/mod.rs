@@ -14,6 +14,7 @@ mod grants;
 mod job_mails;
 mod job_order;
 mod late_finish;
+mod late_release;
 mod lease_end;
 mod lock;
 mod messages;

@@ -227,11 +227,11 @@ impl<Held> Acquire<Held> {
     ///
     /// # Examples
     ///
-    /// ```no_run
+    /// ```
     /// # use std::time::Duration;
     /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # let (import, clean_up) = (async {}, async || {});
+    /// # async fn example(client: &Client, import: impl Future<Output = ()>) -> Result<(), Error> {
+    /// # let clean_up = async || {};
     /// let ticket = client.lock("import", Duration::from_secs(10)).renew().await?;
     /// tokio::select! {
     ///     biased;
@@ -241,7 +241,29 @@ impl<Held> Acquire<Held> {
     ///     }
     ///     () = import => {}
     /// }
-    /// ticket.release().await?;
+    /// match ticket.release().await {
+    ///     Ok(ReleaseOutcome::NotCurrent) => Err(Error::LockLost), // As every lost ticket reports.
+    ///     // The import has finished. If the release failed, the lock expires with its lease.
+    ///     _ => Ok(()),
+    /// }
+    /// # }
+    /// # #[cfg(not(feature = "testing"))] fn main() {}
+    /// # #[cfg(feature = "testing")]
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), Error> {
+    /// # let server = testing::Server::new();
+    /// # let client = server.client()?;
+    /// # example(&client, async {}).await?;
+    /// # let closing = server.client()?; // Its release fails, as one does in an outage.
+    /// # example(&closing, closing.close()).await?;
+    /// # server.release_by_force("import");
+    /// # for seconds in [0, 60] {
+    /// #     let import = async {
+    /// #         server.release_by_force("import");
+    /// #         tokio::time::sleep(Duration::from_secs(seconds)).await;
+    /// #     };
+    /// #     assert!(matches!(example(&client, import).await, Err(Error::LockLost)));
+    /// # }
     /// # Ok(()) }
     /// ```
     pub fn renew(mut self) -> Self {
@@ -402,7 +424,7 @@ impl Acquire {
     ///   before that. The work's value is dropped, so keep what a repair needs outside of it.
     ///
     /// If the work ended within the lease, a release that fails is no error: the lock then expires
-    /// with its lease.
+    /// with its lease. Nor is a release that an outage delays until the lease has expired.
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Ticket) -> T) -> Result<T, Error> {
         let ticket = self.scoped().request.send().await?;
         let done = tokio::select! {

@@ -264,6 +264,7 @@ impl Ticket {
     /// ```
     pub async fn renew(&self) -> Result<Duration, Error> {
         let grant = self.renewable().ok_or(Error::Unsupported)?;
+        self.held.set_renewed_by_hand();
         grant
             .renew(&self.dispatcher, &self.held, RELEASE_TIMEOUT)
             .await
@@ -288,6 +289,10 @@ impl Ticket {
     /// so it cannot end another holder's grant. A ticket that is already lost reports
     /// [`ReleaseOutcome::NotCurrent`], whatever the server replies.
     ///
+    /// If the release begins within the lease, and the server replies only after the lease that the
+    /// grant has ended, the outcome is [`ReleaseOutcome::Over`]. The lock may simply have expired
+    /// while the release was delayed.
+    ///
     /// # Errors
     ///
     /// After each of them the lock ends with its lease at the latest. If it was acquired with
@@ -297,8 +302,17 @@ impl Ticket {
     ///   [`Error::UnknownReason`]: the release was not sent.
     /// - [`Error::Closed`], [`Error::RuntimeEnded`]: the client was closed.
     pub async fn release(mut self) -> Result<ReleaseOutcome, Error> {
+        // A ticket that renews until it is refused can outlast its deadline without being lost.
+        let began_in_time = !self.held.is_past_deadline();
         if !self.retire() {
-            return self.send_release().await;
+            let outcome = self.send_release().await?;
+            // After the deadline the grant has ended in any case, so that reply does not show
+            // whether the lock was held when the release began.
+            let is_late = || began_in_time && self.held.is_past_deadline();
+            return Ok(match outcome {
+                ReleaseOutcome::NotCurrent if is_late() => ReleaseOutcome::Over,
+                outcome => outcome,
+            });
         }
         if self.grant.is_safe_to_release() {
             // The server may still have the grant, and the next holder need not wait for its end.

@@ -123,8 +123,9 @@ pub enum ReleaseOutcome {
     /// The grant had ended before: its lease was over, or its token had been released. A ticket
     /// that was already [lost](crate::Ticket::lost) always reports this.
     NotCurrent,
-    /// The grant has ended, but it is unknown whether the lock was held until now. An earlier try
-    /// of this release may have ended the grant; its answer was lost.
+    /// The grant has ended, but it is unknown whether the lock was held until the release began.
+    /// Either an earlier try of this release may have ended the grant, and its reply was lost. Or a
+    /// ticket's release began within the lease, and the reply came after the lease had expired.
     Over,
 }
 

@@ -118,6 +118,8 @@ struct LeaseState {
     is_capped: bool,
     /// True if the lease is renewed automatically.
     is_renewing: bool,
+    /// True if the holder has asked for a renewal itself, before any loss.
+    is_renewed_by_hand: bool,
     /// True if a job runs under it, so that it is still renewed after the client was closed.
     has_running_job: bool,
     /// True if a release fires the lost signal.
@@ -200,6 +202,7 @@ impl HeldLease {
                 holding: Some(dispatcher.holdings.add(&grant.key, limit)),
                 is_capped: false,
                 is_renewing: false,
+                is_renewed_by_hand: false,
                 has_running_job: false,
                 signals_release: false,
                 renewals: 0,
@@ -214,6 +217,13 @@ impl HeldLease {
 
     pub(crate) fn remaining(&self) -> Duration {
         self.state().remaining()
+    }
+
+    /// Returns whether the server may have let the grant expire by now. Unlike
+    /// [`remaining`](Self::remaining), this ignores a loss and the caller's maximum hold, neither
+    /// of which ends the grant on the server.
+    pub(crate) fn is_past_deadline(&self) -> bool {
+        self.lock().validity.remaining().is_zero()
     }
 
     pub(crate) fn loss(&self) -> Option<Loss> {
@@ -280,6 +290,10 @@ impl HeldLease {
 
     pub(crate) fn set_renewing(&self, is_renewing: bool) {
         self.lock().is_renewing = is_renewing;
+    }
+
+    pub(crate) fn set_renewed_by_hand(&self) {
+        self.change(|state| state.is_renewed_by_hand = true);
     }
 
     pub(crate) fn set_running_job(&self) {
@@ -433,7 +447,9 @@ impl HeldLease {
             let obstacle = self.dispatcher.obstacle();
             let obstacle = obstacle.filter(|_| state.has_unanswered_renewal);
             let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));
-            let advice = match loss == Loss::Expired && !state.is_renewing {
+            // A holder that renews by hand wants to lose its lock when it stalls.
+            let is_renewed = state.is_renewing || state.is_renewed_by_hand;
+            let advice = match loss == Loss::Expired && !is_renewed {
                 true if !self.is_renewable => " (an old server cannot renew it)",
                 true => " (work that can outlast its lease needs `.renew()`)",
                 false => "",

@@ -20,6 +20,7 @@ mod frames;
 mod heartbeat;
 #[cfg(feature = "testing")]
 mod in_memory;
+mod late_release;
 mod leadership;
 mod lease;
 mod level4;

@@ -211,6 +211,40 @@ async fn only_a_lock_without_renewal_is_advised_to_renew() {
     }
 }
 
+#[cfg(all(feature = "testing", feature = "tracing"))]
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_was_renewed_by_hand_is_not_advised_to_renew() {
+    let logged = capture_log();
+    let client = crate::testing::Server::new().client().unwrap();
+    // A renewal after the loss comes too late to count.
+    for (key, after_ms, is_advised) in [("log-watchdog", 1000, false), ("log-tardy", 3000, true)] {
+        let ticket = client.lock(key, ms(0)).lease(ms(3000)).await.unwrap();
+        sleep(ms(after_ms)).await;
+        assert_eq!(ticket.renew().await.is_err(), is_advised);
+        ticket.lost().await;
+        let said = logged(key).join(" ");
+        assert!(said.contains("the lease was not renewed in time"), "{said}");
+        assert_eq!(said.contains("`.renew()`"), is_advised, "{said}");
+    }
+}
+
+#[cfg(all(feature = "testing", feature = "tracing"))]
+#[tokio::test(start_paused = true)]
+async fn a_key_that_was_renewed_only_during_the_wait_for_another_is_advised_to_renew() {
+    let logged = capture_log();
+    let client = crate::testing::Server::new().client().unwrap();
+    let later = client.lock("z", ms(0)).await.unwrap();
+    let request = client.lock_all(["log-first-key", "z"], ms(0));
+    let (tickets, ()) = tokio::join!(request.lease(ms(3000)), async {
+        sleep(ms(5000)).await;
+        drop(later);
+    });
+    let tickets = tickets.unwrap();
+    tickets.iter().next().unwrap().lost().await;
+    let said = logged("log-first-key").join(" ");
+    assert!(said.contains("`.renew()`"), "{said}");
+}
+
 #[cfg(feature = "tracing")]
 #[tokio::test(start_paused = true)]
 async fn a_lock_of_an_old_server_is_not_advised_to_renew() {

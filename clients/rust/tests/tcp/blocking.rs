@@ -49,6 +49,27 @@ fn calls_block_and_releases_go_on_in_the_background() {
 }
 
 #[test]
+fn work_that_ended_in_time_survives_a_reply_that_comes_after_its_lease() {
+    const LEASE: Duration = Duration::from_secs(3);
+    let runtime = Runtime::new().unwrap();
+    let (listener, address) = runtime.block_on(listener());
+    let server = runtime.spawn(async move {
+        let mut peer = Peer::handshake(listener.accept().await.unwrap().0).await;
+        let acquire = peer.acquire().await;
+        peer.grant(1, &acquire).await;
+        let release = peer.release().await;
+        tokio::time::sleep(LEASE).await;
+        peer.not_current(&release).await;
+        peer
+    });
+    let builder = Client::builder().addresses([address]).token("secret");
+    let client = builder.probing(false).build_blocking().unwrap();
+    let request = client.lock("k", Duration::ZERO).lease(LEASE);
+    assert_eq!(request.run(|_| 7).unwrap(), 7);
+    runtime.block_on(server).unwrap();
+}
+
+#[test]
 fn work_under_a_lock_blocks_too() {
     let runtime = Runtime::new().unwrap();
     let (listener, address) = runtime.block_on(listener());

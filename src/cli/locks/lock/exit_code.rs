@@ -9,7 +9,8 @@
 //! ticket as not current, whatever the servers reply. Any other result is a loss too, unless the
 //! lease had not expired and only the proof is missing. That is the case if no reply came at all,
 //! or if a reply was lost and the retry found that the grant had ended, which the first try may
-//! have caused.
+//! have caused. The same holds if an outage delayed the release until the lease had expired. The
+//! client reports the last two cases as [`ReleaseOutcome::Over`].
 
 use std::time::Duration;
 

@@ -487,5 +487,7 @@ async fn keep(
             _ = signals.next() => return false,
         }
     }
-    true
+    // The lease may have expired during the last step. The command had ended by then, but the
+    // release of a lost ticket would count against it. A refusal still does.
+    !tickets.remaining().is_zero() || tickets.loss() == Some(Loss::Refused)
 }
