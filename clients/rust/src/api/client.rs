@@ -361,9 +361,10 @@ impl Client {
     ///
     /// The wait has no time limit, and outlasts failovers and outages. Drop the future to end it.
     ///
-    /// One call wins one term. By default, the term is lost when no renewal has succeeded for 20 s,
-    /// and another candidate can lead 10 s later. Nothing cancels the leader's work for you, so
-    /// select on [`Leadership::lost`](crate::Leadership::lost), and then call `elect` again.
+    /// One call wins one term. By default, the term is lost when no renewal has succeeded for
+    /// 6.7 s, and another candidate can lead 3.3 s later. Nothing cancels the leader's work for
+    /// you, so select on [`Leadership::lost`](crate::Leadership::lost), and then call `elect`
+    /// again.
     ///
     /// Dropping the leadership resigns in the background. Await [`close`](Self::close) before
     /// `main` returns, or the successor may have to wait for the rest of the lease.

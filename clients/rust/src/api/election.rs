@@ -8,7 +8,11 @@ use wire::{Holder, Key, Token};
 
 use crate::call::carrier::Carrier as _;
 use crate::lease::held::LossPolicy;
-use crate::{Acquire, DEFAULT_LEASE, Error, Loss, ReleaseOutcome, Ticket, Watch};
+use crate::{Acquire, Error, Loss, ReleaseOutcome, Ticket, Watch};
+
+/// The lease of a term unless it is set. It is shorter than a lock's, because no one leads for that
+/// long after a leader has crashed.
+const ELECTION_LEASE: Duration = Duration::from_secs(10);
 
 /// The shortest time between two requests of a candidate.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,12 +38,12 @@ impl Elect {
     pub(super) fn new(acquire: Acquire) -> Self {
         Self {
             acquire,
-            lease: DEFAULT_LEASE,
+            lease: ELECTION_LEASE,
             work_budget: None,
         }
     }
 
-    /// Sets how soon a leader that has crashed is replaced: 1 to 250 s. It is 30 s unless set. With
+    /// Sets how soon a leader that has crashed is replaced: 1 to 250 s. It is 10 s unless set. With
     /// a longer lease, a term survives a longer outage or pause.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
@@ -48,7 +52,8 @@ impl Elect {
 
     /// Sets the work budget: the time that the leader has to stop if renewals fail. With a lease of
     /// 15 s and a budget of 3 s, [`Leadership::lost`] ends 12 s after the last renewal that
-    /// succeeded. The budget must be shorter than the lease.
+    /// succeeded. The budget must be shorter than the [lease](Self::lease), which is 10 s by
+    /// default, so choose the two together.
     ///
     /// Unless set, the budget is a third of the lease, and a process that was paused into that last
     /// third tries a renewal before it gives up. See [`Ticket::is_lost`] for the exception.
@@ -139,8 +144,8 @@ impl Leadership {
     }
 
     /// Returns whether the leader must stop, as [`Ticket::is_lost`] does for a lock. By default,
-    /// the check fails once 20 s have passed since the last renewal, or when a renewal was refused.
-    /// A lost term stays lost.
+    /// the check fails once 6.7 s have passed since the last renewal, or when a renewal was
+    /// refused. A lost term stays lost.
     pub fn is_lost(&self) -> bool {
         self.loss().is_some()
     }

@@ -105,7 +105,7 @@ async fn the_budget_of_several_keys_counts_from_the_last_grant() {
 
 /// Wins an election with a lease of 30 s and the default margin.
 async fn lead(client: &Client, peer: &mut Peer) -> crate::Leadership {
-    let (leadership, ()) = tokio::join!(client.elect("k", ""), async {
+    let (leadership, ()) = tokio::join!(client.elect("k", "").lease(ms(30_000)), async {
         let attempt = peer.attempt().await;
         peer.grant_attempt(7, &attempt).await;
     });

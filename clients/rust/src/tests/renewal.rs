@@ -193,7 +193,8 @@ async fn many_tickets_are_all_renewed_with_few_watches_while_acquires_are_at_the
 #[tokio::test(start_paused = true)]
 async fn an_elected_leader_stays_until_only_its_notice_is_left_and_never_returns() {
     let (mut server, client, mut peer) = connected4().await;
-    let elected = client.elect("k", "host:80").work_budget(ms(15_000));
+    let elected = client.elect("k", "host:80").lease(ms(30_000));
+    let elected = elected.work_budget(ms(15_000));
     let (leadership, ()) = tokio::join!(elected, async {
         let attempt = peer.attempt().await;
         assert_eq!((attempt.label.as_str(), attempt.wait.0), ("host:80", 255));
