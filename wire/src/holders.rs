@@ -15,19 +15,12 @@ pub struct Holder {
     pub token: Token,
     /// Its description of itself; empty if it gave none.
     pub label: Label,
-    /// The number of its permit, if the list's source knows it. A server's reply to a watch has no
-    /// slots, so this is `None` in a list that a client has received.
-    pub slot: Option<u16>,
 }
 
 impl Holder {
-    /// Makes a holder whose slot is unknown.
+    /// Makes a holder.
     pub fn new(token: Token, label: Label) -> Self {
-        Self {
-            token,
-            label,
-            slot: None,
-        }
+        Self { token, label }
     }
 }
 
@@ -109,11 +102,9 @@ impl Holders {
 
     /// Returns a copy of each holder.
     pub fn to_vec(&self) -> Vec<Holder> {
-        let mut slots = self.slots.iter().copied();
         let holder = |(token, label): (Token, &str)| Holder {
             token,
             label: label.parse().expect("the labels of a list are checked"),
-            slot: slots.next(),
         };
         self.iter().map(holder).collect()
     }

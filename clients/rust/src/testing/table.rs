@@ -341,11 +341,7 @@ impl LockTable {
 
 impl Lock {
     fn holders(&self) -> Vec<Holder> {
-        let holder = |grant: &Grant| {
-            let mut holder = Holder::new(grant.token, grant.label.clone());
-            holder.slot = Some(grant.slot);
-            holder
-        };
+        let holder = |grant: &Grant| Holder::new(grant.token, grant.label.clone());
         self.grants.iter().map(holder).collect()
     }
 

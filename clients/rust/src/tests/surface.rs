@@ -153,7 +153,7 @@ async fn several_keys_are_locked_listed_and_released_as_a_new_user_expects() -> 
         listed.push((ticket.key().as_str(), ticket.slot()));
     }
     assert_eq!(listed, [("a", Some(1)), ("b", Some(0))]);
-    assert_eq!(server.holders("a")[1].slot, Some(1));
+    assert_eq!(server.holders("a"), client.holders("a").await?);
     first.release().await?;
     tickets.release().await?;
     Ok(())
