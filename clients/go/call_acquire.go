@@ -1,5 +1,10 @@
 package ticketing
 
+// This file runs one acquire call against real servers. The call draws a claim, and makes attempts (call_attempt.go)
+// until one is granted or a failure is final. An attempt is open if it was sent and no reply has refused it. If the
+// call fails with an open attempt, it withdraws the claim: it asks the leader to end whatever the claim holds or waits
+// for.
+
 import (
 	"context"
 	"crypto/rand"
@@ -9,24 +14,28 @@ import (
 	"time"
 )
 
-// A claim ties the attempts of one call together. The lock mu of the connections guards it.
+// A claim is the random secret that all attempts of one call share. The lock mu of the connections guards its state.
 //
-// It handles a grant whose reply was lost. A higher attempt replaces such a grant, and a call that ends without a ticket
-// withdraws it. So the grant of an older attempt is never used, and never released by its token.
+// Handles: a grant whose reply was lost. A later attempt replaces such a grant, and a call that ends without a ticket
+// withdraws it. So the grant of an earlier attempt is never used, and never released by its token.
 type claim struct {
-	id       claimID
-	key      string
+	id  claimID
+	key string
+	// attempts counts the attempts that were sent. Each carries its number, so the leader knows which is the latest.
 	attempts uint32
-	// openAttempts counts the attempts that may hold the key or wait for it: all but those that a server refused.
+	// openAttempts counts the attempts that may hold the key or wait for it: all except those that a server refused.
 	openAttempts int
-	// isUnwanted is true once the call has ended without a ticket.
-	isUnwanted    bool
+	// isUnwanted is true once the call has ended without a ticket. A grant that arrives then is given back.
+	isUnwanted bool
+	// isWithdrawing is true while a withdrawal is in progress, so that no second one starts.
 	isWithdrawing bool
-	// mayUseBacklog is true if a release or withdrawal that gets no answer continues in the backlog.
+	// mayUseBacklog is true if a release or withdrawal that gets no reply continues in the backlog.
 	mayUseBacklog bool
+	// wasBacklogged is true once a release or withdrawal has been added to the backlog.
 	wasBacklogged bool
 }
 
+// acquire runs one call. If it returns an error, any grant that the call may have got is ended in the background.
 func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
 	claim := &claim{key: r.key, mayUseBacklog: r.retries && r.holder == "" && !r.isJob}
 	if _, err := rand.Read(claim.id[:]); err != nil {
@@ -39,6 +48,8 @@ func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
 	defer c.mu.Unlock()
 	switch {
 	case err == nil && ctx.Err() != nil:
+		// The grant arrived as the call was cancelled. It is held until it has been given back, so the error is not
+		// definitive.
 		c.giveBack(granted)
 		return grant{}, &causedError{ErrIndeterminate, ctx.Err()}
 	case err == nil && c.isClosing:
@@ -51,21 +62,27 @@ func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
 	return grant{}, err
 }
 
-// makeAttempts sends an acquire until a node does not refuse it and, if it retries, until it has an answer that is final.
+// makeAttempts makes attempts until one is granted, an error is final, or the call's deadline has passed. An attempt
+// whose node refused the session is always repeated on another. After a lost connection or a busy server, only a call
+// with Retry continues.
 func (c *connections) makeAttempts(ctx context.Context, r request, claim *claim) (grant, error) {
-	// isLost is true if a request without the claim may have been granted. No later answer tells what became of it.
+	// wasQueued is true once an attempt has waited in a leader's queue. isLost is true if an attempt without the claim
+	// may have been granted. No later reply tells what became of such an attempt.
 	wasQueued, isLost := false, false
+	// failed turns the last error into the call's error, which must also be true of the earlier attempts.
 	failed := func(err error) (grant, error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		// A 'T' shows that the claim does not hold the key, and a forbidden or invalid call fails with each of its attempts.
-		// If the name holds the key, the call continues by name, and the claim is withdrawn.
+		// These errors hold for the open attempts too. A timeout from the leader proves that the claim does not hold
+		// the key, and a forbidden or invalid call fails in each of its attempts. If a sticky lock's name already holds
+		// the key, the call continues by name, and the claim is withdrawn.
 		isFinal := err == ErrTimeout || err == ErrForbidden || err == errHeldByName || errors.Is(err, ErrInvalidInput)
 		isUnknown := isLost || claim.openAttempts > 0 && !isFinal
 		if isUnknown && IsDefinitive(err) {
 			return grant{}, unknownOutcome(err)
 		}
 		if wasQueued && isUnserved(err) {
+			// No leader is available now, but the wait in a leader's queue showed that others held the lock.
 			return grant{}, ErrTimeout
 		}
 		return grant{}, err
@@ -83,11 +100,15 @@ func (c *connections) makeAttempts(ctx context.Context, r request, claim *claim)
 		case err == errRefused || err == errRepeat:
 			continue
 		case err == errRefusedInQueue:
+			// Make another attempt if there is time left. Otherwise the call has timed out.
 			wasQueued, err = true, ErrTimeout
 		case waitsAndRetries && err == ErrAuth:
+			// The auth token may be in rotation. route waits for a new one, unless the credentials have never worked.
 		case r.retries && err == ErrIndeterminate:
+			// The attempt may have been granted. Under a claim, the next attempt replaces that grant.
 			isLost = isLost || !isClaimed
 		case waitsAndRetries && isPassing(err):
+			// The server is busy, so back off.
 			refusals++
 			sleep(shorter(pause(refusals, mathrand.Float64()), time.Until(r.deadline)), ctx.Done(), c.closing)
 		default:
@@ -99,8 +120,9 @@ func (c *connections) makeAttempts(ctx context.Context, r request, claim *claim)
 	}
 }
 
-// unknownOutcome turns the error of a call's last attempt into that of the call. It must not match an error which
-// promises that nothing is held.
+// unknownOutcome returns the error of a call in which an earlier request may have been executed. The result must not
+// match an error which promises that nothing is held. So it keeps only the text of last, unless last is a cancellation
+// or ErrClosed.
 func unknownOutcome(last error) error {
 	if last == context.Canceled || last == context.DeadlineExceeded || last == ErrClosed {
 		return &causedError{ErrIndeterminate, last}
@@ -108,13 +130,14 @@ func unknownOutcome(last error) error {
 	return &causedError{ErrIndeterminate, errors.New("a request was lost, and then: " + last.Error())}
 }
 
+// discard gives back a grant, for a caller that does not hold mu.
 func (c *connections) discard(g grant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.giveBack(g)
 }
 
-// giveBack is discard for a caller that has the lock mu.
+// giveBack releases, in the background, a grant that no caller will receive. The caller holds mu.
 func (c *connections) giveBack(g grant) {
 	if g.claim != nil {
 		c.withdraw(g.claim)
@@ -123,7 +146,8 @@ func (c *connections) giveBack(g grant) {
 	}
 }
 
-// withdraw abandons a claim, and ends in the background whatever it may hold or wait for. The caller has the lock mu.
+// withdraw marks a claim as unwanted. If the claim has an open attempt, withdraw asks the leader, in the background, to
+// end whatever the claim holds or waits for. The caller holds mu.
 func (c *connections) withdraw(claim *claim) {
 	claim.isUnwanted = true
 	if claim.openAttempts == 0 || claim.isWithdrawing {
@@ -133,11 +157,12 @@ func (c *connections) withdraw(claim *claim) {
 	c.releaseInBackground(withdrawalQuery(claim, 0), func() { claim.isWithdrawing = false })
 }
 
-// releaseInBackground needs the lock mu, and calls ended under it.
+// releaseInBackground runs a release or a withdrawal in a goroutine, for which close waits. The caller holds mu, and
+// ended is called with mu held.
 func (c *connections) releaseInBackground(q query, ended func()) {
 	c.calls++
 	go func() {
-		// A failure is logged.
+		// runRelease logs a failure.
 		_, _ = c.runRelease(q)
 		c.mu.Lock()
 		defer c.mu.Unlock()

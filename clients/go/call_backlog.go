@@ -1,31 +1,34 @@
 package ticketing
 
+// This file keeps the backlog: the releases and withdrawals of calls with Retry that got no reply in their first 5 s.
+// runRelease adds them, and background goroutines repeat them until a leader replies.
+
 import (
 	"context"
 	"time"
 )
 
 const (
-	// backlogTimeout is the time for which a request continues. It is well above the longest lease, because leases do not
-	// count the time without a leader.
+	// backlogTimeout is the time for which a request is repeated. It is well above the longest lease, because leases do
+	// not count the time without a leader.
 	backlogTimeout = 10 * time.Minute
 	// backlogMax is the maximum number of waiting requests: as many as the locks that a cluster can hold.
 	backlogMax = 65_536
-	// backlogInFlightMax is the maximum number in flight. Renewals share the server's 512 places with them.
+	// backlogInFlightMax is the maximum number of requests in flight. A server accepts 512 releases and renewals at a
+	// time, and the backlog must leave room for the renewals.
 	backlogInFlightMax = 64
 )
 
-// A backlog has the releases and withdrawals of calls with Retry that got no answer in their 5 s. The lock mu of the
-// connections guards it.
+// A backlog has the requests that wait to be repeated. The lock mu of the connections guards it.
 //
-// It handles a key that stays locked for the rest of its lease, because its holder finished during an outage. The request
-// is repeated until a leader answers. It names the call's claim, so however late it arrives, it cannot end another call's
-// grant.
+// Handles: a key that stays locked for the rest of its lease, because its holder finished during an outage. Each
+// request names its call's claim, so however late it arrives, it cannot end another call's grant.
 //
-// Sticky locks and runs stay out: a late release could overtake a finish, and cost the record. Close does not wait for
-// an answer to the backlog.
+// Sticky locks and runs do not use the backlog, because a late release could overtake a run's finish, and the record
+// would be lost. Close does not wait for the backlog's replies.
 type backlog struct {
 	waiting []backlogEntry
+	// senders counts the goroutines that run drainBacklog. Each has one request in flight.
 	senders int
 }
 
@@ -34,7 +37,8 @@ type backlogEntry struct {
 	deadline time.Time
 }
 
-// addToBacklog takes a release or withdrawal that has failed, and reports whether it continues.
+// addToBacklog adds a release or withdrawal that has failed. It returns false if the request is not going to be
+// repeated.
 func (c *connections) addToBacklog(q query) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -51,6 +55,7 @@ func (c *connections) addToBacklog(q query) bool {
 	return true
 }
 
+// drainBacklog runs the waiting requests one at a time, until none is left or the client closes.
 func (c *connections) drainBacklog() {
 	defer c.tasks.Done()
 	c.mu.Lock()
@@ -68,7 +73,7 @@ func (c *connections) drainBacklog() {
 	c.backlog.senders--
 }
 
-// wasBacklogged reports whether the backlog may have ended the claim's grant.
+// wasBacklogged reports whether a request in the backlog may have ended the claim's grant.
 func (c *connections) wasBacklogged(claim *claim) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,5 +1,15 @@
 package ticketing
 
+// This file sends queries. A query is a request that is safe to repeat on any connection: a renewal, a release, a
+// withdrawal, a poll of a watch, or a step of a sticky lock or a run. The file has three parts:
+//
+//   - runQuery sends a query to the leader, and sends it again whenever its session ends or the leader changes.
+//   - The session's methods match replies to the queries that were sent. They run with the lock mu of the connections
+//     held, except for handleOverdue, which takes it.
+//   - The backend's methods, from release on, each build one kind of query and interpret its reply.
+//
+// Frames are identified by their op, a letter. connection_wire.go lists them.
+
 import (
 	"context"
 	"errors"
@@ -9,8 +19,8 @@ import (
 	"time"
 )
 
-// ticketWatchesMax is the number of unanswered watches on a session at which tickets start no more. It leaves most of
-// the server's 1,024 for the user's own.
+// ticketWatchesMax is the number of unanswered watches on a session at which tickets start no more. The server allows
+// 1,024, so this leaves most for the user's own watches.
 const ticketWatchesMax = 256
 
 var (
@@ -18,28 +28,32 @@ var (
 	errNoContact     = errors.New("no leader has the watch")
 )
 
-// A query is a request that is safe to repeat on any node: a renewal, a release, a withdrawal, a watch or a step.
+// A query describes a request that is safe to repeat on any node.
 type query struct {
 	need
 	key string
-	// token is that of a release by token alone, whose answer has no owner.
+	// token is set for a release by token alone. Its reply has no owner id, so it is matched by token and key.
 	token uint64
-	// claim is that of a withdrawal, or of a release by token and claim.
+	// claim is set for a withdrawal, and for a release by token and claim.
 	claim *claim
-	// replyOp is the op of its answer, unless that is a 'b' or an 'N'.
+	// replyOp is the op of the reply that means success.
 	replyOp byte
-	frame   func(out []byte, owner uint64) []byte
-	// holder is that of a release by name.
+	// frame appends the request to out. owner is the id that the reply will carry.
+	frame func(out []byte, owner uint64) []byte
+	// holder is the name in a release by name.
 	holder     string
 	attributes attributes
-	// timeout is the time after which a connection that has not answered it is closed.
+	// timeout is the time after which a connection that has not replied is closed.
 	timeout time.Duration
-	// isTicketWatch is true for a watch that must stay within ticketWatchesMax.
+	// isTicketWatch is true for a ticket's watch of its own key, which must stay within ticketWatchesMax.
 	isTicketWatch bool
-	// needsContact makes it fail with errNoContact if it is overdue, or no leader has had it for contactTimeout.
+	// needsContact is true for a user's watch. The query then fails with errNoContact if its reply is overdue, or if no
+	// leader has had it for contactTimeout.
 	needsContact bool
 }
 
+// releaseQuery returns a release by token alone. Token 0 releases nothing, so it serves to check a node, and such a
+// check does not wait for new credentials.
 func releaseQuery(key string, token uint64) query {
 	return query{
 		need: need{outlastsClose: true, awaitsCredentials: token != 0}, key: key, token: token, replyOp: 'R',
@@ -48,6 +62,8 @@ func releaseQuery(key string, token uint64) query {
 	}
 }
 
+// withdrawalQuery returns a request that ends the claim's grant with this token. With token 0 it ends whatever the
+// claim holds or waits for.
 func withdrawalQuery(claim *claim, token uint64) query {
 	return query{
 		need: need{isLevel4: true, hasClaim: true, outlastsClose: true, awaitsCredentials: true},
@@ -57,7 +73,9 @@ func withdrawalQuery(claim *claim, token uint64) query {
 	}
 }
 
+// stepQuery returns the request for a step of a sticky lock or a run.
 func stepQuery(s step) query {
+	// These steps end a run or begin a release by name, so a closing client still sends them.
 	outlastsClose := s.kind == stepFinish || s.kind == stepRetry || s.kind == stepLookUp
 	q := query{
 		need: need{isLevel4: true, hasClaim: s.claim != nil, outlastsClose: outlastsClose, awaitsCredentials: true},
@@ -70,30 +88,33 @@ func stepQuery(s step) query {
 	return q
 }
 
-// A sentQuery is a question that was sent on one session.
+// A sentQuery is a query that was sent on one session. Each repeat of the query is a new sentQuery.
 type sentQuery struct {
 	query
 	queryResult
-	// done takes one value: nil once the answer is complete.
+	// done has room for one value: nil once queryResult is complete, or the reason to stop waiting for this session.
 	done       chan error
 	isAnswered bool
-	overdue    *time.Timer
+	// overdue calls handleOverdue after the query's timeout.
+	overdue *time.Timer
 }
 
+// A queryResult is the reply to a query, with what is needed to interpret it.
 type queryResult struct {
 	reply
-	sentAt  reading
-	holders []Holder
-	// replyAttributes has the attributes of the reply.
+	sentAt reading
+	// holders are those that a poll has listed.
+	holders         []Holder
 	replyAttributes attributes
-	// wasSent is true if a try without an answer may have been executed.
+	// wasSent is true if the query was also sent in a try that got no reply, and that may have been executed.
 	wasSent bool
 }
 
-// runQuery sends a question to whichever node leads, until it is answered or the deadline has passed.
+// runQuery sends a query to whichever node leads, until it gets a reply or the deadline passes. After an error, only
+// wasSent is set in the result.
 func (c *connections) runQuery(ctx context.Context, deadline time.Time, q query) (queryResult, error) {
 	defer c.use()()
-	// Close waits for releases and withdrawals, and ends the others.
+	// Close interrupts a query, unless the query outlasts it, as a release does. A nil channel is never ready.
 	closing := c.closing
 	if q.outlastsClose {
 		closing = nil
@@ -102,6 +123,8 @@ func (c *connections) runQuery(ctx context.Context, deadline time.Time, q query)
 	defer timer.Stop()
 	for wasSent, hadLeader := false, true; ; {
 		if q.needsContact && hadLeader {
+			// The time to find a leader restarts only if the last try reached one, so refusals by followers cannot
+			// extend it.
 			deadline = time.Now().Add(contactTimeout)
 		}
 		session, err := c.route(ctx, deadline, q.need)
@@ -126,21 +149,25 @@ func (c *connections) runQuery(ctx context.Context, deadline time.Time, q query)
 		if err == nil {
 			result := sent.queryResult
 			if result.op == 'b' && result.replyAttributes.refusal() != nil {
+				// A refusal whose attributes name a cause is definitive, whatever the query.
 				return queryResult{}, result.replyAttributes.refusal()
 			}
 			result.wasSent = wasSent
 			return result, nil
 		}
+		// Only errRefused proves that this try was not executed.
 		wasSent = wasSent || err != errRefused
 		if err != errRepeat && err != errRefused {
 			return queryResult{wasSent: wasSent}, err
 		}
 		c.mu.Lock()
+		// A node that kept the query this long without refusing it counts as a leader too.
 		hadLeader = session.hasServed || readClocks().since(sent.sentAt) > contactTimeout
 		c.mu.Unlock()
 	}
 }
 
+// sendQuery adds a query to the session's output. If the query cannot be sent, its channel done gets the error at once.
 func (s *session) sendQuery(q query) *sentQuery {
 	sent := &sentQuery{query: q, done: make(chan error, 1)}
 	switch {
@@ -150,7 +177,8 @@ func (s *session) sendQuery(q query) *sentQuery {
 	case q.isTicketWatch && s.watches >= ticketWatchesMax:
 		sent.report(errNoRoomToWatch)
 		return sent
-	case q.replyOp == 'h':
+	case q.replyOp == 'h': // a poll
+		// A poll waits on the server, so a dead connection would go unnoticed without the heartbeat.
 		s.watches++
 		s.startHeartbeat()
 	}
@@ -168,6 +196,7 @@ func (s *session) sendQuery(q query) *sentQuery {
 	return sent
 }
 
+// eachQuery calls do for each query that has no reply yet, including the releases by token alone.
 func (s *session) eachQuery(do func(*sentQuery)) {
 	for _, sent := range s.queries {
 		do(sent)
@@ -179,6 +208,7 @@ func (s *session) eachQuery(do func(*sentQuery)) {
 	}
 }
 
+// hasQuery reports whether an unanswered query matches. It ignores the releases by token alone.
 func (s *session) hasQuery(matches func(*sentQuery) bool) bool {
 	for _, sent := range s.queries {
 		if matches(sent) {
@@ -188,7 +218,8 @@ func (s *session) hasQuery(matches func(*sentQuery) bool) bool {
 	return false
 }
 
-// handleOverdue closes a connection on which a query is overdue: its host may be gone, or its process stopped.
+// handleOverdue closes a connection on which a query has had no reply for its timeout. The node's host may be gone, or
+// its process stopped. The session's queries then move to another session.
 func (s *session) handleOverdue(sent *sentQuery) {
 	s.backend.mu.Lock()
 	defer s.backend.mu.Unlock()
@@ -196,11 +227,13 @@ func (s *session) handleOverdue(sent *sentQuery) {
 		return
 	}
 	if sent.replyOp == 'k' {
-		// A node that answers other renewals is only slow. A new connection would put this one behind them all.
+		// This is a renewal. A node that answers other renewals is only slow, and on a new connection this one would
+		// queue behind them all.
 		if left := sent.timeout - time.Since(s.renewedAt); left > 0 {
 			sent.overdue.Reset(left)
 			return
 		}
+		// The lease is running out, so try the other nodes without waiting for them to announce a leader.
 		s.backend.routes.hurry()
 	}
 	if sent.needsContact {
@@ -209,7 +242,7 @@ func (s *session) handleOverdue(sent *sentQuery) {
 	s.end(endLost, "")
 }
 
-// handleReleaseReply takes an 'R' or an 'N'.
+// handleReleaseReply handles the reply to a release by token alone, which is "released" or "not current".
 func (s *session) handleReleaseReply(r reply) {
 	if sent := s.takeRelease(r); sent != nil {
 		s.completeQuery(sent)
@@ -218,7 +251,8 @@ func (s *session) handleReleaseReply(r reply) {
 	}
 }
 
-// takeRelease removes the release that a reply answers. It returns nil if there is none.
+// takeRelease removes the oldest release with the reply's token and key, and stores the reply in it. It returns nil if
+// there is none.
 func (s *session) takeRelease(r reply) *sentQuery {
 	id := releaseID{r.number, r.body}
 	queries := s.releases[id]
@@ -235,10 +269,13 @@ func (s *session) takeRelease(r reply) *sentQuery {
 	return sent
 }
 
+// handleQueryReply handles the reply to any other query, which it finds by the owner id. A reply that does not fit its
+// query ends the session.
 func (s *session) handleQueryReply(r reply) {
 	sent := s.queries[r.number]
 	key := r.body
 	if r.op == 'U' {
+		// In the reply to a step of a run, the record's label may follow the key.
 		key, _, _ = strings.Cut(key, " ")
 	}
 	if sent == nil || sent.key != key || r.op != sent.replyOp && r.op != 'b' || r.op == 'h' && r.detail > holdersMax {
@@ -247,12 +284,14 @@ func (s *session) handleQueryReply(r reply) {
 	}
 	sent.reply, sent.replyAttributes = r, s.attributes
 	if r.op == 'h' && r.detail > 0 {
+		// The reply to a poll has only the number of holders. Each holder follows in a frame of its own.
 		s.listing = sent
 	} else {
 		s.completeQuery(sent)
 	}
 }
 
+// handleHolder adds a holder to the poll whose reply is arriving. The last holder completes the poll.
 func (s *session) handleHolder(holder Holder) {
 	sent := s.listing
 	if sent.holders = append(sent.holders, holder); len(sent.holders) == int(sent.detail) {
@@ -261,49 +300,56 @@ func (s *session) handleHolder(holder Holder) {
 	}
 }
 
+// completeQuery updates the session for a query whose reply is complete, and wakes the query's caller.
 func (s *session) completeQuery(sent *sentQuery) {
+	// takeRelease has already removed a release by token alone.
 	if sent.replyOp != 'R' {
 		delete(s.queries, sent.number)
 	}
 	sent.isAnswered = true
 	sent.overdue.Stop()
 	switch sent.replyOp {
-	case 'R', 'd':
+	case 'R', 'd': // a release or a withdrawal
+		// A release or a withdrawal does not wait in a key's queue, so it measures the round trip.
 		if s.roundTrip = readClocks().since(sent.sentAt); sent.sentAt.after(s.answeredUpTo) {
 			s.answeredUpTo = sent.sentAt
 		}
-	case 'h':
+	case 'h': // a poll
 		s.watches--
-	case 'k':
+	case 'k': // a renewal
 		s.renewedAt = time.Now()
 	}
 	sent.report(nil)
 }
 
-// report tells the caller, if it still waits.
+// report wakes the query's caller with err. It does nothing if an earlier result is still unread.
 func (q *sentQuery) report(err error) {
 	offer(q.done, err)
 }
 
+// release ends a ticket's grant. isLost is true if its lease may have ended already.
 func (c *connections) release(g grant, isLost bool) (ReleaseOutcome, error) {
 	if g.claim == nil {
 		return c.releaseUnclaimed(g, isLost)
 	}
-	// The claim tells this grant from a later one with the same token, as after the restart of a single server.
+	// The claim distinguishes this grant from a later one with the same token, as after the restart of a single server.
 	outcome, err := c.runRelease(withdrawalQuery(g.claim, g.token))
 	if err == ErrForbidden {
-		// As for a release by token alone.
+		// A forbidden release by token alone gets "not current" from the server, so report the same here.
 		return NotCurrent, nil
 	}
 	if outcome == NotCurrent && !isLost && c.wasBacklogged(g.claim) {
-		// The caller has repeated a release that failed, and must not conclude that it had lost the lock.
+		// The caller has repeated a release that failed. The backlog may have completed the first one, so the caller
+		// must not conclude that it had lost the lock.
 		return Over, nil
 	}
 	return outcome, err
 }
 
-// releaseName looks the token up first. An 'x' without one would end whichever grant the name has when it arrives, which
-// can be long after its connection was closed.
+// releaseName releases the sticky grant of the name holder, if it has this token. Token 0 matches any grant.
+//
+// It looks the grant's token up first. A release without a token would end whichever grant the name has when the
+// request arrives, which can be long after its connection was closed.
 func (c *connections) releaseName(ctx context.Context, key, holder string, token uint64) (ReleaseOutcome, error) {
 	lookUp := stepQuery(step{kind: stepLookUp, grant: grant{key: key}, name: holder})
 	found, err := c.runQuery(context.Background(), time.Now().Add(releaseTimeout), lookUp)
@@ -312,13 +358,17 @@ func (c *connections) releaseName(ctx context.Context, key, holder string, token
 		// A look-up releases nothing, so the error is definitive even if the request was sent.
 		return 0, c.releaseFailed(key, err)
 	case token == 0 && ctx.Err() != nil:
-		// The caller has left, and may have released and acquired elsewhere since. So this may be a later grant.
+		// The caller has stopped waiting, and may have released and acquired elsewhere since. So the look-up may have
+		// found a later grant.
 		return 0, ctx.Err()
 	case found.op == 'S' && (token == 0 || token == found.second):
+		// The name holds the key, with the token that the caller meant.
 		token = found.second
 	case found.op == 'S' || cause == causeEnded:
+		// The name holds the key with another token, or not at all.
 		return NotCurrent, nil
 	case cause == causeHeldByName:
+		// The name holds the key under another identity.
 		return 0, errHeldByName
 	default:
 		return 0, c.releaseFailed(key, refusal(cause))
@@ -349,6 +399,8 @@ func (c *connections) discardNameRelease(key, holder string) {
 	}
 }
 
+// step sends one step of a sticky lock or a run, and decodes the reply. It fails with errEnded if the step's grant is
+// not current.
 func (c *connections) step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error) {
 	defer c.delayClose()()
 	result, err := c.runQuery(ctx, deadline, stepQuery(s))
@@ -356,37 +408,43 @@ func (c *connections) step(ctx context.Context, deadline time.Time, s step) (ste
 		if refusalCause(result.detail) == causeEnded {
 			return stepAnswer{}, errEnded
 		}
-		// A busy server has not looked at what an earlier try did.
+		// A busy server has not checked what an earlier try did, so the outcome stays unknown. Any other refusal is
+		// definitive.
 		err = refusal(refusalCause(result.detail))
 		result.wasSent = result.wasSent && isPassing(err)
 	}
+	// Naming a run changes nothing, so its error is always definitive.
 	if err != nil && result.wasSent && s.kind != stepNameRun {
 		return stepAnswer{}, unknownOutcome(err)
 	} else if err != nil {
 		return stepAnswer{}, err
 	}
+	// The reply's last byte is 1 if the state is durable. For a run, the byte before it is 1 if there is a record.
 	done := stepAnswer{attributes: result.replyAttributes, isVolatile: byte(result.detail) == 0 && s.kind != stepNameRun}
 	done.StickyGrant = StickyGrant{result.second, Forever, result.replyAttributes.slot(s.limit)}
 	_, done.label, _ = strings.Cut(result.body, " ")
 	done.isRecorded = result.detail>>8 == 1
+	// The highest number means a lease without end. Any other lease counts from before the step was sent.
 	if result.leftMs != math.MaxUint64 {
 		done.Remaining = grant{lease: time.Duration(result.leftMs) * time.Millisecond, since: result.sentAt}.remaining()
 	}
 	return done, nil
 }
 
-// runRelease sends a release or a withdrawal, for up to releaseTimeout.
+// runRelease runs a release or a withdrawal for up to releaseTimeout. If no reply comes, it passes the query to the
+// backlog where that is allowed. It logs every failure.
 func (c *connections) runRelease(q query) (ReleaseOutcome, error) {
 	result, err := c.runQuery(context.Background(), time.Now().Add(releaseTimeout), q)
 	switch {
 	case err != nil && result.wasSent:
 		err = &causedError{ErrIndeterminate, err}
 	case err != nil:
-	case result.op == 'b':
+	case result.op == 'b': // a refusal
 		return 0, c.releaseFailed(q.key, refusal(refusalCause(result.detail)))
-	case result.op == 'R' || result.op == 'd' && result.detail == 1:
+	case result.op == 'R' || result.op == 'd' && result.detail == 1: // this request ended the grant
 		return Released, nil
 	case result.wasSent:
+		// The grant had ended, but an earlier try of this release may be what ended it.
 		return Over, nil
 	default:
 		return NotCurrent, nil
@@ -404,6 +462,7 @@ func (c *connections) releaseFailed(key string, err error) error {
 	return err
 }
 
+// waitReady returns nil once a leader has replied.
 func (c *connections) waitReady(ctx context.Context) error {
 	// Only a leader answers a release, and token 0 changes nothing.
 	_, err := c.runQuery(ctx, deadlineOf(ctx), releaseQuery(readyKey, 0))
@@ -413,8 +472,10 @@ func (c *connections) waitReady(ctx context.Context) error {
 	return err
 }
 
+// renew asks the leader to make the grant last for lease from now. It tries until the deadline.
 func (c *connections) renew(ctx context.Context, g grant, lease time.Duration, deadline time.Time) (renewal, error) {
 	if g.claim == nil {
+		// Only a server that is too old for renewal grants without a claim.
 		return renewal{}, ErrUnsupported
 	}
 	result, err := c.runQuery(ctx, deadline, query{
@@ -435,6 +496,8 @@ func (c *connections) renew(ctx context.Context, g grant, lease time.Duration, d
 	return renewal{}, ErrRenewalRefused
 }
 
+// holders sends one poll of a key's holders. The server replies when their version differs from the poll's, or after
+// watchWait. Version 0 gets a reply at once.
 func (c *connections) holders(ctx context.Context, p poll) (listing, error) {
 	wait := watchWait
 	if p.version == 0 {

@@ -1,5 +1,8 @@
 package ticketing
 
+// This file has a client's settings. It reads them from the environment and from files, and checks them for New.
+// input.go parses the text of those variables and files. The auth token is kept out of everything that prints a Config.
+
 import (
 	"crypto/tls"
 	"crypto/x509"
@@ -43,20 +46,23 @@ type Config struct {
 	CAFile string
 	// NoFollow keeps a client with TLS to its Addresses, unless FollowLeader is set.
 	NoFollow bool
-	// loaded is the token from a variable or a file. fmt prints only the address of a string, whatever the verb and wherever
-	// the Config is stored.
+	// loaded is the token from a variable or a file. It is a pointer because fmt prints only the address of a *string,
+	// whatever the verb and wherever the Config is stored.
 	loaded *string
 }
 
-// loadedToken is the AuthToken of a Config whose token is in loaded. So a program can test, replace or clear that field.
+// loadedToken is the placeholder in AuthToken while the real token is in loaded. So a program can still test, replace
+// or clear AuthToken.
 const loadedToken = "[loaded from a variable or a file]"
 
+// load stores a token from a variable or a file, where fmt cannot print it. It ignores an empty token.
 func (c *Config) load(token []byte) {
 	if text := string(token); text != "" {
 		c.AuthToken, c.loaded = Secret(loadedToken), &text
 	}
 }
 
+// token returns the auth token to use: the loaded one, unless the program has replaced the placeholder.
 func (c *Config) token() []byte {
 	if string(c.AuthToken) == loadedToken {
 		return []byte(*c.loaded)
@@ -95,6 +101,7 @@ type noLogger struct{}
 func (noLogger) Debug(string, ...any) {}
 func (noLogger) Warn(string, ...any)  {}
 
+// standardLogger writes warnings to package log, and drops debug messages.
 type standardLogger struct{ noLogger }
 
 func (standardLogger) Warn(msg string, args ...any) {
@@ -137,6 +144,7 @@ func (c *Config) readAddresses(list string) error {
 	return nil
 }
 
+// useTokenFile sets TokenFile from its variable, and reads the file.
 func (c *Config) useTokenFile(path string) error {
 	if len(c.AuthToken) > 0 {
 		return errors.New("TICKETING_AUTH_TOKEN is set too: give one of them")
@@ -145,6 +153,7 @@ func (c *Config) useTokenFile(path string) error {
 	return c.readTokenFile()
 }
 
+// readTokenFile loads the token from TokenFile, if that is set. After an error the old token stays.
 func (c *Config) readTokenFile() error {
 	if c.TokenFile == "" {
 		return nil
@@ -160,11 +169,13 @@ func (c *Config) readTokenFile() error {
 	return err
 }
 
+// useCAFile sets CAFile from its variable, and reads the file.
 func (c *Config) useCAFile(path string) error {
 	c.CAFile = path
 	return c.readCAFile()
 }
 
+// readCAFile turns TLS on with the authorities in CAFile, if that is set. After an error the old authorities stay.
 func (c *Config) readCAFile() error {
 	if c.CAFile == "" {
 		return nil
@@ -177,6 +188,7 @@ func (c *Config) readCAFile() error {
 	if !authorities.AppendCertsFromPEM(normalisePEM(pem)) {
 		return errors.New("the file has no PEM certificate")
 	}
+	// Change a copy, because the program and the other connectors may share the old tls.Config.
 	if c.TLS = c.TLS.Clone(); c.TLS == nil {
 		c.TLS = &tls.Config{}
 	}
@@ -196,7 +208,8 @@ func (c *Config) readFollow(value string) error {
 	return nil
 }
 
-// checked returns a copy that the caller can no longer change, without duplicate addresses.
+// checked checks the settings, reads their files and fills in the defaults. It returns a copy that the caller can no
+// longer change, without duplicate addresses.
 func (c Config) checked() (Config, error) {
 	given, seen := c.Addresses, map[string]bool{}
 	c.Addresses = nil
@@ -217,7 +230,8 @@ func (c Config) checked() (Config, error) {
 	}
 	c.AuthToken = append([]byte(nil), c.AuthToken...)
 	c.TLS = c.TLS.Clone()
-	// A value that is set wins until it is refused: a program may have changed what ConfigFromEnv read.
+	// A token or authorities that are set win over their file until they are refused, because a program may have
+	// changed what ConfigFromEnv read.
 	var err error
 	if len(c.AuthToken) == 0 {
 		err = c.readTokenFile()
@@ -228,6 +242,8 @@ func (c Config) checked() (Config, error) {
 	if err != nil {
 		return c, &causedError{ErrInvalidInput, err}
 	}
+	// Following is the default only where TLS verifies the leader. Otherwise an attacker could choose where the client
+	// connects.
 	c.FollowLeader = c.FollowLeader || !c.NoFollow && c.TLS != nil && !c.TLS.InsecureSkipVerify
 	if c.Logger == nil {
 		c.Logger = noLogger{}
@@ -235,6 +251,7 @@ func (c Config) checked() (Config, error) {
 	return c, nil
 }
 
+// isAddress reports whether address is host:port with a numeric port, and short enough to fit into a frame.
 func isAddress(address string) bool {
 	_, port, err := net.SplitHostPort(address)
 	number, notPort := strconv.ParseUint(port, 10, 16)

@@ -1,5 +1,9 @@
 package ticketing
 
+// This file writes and reads attributes. An attribute is an optional name and value, sent as a frame of its own before
+// the request or reply that it belongs to. A flag is an attribute without a value. A reply has attributes only if its
+// request had one.
+
 import (
 	"fmt"
 	"strconv"
@@ -7,20 +11,22 @@ import (
 )
 
 const (
+	// attributesBytesMax is the protocol's limit for all attributes of one frame.
 	attributesBytesMax = 1024
 	// timeMax is the last second of the year 9999. No number in an attribute is larger.
 	timeMax = 253_402_300_799
-	// detailsFlag asks for the attributes of the reply, as every other attribute does too.
+	// detailsFlag only asks for the attributes of the reply. Any other attribute has that effect too.
 	detailsFlag attributes = "+details\n"
-	// retryFlag makes a finish leave its run to the next caller.
+	// retryFlag makes the finish of a failed run write no record, so that the next caller repeats the run.
 	retryFlag attributes = "+retry\n"
-	// peekFlag makes a begin only ask whether its run has a record.
+	// peekFlag makes the begin of a run only ask whether the run has a record.
 	peekFlag attributes = "+peek\n"
 )
 
 // attributes are those of one request or reply, as they are sent: "+name value\n" for each.
 type attributes string
 
+// attribute encodes one attribute. Join several with +.
 func attribute(name string, value any) attributes {
 	return attributes(fmt.Sprintf("+%s %v\n", name, value))
 }
@@ -34,6 +40,7 @@ func (a attributes) get(name string) (value string, found bool) {
 	return "", false
 }
 
+// number returns the value of a numeric attribute. A value that is malformed or out of range counts as absent.
 func (a attributes) number(name string) (value int64, found bool) {
 	text, _ := a.get(name)
 	if value, err := strconv.ParseInt(text, 10, 64); err == nil && value >= 0 && value <= timeMax {
@@ -47,7 +54,8 @@ func (a attributes) outcome() RunOutcome {
 	return RunOutcome(outcome)
 }
 
-// refusal returns the error for a 'b' that names its cause, known or not. Otherwise it returns nil.
+// refusal returns the error for a refusal whose attributes name a cause, even one that this client does not know.
+// Without that attribute it returns nil.
 func (a attributes) refusal() error {
 	cause, isNamed := a.get("cause")
 	message, _ := a.get("message")
@@ -60,13 +68,13 @@ func (a attributes) refusal() error {
 	return &subError{ErrUnsupported, fmt.Sprintf("the server refused the request (%s): %s", cause, message)}
 }
 
-// A slot is the number of a permit. The zero value is none.
+// A slot is the number of a permit among the holders of a key. The zero value means that the server has reported none.
 type slot struct {
 	number  uint16
 	isKnown bool
 }
 
-// get returns -1 for none, so that a caller who ignores ok does not use another holder's resource.
+// get returns -1 for an unknown slot, so that a caller who ignores ok does not use another holder's resource.
 func (s slot) get() (number int, ok bool) {
 	if !s.isKnown {
 		return -1, false
@@ -74,7 +82,8 @@ func (s slot) get() (number int, ok bool) {
 	return int(s.number), true
 }
 
-// askForSlot returns nothing for an exclusive lock, which has slot 0 without asking.
+// askForSlot returns the attribute that makes a grant report its slot. An exclusive lock needs none, because its slot
+// is always 0.
 func askForSlot(limit uint16) attributes {
 	if limit == 1 {
 		return ""
@@ -82,7 +91,8 @@ func askForSlot(limit uint16) attributes {
 	return detailsFlag
 }
 
-// slot returns the slot in the reply to a request with this limit. A renewal by name has limit 0.
+// slot reads the slot from a reply. limit is the number of holders that the request accepted: 1 for an exclusive lock,
+// and 0 in a renewal by name, which does not know the limit.
 func (a attributes) slot(limit uint16) slot {
 	if limit == 1 {
 		return slot{isKnown: true}

@@ -1,5 +1,13 @@
 package ticketing
 
+// This file keeps each address connected. A connector is a goroutine that dials its address, waits until the resulting
+// session ends, pauses, and dials again. A dial is one try to connect:
+//
+//   - dial resolves the host name, and races the IP addresses that it gets, which are called targets
+//     (connection_race.go).
+//   - dialTarget opens a socket to one target, with TLS if that is configured, and authenticates.
+//   - dialSession starts a session on the first connection that succeeds, and offers it to the routes.
+
 import (
 	"bytes"
 	"context"
@@ -13,42 +21,47 @@ import (
 )
 
 const (
-	// resolveTimeout is the time that resolving a name may take. If a host's first name server is down, the second
-	// is asked only after 5 s.
+	// resolveTimeout limits the name lookup. It is long, because if a host's first name server is down, the second is
+	// asked only after 5 s.
 	resolveTimeout = 30 * time.Second
-	// connectTimeout is the time that connecting to a resolved name may take, TLS and the handshake included.
+	// connectTimeout limits the rest of a dial, including TLS and the handshake.
 	connectTimeout = 5 * time.Second
-	// keepAliveInterval is the time between two keepalives of the system, which notice that a host is gone.
+	// keepAliveInterval is the time between two TCP keep-alives, by which the kernel notices that a host is gone.
 	keepAliveInterval = 15 * time.Second
-	// pauseFirst is the longest pause before a new dial after a connection that worked, and after the first dial
-	// that failed.
+	// pauseFirst is the maximum pause after a connection that worked, and after the first dial that failed. Each
+	// further failure doubles it.
 	pauseFirst = 100 * time.Millisecond
-	// pauseMax is the longest pause before a new dial.
+	// pauseMax is the limit of that doubling.
 	pauseMax = 3200 * time.Millisecond
-	// pauseInUseMax is the same while a call is pending or a ticket is held.
+	// pauseInUseMax is the maximum pause while a call is pending or a ticket is held, unless the client is well
+	// connected.
 	pauseInUseMax = 200 * time.Millisecond
-	// workingAfter is the time after which a connection counts as one that worked, even if nothing was asked on it.
+	// workingAfter is the age at which a connection counts as one that worked, even if it has served no request.
 	workingAfter = 5 * time.Second
 )
 
 // A connector keeps one address connected.
 type connector struct {
+	// index is the node's position in routes.nodes.
 	index   int
 	address string
 	// dialNow ends the pause before the next dial.
 	dialNow chan struct{}
-	// failure is the reason why the address is not connected; nil if it is, or was not tried yet. mu guards it.
+	// failure is the reason why the address is not connected. It is nil while the address is connected, and until the
+	// first dial has ended. The lock mu of the connections guards failure and credentialFault.
 	failure error
-	// credentialFault is a failure of the credentials. Unlike failure, it stays until the node has accepted them.
+	// credentialFault is set if the last failure was a refused auth token or a failed TLS handshake. Unlike failure, it
+	// survives a new connection until the node replies, because the handshake does not confirm a token.
 	credentialFault error
 	// config has the credentials. Only the connector's goroutine changes it, between dials.
 	config Config
-	// isMute is true if TCP has connected without TLS, and no challenge has arrived. A server for TLS or HTTP waits for
-	// its client to speak. It is set during the dial, because a call may end before that does.
+	// isMute is true if TCP has connected without TLS, but no challenge has arrived. That suggests a port for TLS or
+	// HTTP, where the server waits for the client to speak first. It is set during the dial, because a call may time
+	// out before the dial does, and its error should give this hint.
 	isMute atomic.Bool
 }
 
-// startConnector starts to dial the node at index. The caller has the lock mu.
+// startConnector starts to dial the node at index. The caller holds mu.
 func (c *connections) startConnector(index int) {
 	c.connectors[index] = &connector{
 		index: index, address: c.routes.nodes[index].address, dialNow: make(chan struct{}, 1), config: c.config,
@@ -57,13 +70,15 @@ func (c *connections) startConnector(index int) {
 	go c.keepConnected(c.connectors[index])
 }
 
-// keepConnected dials, waits for the end of the connection, and dials again until the client is closed. The pauses
-// are random, so that many clients do not come back to a node at the same moment.
+// keepConnected dials, waits for the end of the connection, and dials again until the client is closed. The pauses are
+// random, so that many clients do not return to a node at the same moment.
 func (c *connections) keepConnected(node *connector) {
 	defer c.tasks.Done()
 	random := rand.New(rand.NewSource(time.Now().UnixNano() + int64(node.index)))
+	// failures counts the dials since the last connection that worked. logged is the text of the last logged failure.
 	failures, logged := 0, ""
-	// The files may have changed long before a leader is followed.
+	// isStale is true if the token file and the CA file must be read again: after the credentials have failed, and
+	// before the first dial to a followed leader, which may come long after the client read the files.
 	for isStale := node.index >= len(c.config.Addresses); c.running.Err() == nil; {
 		if isStale {
 			// A file that is being replaced may be missing or empty. The old value then stays.
@@ -78,6 +93,7 @@ func (c *connections) keepConnected(node *connector) {
 		c.mu.Lock()
 		failure := node.failure
 		hasWorked := session != nil && (session.hasServed || time.Since(started) >= workingAfter)
+		// An address that was only learned from an announcement is dropped once it is unreachable and no node names it.
 		isDropped := session == nil && c.routes.stopFollowing(node.index)
 		if isDropped {
 			c.connectors[node.index] = nil
@@ -89,7 +105,8 @@ func (c *connections) keepConnected(node *connector) {
 		if hasWorked {
 			failures, logged = 0, ""
 		}
-		// A node that stays down is reported once. A refusal is part of every change of leader.
+		// A node that stays down gets one warning. A refusal gets none, because it is part of every change of leader.
+		// Nor does a connection that the heartbeat has replaced.
 		log := c.config.Logger.Debug
 		if failure.Error() != logged && failure != ErrNoLeader && failure != errReplaced {
 			log = c.config.Logger.Warn
@@ -102,8 +119,11 @@ func (c *connections) keepConnected(node *connector) {
 	}
 }
 
-// waitToRedial pauses before the next dial. It does so in steps, so a lease never runs out during a long pause. A client
-// that is well connected does not hurry, because thousands of holders would flood a node that is down.
+// waitToRedial pauses before the next dial. failures and share are as for pause.
+//
+// It sleeps in steps of at most pauseInUseMax, and stops early if the client has been in use, so that a lease never
+// runs out during a long pause. A client that is well connected takes the whole pause, because thousands of holders
+// would otherwise flood a node that is down.
 func (c *connections) waitToRedial(node *connector, failures int, share float64) {
 	started, step := time.Now(), time.Duration(float64(pauseInUseMax)*(0.5+0.5*share))
 	for left := pause(failures, share); left > 0; left -= step {
@@ -119,7 +139,9 @@ func (c *connections) waitToRedial(node *connector, failures int, share float64)
 	}
 }
 
-// pause returns the pause after this many failures. share is its random part, from 0 to 1.
+// pause returns the backoff after this many failures in a row: 0 to 100 ms after none, 50 to 100 ms after one, 100 to
+// 200 ms after two, and so on up to pauseMax. share is a random number from 0 to 1, which picks the value in that
+// range.
 func pause(failures int, share float64) time.Duration {
 	if failures == 0 {
 		return time.Duration(float64(pauseFirst) * share)
@@ -131,7 +153,8 @@ func pause(failures int, share float64) time.Duration {
 	return time.Duration(float64(longest) * (0.5 + 0.5*share))
 }
 
-// dialSession makes an authenticated connection. It returns nil if that fails, and notes why.
+// dialSession dials the node, and starts a session on the connection. It returns nil if the client was closed
+// meanwhile, or if the dial fails. The reason for a failure is then in node.failure.
 func (c *connections) dialSession(node *connector) *session {
 	result := node.dial(c.running)
 	c.mu.Lock()
@@ -172,7 +195,8 @@ func interruptWhenDone(ctx context.Context, conn net.Conn) (stop func()) {
 	}
 }
 
-// describe returns the text of a failure without the local port, so that equal failures have equal texts.
+// describe returns the text of a failure without the local port. Equal failures then have equal texts, and get only one
+// warning.
 func describe(err error) string {
 	var operation *net.OpError
 	switch {
@@ -184,11 +208,12 @@ func describe(err error) string {
 	return err.Error()
 }
 
-// dial resolves the name each time, because a node that moves gets another address.
+// dial makes an authenticated connection to the connector's address. It resolves the name each time, because a node
+// that moves gets another IP address.
 func (c *connector) dial(ctx context.Context) (result dialResult) {
 	var hasConnected atomic.Bool
 	defer func() { c.isMute.Store(hasConnected.Load() && result.err != nil) }()
-	// The address has passed isAddress.
+	// This cannot fail, because isAddress has checked the address.
 	host, port, _ := net.SplitHostPort(c.address)
 	targets, err := resolve(ctx, host)
 	if err != nil {
@@ -204,7 +229,7 @@ func (c *connector) dial(ctx context.Context) (result dialResult) {
 
 func resolve(ctx context.Context, host string) ([]net.IPAddr, error) {
 	if host == "" {
-		// net.Dialer takes an empty address for this machine.
+		// An address such as ":5225" has no host. net.Dialer reads an empty IP address as this machine.
 		return []net.IPAddr{{}}, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
@@ -212,8 +237,8 @@ func resolve(ctx context.Context, host string) ([]net.IPAddr, error) {
 	return net.DefaultResolver.LookupIPAddr(ctx, host)
 }
 
-// dialTarget connects to one of the addresses of host, and authenticates. It calls onPlainTCP once it has connected
-// without TLS.
+// dialTarget connects to target, which is one IP address of host with its port, and authenticates. If TLS is off, it
+// calls onPlainTCP between the two steps.
 func (c *connector) dialTarget(ctx context.Context, host, target string, onPlainTCP func()) (result dialResult) {
 	if result.conn, result.err = c.openSocket(ctx, host, target); result.err != nil {
 		if isTLSFault(result.err) {
@@ -233,6 +258,8 @@ func (c *connector) dialTarget(ctx context.Context, host, target string, onPlain
 	return result
 }
 
+// openSocket connects to target, with TLS if that is configured. The certificate is checked against host, not against
+// the IP address, unless the configuration names another server.
 func (c *connector) openSocket(ctx context.Context, host, target string) (net.Conn, error) {
 	dialer := net.Dialer{KeepAlive: keepAliveInterval}
 	if c.config.TLS == nil {
@@ -245,7 +272,8 @@ func (c *connector) openSocket(ctx context.Context, host, target string) (net.Co
 	return secure.DialContext(ctx, "tcp", target)
 }
 
-// reset closes a connection, and makes the kernel discard its unsent bytes. It never waits for the other end.
+// reset closes a connection, and makes the kernel discard its unsent bytes, so that they cannot reach the server later.
+// It never waits for the other end.
 func reset(conn net.Conn) {
 	if secure, isTLS := conn.(*tls.Conn); isTLS {
 		conn = secure.NetConn()
@@ -256,17 +284,22 @@ func reset(conn net.Conn) {
 	conn.Close()
 }
 
-// isTLSFault tells whether the other end does not speak TLS, or has a certificate that is not accepted.
+// isTLSFault reports whether err means that the other end does not speak TLS, or that its certificate is not accepted.
+// A network error may pass, so it does not count.
 func isTLSFault(err error) bool {
 	var network net.Error
-	// A server that is full or stopping closes the connection, and so does a proxy without a backend.
+	// Nor does a closed connection count: a full or stopping server closes it, and so does a proxy without a backend.
 	isEOF := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 	return !isEOF && !errors.As(err, &network) && !errors.Is(err, context.Canceled)
 }
 
 var errHandshake = errors.New("the handshake failed")
 
-// authenticate answers the server's challenge. It returns what came behind it, or the reason why it failed.
+// authenticate reads the server's challenge, and sends the proof of the auth token. The server does not confirm the
+// proof, so a wrong token shows only later, as an error on the session.
+//
+// The results are the fields of a dialResult. On success, they are the time that the challenge took to arrive, and any
+// bytes that followed it. On failure, they are the reason, the server's text for an unknown reason, and the error.
 func authenticate(conn net.Conn, authToken []byte) (time.Duration, []byte, endReason, string, error) {
 	started := time.Now()
 	var input []byte
@@ -293,7 +326,8 @@ func authenticate(conn net.Conn, authToken []byte) (time.Duration, []byte, endRe
 	}
 }
 
-// handshakeFailure returns the reason in a line that a server sends instead of its challenge.
+// handshakeFailure interprets a line that a server has sent instead of its challenge. The text is the server's reason,
+// if this client does not know it.
 func handshakeFailure(line string) (endReason, string) {
 	switch {
 	case line == "Enot_active" || line == "Eno_leader":

@@ -1,5 +1,29 @@
 package ticketing
 
+// This file detects dead peers on a session, in two independent ways. Its timers take the lock mu of the connections,
+// and all other methods need it to be held.
+//
+// While an attempt or a watch waits on the server, the session ticks every 500 ms:
+//
+//   - A ping shows the server that the client is alive, and has no reply. Without pings, each queued acquire of a
+//     frozen client would be granted, and block its key for a lease.
+//   - A probe shows the client that the connection is alive, which matters when a firewall has forgotten it without a
+//     reset. After 3 s of silence the session repeats its hello, the request for the node's protocol level. A server at
+//     level 4 replies at once, without a commit and whatever the identity's rights. After 5 s more, the connection is
+//     replaced. At level 1 the probes of level1.go do this job.
+//   - A false alarm would fail the calls that do not retry. So any received byte counts as a reply, and an overloaded
+//     server keeps its connection. Silence is counted in ticks, so a pause of this process counts as only one.
+//
+// An idle session is checked when it becomes outdated, which means that it still names a leader that another node has
+// stopped naming:
+//
+//   - Its machine may have rebooted, and the dead connection would never announce that its node now leads. So the
+//     session writes one keep-alive, which such a machine answers with a reset. It waits one tick first, because a
+//     former leader may be closing the connection, and a reset could discard its refusals.
+//   - The keep-alive may never be acknowledged. The kernel then stops its own probes, and keeps the dead connection for
+//     minutes, by which time its node may lead again. So a session that is still outdated, silent and idle 5 s later is
+//     replaced. That is safe: it has no request to lose, and a healthy node would have announced the new leader.
+
 import "time"
 
 const (
@@ -9,36 +33,28 @@ const (
 	// probeAfterTicks is the number of quiet ticks before a probe, which takes the place of a ping: 3 s. Every probe
 	// costs the leader a write.
 	probeAfterTicks = 6
-	// firstProbeAfterTicks is the same for the first request after an idle time, during which the connection may have
-	// died.
+	// firstProbeAfterTicks replaces probeAfterTicks when the ticks start. The connection may have died while it was
+	// idle, so the first probe comes after 1 s.
 	firstProbeAfterTicks = 2
-	// answerTicks is the number of ticks for which the answer is awaited: 5 s, as long as a release is tried.
+	// answerTicks is the number of ticks that the reply to a probe may take: 5 s, as long as a release is tried.
 	answerTicks = 10
 )
 
-// A heartbeat gives the signs of life in both directions of a session on which an acquire or a watch waits. It handles:
-//
-//   - A frozen client, whose acquires would each block their key for a lease. It pings, so the server can drop them.
-//   - A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a quiet
-//     connection repeats its hello as a probe. A server at level 4 answers that at once, without a commit and
-//     whatever the identity's rights. At level 1 the probes of level1.go do this job.
-//   - A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server
-//     with a backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
-//   - An outdated connection whose machine was reset. It would never announce that its node now leads, so it gets one
-//     keep-alive, which that machine answers with a reset. Not at once: a former leader may be closing the connection,
-//     and a reset could discard its refusals.
-//   - A keep-alive that is never acknowledged. The kernel then stops its own probes, and keeps the dead connection for
-//     minutes, until its node may lead again. So a connection that is still outdated, silent and idle 5 s later is
-//     replaced. That is safe: it has no call to lose, and a healthy node would have announced the new leader.
+// A heartbeat is the part of a session's state that this file uses.
 type heartbeat struct {
+	// isTicking is true while a tick is scheduled. isPinging is true while the ticks send pings, which only attempts
+	// need.
 	isTicking, isPinging bool
-	quietTicks           int
-	keepAliveTimer       *time.Timer
+	// quietTicks counts the ticks since the last byte arrived.
+	quietTicks int
+	// keepAliveTimer runs the next step in the check of an outdated session.
+	keepAliveTimer *time.Timer
 	// isSilent is true if no byte has arrived since the session became outdated.
 	isSilent bool
 }
 
-// scheduleKeepAlive writes a keep-alive after one tick, if the session is idle then.
+// scheduleKeepAlive starts the check of a session that has become outdated. It writes a keep-alive after one tick, if
+// the session is idle then.
 func (s *session) scheduleKeepAlive() {
 	s.cancelKeepAlive()
 	s.isSilent = true
@@ -51,24 +67,27 @@ func (s *session) scheduleKeepAlive() {
 	})
 }
 
+// replaceIfSilent ends the session if no byte arrives within ticksLeft ticks, and the session is then still idle and
+// outdated.
 func (s *session) replaceIfSilent(ticksLeft int) {
 	switch {
 	case !s.isSilent:
 	case ticksLeft > 0:
 		s.afterKeepAliveTick(func() { s.replaceIfSilent(ticksLeft - 1) })
 	case s.isIdle() && s.backend.routes.nodes[s.index].isOutdated:
-		// Only this one: the others work, and a name server may have failed with the leader.
+		// Keep the other connections. They work, and a new dial could fail if a name server has failed with the leader.
 		s.end(endReplaced, "")
 	}
 }
 
-// afterKeepAliveTick runs step under the client's lock after one tick.
+// afterKeepAliveTick runs step after one tick, with the lock held, unless the session has ended or a new check has
+// begun.
 func (s *session) afterKeepAliveTick(step func()) {
 	var timer *time.Timer
 	timer = time.AfterFunc(tickInterval, func() {
 		s.backend.mu.Lock()
 		defer s.backend.mu.Unlock()
-		// Stop comes too late for a timer that already waits for the lock.
+		// Stop cannot cancel a timer that has fired and is waiting for the lock, so check that this is the current one.
 		if !s.isEnded && s.keepAliveTimer == timer {
 			step()
 		}
@@ -86,7 +105,8 @@ func (s *session) isIdle() bool {
 	return len(s.attempts)+len(s.queries)+len(s.releases) == 0
 }
 
-// beforeAcquire pings unless that is being done anyway, and starts the heartbeat.
+// beforeAcquire starts the heartbeat for an attempt. It sends the first ping ahead of the request, because the server
+// watches only a session that has pinged.
 func (s *session) beforeAcquire() {
 	if !s.isPinging {
 		s.isPinging = true
@@ -95,7 +115,7 @@ func (s *session) beforeAcquire() {
 	s.startHeartbeat()
 }
 
-// startHeartbeat notes a request whose reply may take long.
+// startHeartbeat starts the ticks, unless they are running. It is called for a request whose reply may take long.
 func (s *session) startHeartbeat() {
 	if !s.isTicking {
 		s.isTicking, s.quietTicks = true, probeAfterTicks-firstProbeAfterTicks
@@ -103,6 +123,8 @@ func (s *session) startHeartbeat() {
 	}
 }
 
+// tick sends a ping or a probe, or gives the connection up. It schedules the next tick for as long as an attempt or a
+// watch waits.
 func (s *session) tick() {
 	s.backend.mu.Lock()
 	defer s.backend.mu.Unlock()
@@ -115,7 +137,7 @@ func (s *session) tick() {
 		s.backend.foundDead(s)
 		return
 	case s.quietTicks == probeAfterTicks:
-		// Its 'H' needs no bookkeeping: a server may push one anyway.
+		// This hello is not tracked as a query, because the session accepts an offer of a level at any time.
 		s.output = appendRelease(s.output, 0, helloKey)
 		s.wake()
 	case s.isPinging:
@@ -125,16 +147,16 @@ func (s *session) tick() {
 	time.AfterFunc(tickInterval, s.tick)
 }
 
-// foundDead replaces a connection whose probe got no answer.
+// foundDead replaces a connection whose probe got no reply.
 func (c *connections) foundDead(dead *session) {
-	// The logger may block, or call the client.
+	// The logger may block, or call the client, so it must not run under mu.
 	go c.log.Warn("ticketing: no reply to a probe for 5 s, reconnecting", "address", c.connectors[dead.index].address)
 	dead.end(endReplaced, "")
 	if c.routes.leaderSession() != nil {
 		return
 	}
-	// A firewall that forgot one connection has probably forgotten all, as none has brought news of a leader. Finding
-	// them dead one by one would take seconds for each.
+	// No connection has brought news of another leader, so a firewall that forgot this one has probably forgotten all.
+	// Replace the idle ones too, because finding them dead one by one would take seconds for each.
 	for index := range c.routes.nodes {
 		if s := c.routes.nodes[index].session; s != nil && s.isIdle() {
 			s.end(endReplaced, "")

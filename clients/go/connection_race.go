@@ -1,5 +1,8 @@
 package ticketing
 
+// This file is the middle of a dial (connection_dial.go). A host name may resolve to several IP addresses, called
+// targets. They are tried side by side, and the first authenticated connection wins.
+
 import (
 	"context"
 	"errors"
@@ -8,10 +11,10 @@ import (
 )
 
 const (
-	// targetsMax is the maximum number of addresses that one dial tries.
+	// targetsMax is the maximum number of targets that one dial tries.
 	targetsMax = 64
-	// targetDelay is the time between the starts of two attempts. With many addresses it is less, so that all start
-	// in the first half of connectTimeout.
+	// targetDelay is the time after which the next target is tried too. With many targets the delay is shorter, so that
+	// all start in the first half of connectTimeout.
 	targetDelay = 250 * time.Millisecond
 )
 
@@ -24,16 +27,16 @@ type dialResult struct {
 
 	err    error
 	reason endReason
-	// text is a server's reason that is not known here.
+	// text describes the failure, such as a server's reason that this client does not know.
 	text string
 }
 
-// race tries the addresses of one name side by side, as in RFC 8305, and returns the first connection. An attempt
-// must return when its context ends.
+// race calls dialTarget for one target after another without waiting for the results, as in RFC 8305, and returns the
+// first connection. A failure starts the next target at once. dialTarget must return when its context ends.
 //
-// Handles: a first address that never replies, and would use up the time of every dial. Unlike in the RFC and in
-// net.Dialer, an attempt includes the handshake, because a frozen server or a proxy without a backend still accepts
-// connections.
+// Handles: a first target that never replies, and would use up the time of every dial. Unlike in the RFC and in
+// net.Dialer, a target wins only after the handshake, because a frozen server or a proxy without a backend still
+// accepts connections.
 func race(
 	ctx context.Context, targets []net.IPAddr, dialTarget func(context.Context, net.IPAddr) dialResult,
 ) dialResult {
@@ -46,6 +49,7 @@ func race(
 	delay := shorter(targetDelay, connectTimeout/2/time.Duration(len(targets)))
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	results, running := make(chan dialResult), 0
+	// Stop the targets that have lost, and close the connection of any that succeeded meanwhile.
 	defer func() {
 		cancel()
 		for ; running > 0; running-- {
@@ -68,7 +72,7 @@ func race(
 			if result.err == nil {
 				return result
 			}
-			// A reply explains more than silence.
+			// If all targets fail, prefer the error of one that replied, because a reply explains more than silence.
 			if failure.err == nil || result.reason != endLost {
 				failure = result
 			}
@@ -77,8 +81,8 @@ func race(
 	return failure
 }
 
-// alternateFamilies keeps the resolver's order within IPv6 and IPv4, so a family that does not work costs a single
-// targetDelay.
+// alternateFamilies interleaves IPv6 and IPv4 targets, so that a family that does not work costs a single targetDelay.
+// It keeps the resolver's order within each family.
 func alternateFamilies(targets []net.IPAddr) []net.IPAddr {
 	var preferred, others, ordered []net.IPAddr
 	for _, target := range targets {

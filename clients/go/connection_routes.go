@@ -1,71 +1,88 @@
 package ticketing
 
+// This file decides which session gets the next request. It does no I/O and reads no clock: connections.go reports
+// events with their times, and calls choose. A node is identified by its index in routes.nodes.
+//
+// A node announces the leader that it knows, after the handshake and at each change. A node is configured if its
+// address is in the client's list, and followed if the client has learned the address from an announcement.
+
 import "time"
 
 const (
-	// announcementTimeout is the time that a new connection has for an announcement before its node is
-	// tried without one.
+	// announcementTimeout is the time after which a new connection is tried if no usable announcement is expected, as
+	// with a single server.
 	announcementTimeout = 50 * time.Millisecond
-	// leaderTimeout is the same in a cluster, whose nodes announce a leader as soon as they know one. It is
-	// longer than an election.
+	// leaderTimeout is the time for which the client waits for an announcement in a cluster, before it tries nodes
+	// without one. It is longer than an election, and nodes announce a leader as soon as they know one.
 	leaderTimeout = 3 * time.Second
 )
 
 // none stands for a node that is not known.
 const none = -1
 
-// routes chooses the connection for the next request. It is plain data: events in, a choice out.
+// routes has what the client knows about who leads.
 //
-// There is a connection to each address. Nodes announce who leads, and the newest announcement counts. It can
-// be wrong: a leader that was cut off still announces itself. That costs one refusal. It can be missing, too,
-// as each node announces a leader only once. So:
+// The client connects to each address, and normally trusts the newest announcement. That can be wrong, because a leader
+// that was cut off still announces itself, but the mistake costs only one refusal. An announcement can also be missing,
+// because each node announces a leader only once. So:
 //
-//   - The last announcement of each connection is kept. When the leader's connection ends, the newest of those
-//     that can still be true counts, first that of a node that announced itself.
-//   - When no leader was connected for leaderTimeout, every connected node is tried in turn.
-//   - A node that refused a request counts as the leader again only when it announces itself, which it does as
-//     soon as it can serve.
+//   - The last announcement of each connection is kept. When the leader's connection ends, the newest one that can
+//     still be true counts, and a node that announced itself is preferred.
+//   - When no leader has been connected for leaderTimeout, every connected node is tried in turn.
+//   - A node that refused a request counts as the leader again only when it announces itself, which it does as soon as
+//     it can serve.
 //
-// Where no node announces a leader at a known address (a single server), any connection is tried after a short
-// pause. An address that is not configured is dialled only by a client that follows the leader. It is dropped when a
-// dial fails and no node names it as the leader any more.
+// If no node announces a leader at a known address, as with a single server, any connection is tried after
+// announcementTimeout. A followed address is dropped when a dial fails and no node names it as the leader any more.
 //
-// A listed address may be an alias of a node that announces another one, so announcements are also compared with
-// each other. When one connection changes from naming X to naming Y, and they are not both listed, all that still
-// name X are outdated. They are not chosen, their announcements do not count, and their calls move. That avoids a
-// silent leader, and spares the successor's connection until it can serve. The first announcement on a connection
-// outdates nothing, because it may be old news. A connection stops being outdated when it announces anything, when
-// X is announced again without dispute, or when its turn comes after leaderTimeout.
+// A configured address may be an alias, so the announced addresses may match none in the list. Announcements are
+// therefore also compared with each other. Suppose that one connection changes from naming X to naming Y, and X and Y
+// are not both configured. Then all connections that still name X are outdated: they are not chosen, their
+// announcements do not count, and their requests move. That avoids a leader that has fallen silent, and keeps requests
+// from ending the successor's connection before it can serve.
+//
+// The first announcement on a connection outdates nothing, because it may be old news. A connection stops being
+// outdated when it announces anything, when X is announced again and no current connection disagrees, or when its turn
+// comes after leaderTimeout.
 type routes struct {
-	// nodes are the configured ones, then the followed ones. A place without an address is free.
-	nodes      []node
+	// nodes has the configured nodes, and then the followed ones. An entry without an address is unused.
+	nodes []node
+	// configured is the number of configured nodes.
 	configured int
-	leader     int
-	// served is the node that answered last, if no connected one counts as the leader.
-	served          int
+	// leader is the node that counts as the leader, or none. It may not be connected.
+	leader int
+	// served is the node that last began to serve while no connected node counted as the leader, or none.
+	served int
+	// leaderlessSince is the time since which there has been no session to a leader. It is zero while there is one.
 	leaderlessSince time.Time
-	// searchingSince is when a call first found no leader after connections became outdated. Their timeout starts no
-	// earlier, or a client that was idle would begin with the silent node.
+	// searchingSince is when a call first found no leader after connections became outdated. Their leaderTimeout starts
+	// no earlier. Otherwise a client that was idle would begin with the silent node.
 	searchingSince time.Time
-	isCluster      bool
-	announcements  int
-	next           int
+	// isCluster is true once a node has announced a leader, or replied that it does not lead.
+	isCluster bool
+	// announcements counts all announcements, and so gives each a number by which the newest is found.
+	announcements int
+	// next is the node that is tried first while no leader is known. It advances when that node's connection ends.
+	next int
 }
 
+// A node is what the routes know about one address. Its session is nil while it is not connected.
 type node struct {
 	address     string
 	session     *session
 	connectedAt time.Time
-	// announcement is the number of its last announcement on this connection, 0 without one.
+	// announcement is the number of the last announcement on this connection, or 0 if there was none.
 	announcement int
-	// leader is the node that it announced, or none if that is not at a known address.
+	// leader is the node that this one announced, or none if that is not at a known address.
 	leader int
-	// refused is true if it refused a request and has neither announced itself nor served since.
+	// refused is true if the node has refused a request, and has neither announced itself nor served since.
 	refused bool
-	// isDue is true if it is tried without waiting for an announcement, because the leader fell silent.
+	// isDue is true if the node is tried without waiting for an announcement, because the leader has fallen silent.
 	isDue bool
-	// named is the address in its last 'L' on this connection.
-	named      string
+	// named is the address in the last announcement on this connection. A refusal that names the leader sets
+	// announcement and leader, but not named.
+	named string
+	// isOutdated is true if the connection still names a leader that another connection has stopped naming.
 	isOutdated bool
 }
 
@@ -98,6 +115,7 @@ func (r *routes) isWellConnected() bool {
 	return r.leaderSession() != nil && connected > r.configured/2
 }
 
+// find returns the node with this address, or none.
 func (r *routes) find(address string) int {
 	for i := range r.nodes {
 		if address != "" && r.nodes[i].address == address {
@@ -124,8 +142,8 @@ func (r *routes) follow(address string) int {
 	return none
 }
 
-// stopFollowing drops a followed address that cannot be dialled, unless it is named as the leader. It reports whether
-// it did.
+// stopFollowing drops a followed node whose dial has failed, unless a connected node names it as the leader. It reports
+// whether the node was dropped.
 func (r *routes) stopFollowing(index int) bool {
 	if index < r.configured {
 		return false
@@ -154,13 +172,15 @@ func (r *routes) leaderSession() *session {
 	return r.nodes[r.leader].session
 }
 
+// connected notes a new session, on which nothing has been announced yet.
 func (r *routes) connected(index int, session *session, now time.Time) {
 	n := &r.nodes[index]
 	n.session, n.connectedAt, n.announcement, n.leader, n.isDue = session, now, 0, none, false
 	r.updateLeaderless(now)
 }
 
-// disconnected notes that a connection has ended or could not be made; refused, that the node did not serve.
+// disconnected notes that a connection has ended or could not be made. refused is true if the node has refused to
+// serve.
 func (r *routes) disconnected(index int, refused bool, now time.Time) {
 	n := &r.nodes[index]
 	n.refused = n.refused || refused
@@ -177,14 +197,15 @@ func (r *routes) disconnected(index int, refused bool, now time.Time) {
 	r.updateLeaderless(now)
 }
 
-// hurry makes the connected nodes due at once. A renewal cannot wait for leaderTimeout.
+// hurry lets choose try the connected nodes at once, because an overdue renewal cannot wait for leaderTimeout.
 func (r *routes) hurry() {
 	for i := range r.nodes {
 		r.nodes[i].isDue = true
 	}
 }
 
-// compareAnnouncement takes an 'L' before leaderAnnounced does. It returns the connections that it outdates.
+// compareAnnouncement compares an announcement by the node source with the earlier ones, and returns the sessions that
+// it makes outdated. It is called before leaderAnnounced.
 func (r *routes) compareAnnouncement(source int, address string, now time.Time) (outdated []*session) {
 	former := r.nodes[source].named
 	r.nodes[source].named, r.nodes[source].isOutdated = address, false
@@ -192,6 +213,7 @@ func (r *routes) compareAnnouncement(source int, address string, now time.Time) 
 	if former != "" && former != address && !areListed {
 		outdated = r.outdate(former, now)
 	}
+	// If no current connection names another leader, the outdated ones that name this address were right after all.
 	for _, n := range r.nodes {
 		if !n.isOutdated && n.named != "" && n.named != address {
 			return outdated
@@ -205,6 +227,8 @@ func (r *routes) compareAnnouncement(source int, address string, now time.Time) 
 	return outdated
 }
 
+// outdate marks the connections that still name the address former as outdated, and returns their sessions. Neither
+// they nor the node at that address count as the leader any more.
 func (r *routes) outdate(former string, now time.Time) (outdated []*session) {
 	for index := range r.nodes {
 		n := &r.nodes[index]
@@ -224,8 +248,8 @@ func (r *routes) outdate(former string, now time.Time) (outdated []*session) {
 	return outdated
 }
 
-// leaderAnnounced notes that the node at address leads, as another one says. It returns that node if it is
-// worth dialling now, or none.
+// leaderAnnounced notes that the node source names address as the leader. It returns the node at that address, which is
+// worth dialling now, or none if the address is unknown.
 func (r *routes) leaderAnnounced(source int, address string, now time.Time) int {
 	r.isCluster = true
 	r.announcements++
@@ -238,7 +262,8 @@ func (r *routes) leaderAnnounced(source int, address string, now time.Time) int 
 	if leader == source {
 		n.refused = false
 	}
-	// Until a followed address is connected, it may be an unreachable name of the node that serves.
+	// Keep a working route until a followed address is connected. It may be an unreachable alias of the node that
+	// serves.
 	isUnproven := n.session == nil && !r.isConfigured(leader) && r.isLeaderKnown()
 	if !n.refused && !n.isOutdated && !isUnproven {
 		r.served, r.leader = none, leader
@@ -247,17 +272,19 @@ func (r *routes) leaderAnnounced(source int, address string, now time.Time) int 
 	return leader
 }
 
-// moved notes that a node refused a request because the node at address leads.
+// moved notes that the node source refused a request because the node at address leads. It returns the node to dial, or
+// none.
 func (r *routes) moved(source int, address string, now time.Time) int {
 	if r.nodes[source].address == address {
-		// It says that it leads, but its refusal proves the opposite.
+		// The node names itself, but its refusal proves that it does not serve.
 		r.isCluster = true
 		return none
 	}
 	return r.leaderAnnounced(source, address, now)
 }
 
-// markServed notes that the lock table answered on the connection of this node.
+// markServed notes that the node's lock table has replied. The search for a leader ends, and this node gets the next
+// requests unless a connected node counts as the leader.
 func (r *routes) markServed(index int) {
 	r.nodes[index].refused = false
 	for i := range r.nodes {
@@ -268,9 +295,10 @@ func (r *routes) markServed(index int) {
 	}
 }
 
-// choose returns the connection to ask or, without one, the time from which on there may be one. That is zero
-// if it is not known.
+// choose returns the session for the next request. If there is none, it returns the time at which to call it again, or
+// a zero time if only an event can change the result.
 func (r *routes) choose(now time.Time) (*session, time.Time) {
+	// With one address there is nothing to choose, so no announcement is awaited.
 	if len(r.nodes) == 1 && r.isConnected() {
 		return r.nodes[0].session, time.Time{}
 	}
@@ -280,6 +308,7 @@ func (r *routes) choose(now time.Time) (*session, time.Time) {
 	if r.served != none {
 		return r.nodes[r.served].session, time.Time{}
 	}
+	// No leader is known, so try the first connected node whose wait for an announcement has ended.
 	if r.searchingSince.IsZero() {
 		r.searchingSince = now
 	}
@@ -296,6 +325,8 @@ func (r *routes) choose(now time.Time) (*session, time.Time) {
 			}
 			continue
 		}
+		// It is this node's turn, so its announcement counts again. A leader that can still be true is a better guess
+		// than the node itself.
 		n.isOutdated = false
 		if leader := r.announcedLeader(); leader != none {
 			r.leader, r.leaderlessSince = leader, time.Time{}
@@ -307,7 +338,7 @@ func (r *routes) choose(now time.Time) (*session, time.Time) {
 	return nil, earliest
 }
 
-// eligibleAt returns the time from which on a connected node is tried although none is known to lead.
+// eligibleAt returns the time from which a connected node may be tried although no node is known to lead.
 func (r *routes) eligibleAt(n *node) time.Time {
 	if n.isOutdated {
 		return r.timeoutFrom(r.searchingSince)
@@ -315,9 +346,10 @@ func (r *routes) eligibleAt(n *node) time.Time {
 	if n.isDue {
 		return n.connectedAt
 	}
+	// isLeaderUnknown is true if waiting is unlikely to bring an announcement that names a configured node.
 	isLeaderUnknown := !r.isCluster
 	if n.announcement > 0 {
-		// A followed address may be unreachable from here, and another name of a configured one.
+		// A followed address does not count: it may be unreachable from here, and an alias of a configured one.
 		isLeaderUnknown = !r.isConfigured(n.leader) && !r.isConfigured(r.leader)
 	}
 	if isLeaderUnknown {
@@ -326,7 +358,7 @@ func (r *routes) eligibleAt(n *node) time.Time {
 	return r.timeoutFrom(n.connectedAt)
 }
 
-// timeoutFrom returns the end of a leaderTimeout without a leader that begins no earlier than start.
+// timeoutFrom returns the time at which leaderTimeout has passed, both since start and since the leader was lost.
 func (r *routes) timeoutFrom(start time.Time) time.Time {
 	if r.leaderlessSince.After(start) {
 		return r.leaderlessSince.Add(leaderTimeout)
@@ -338,7 +370,8 @@ func (r *routes) isConfigured(index int) bool {
 	return index != none && index < r.configured
 }
 
-// announcedLeader returns the leader by the newest announcement that can still be true, or none.
+// announcedLeader returns the leader according to the announcements that can still be true, or none. A node that
+// announced itself is preferred, and then the newest announcement.
 func (r *routes) announcedLeader() int {
 	best, bestAnnounced, isBestOwn := none, 0, false
 	for source := range r.nodes {
@@ -361,6 +394,7 @@ func (r *routes) isLeaderKnown() bool {
 	return r.leaderSession() != nil || r.served != none
 }
 
+// updateLeaderless starts or clears leaderlessSince, after a change of the leader or of a session.
 func (r *routes) updateLeaderless(now time.Time) {
 	if r.isLeaderKnown() {
 		r.leaderlessSince = time.Time{}

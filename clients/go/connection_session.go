@@ -1,22 +1,30 @@
 package ticketing
 
+// This file has the session: one authenticated connection, with its requests that have no reply yet. Callers append
+// requests to the output, and a writer goroutine sends them. A reader goroutine decodes the replies, and passes them to
+// the attempts (call_attempt.go) and the queries (call_query.go). When the session ends, each unanswered request learns
+// whether it may have been executed.
+//
+// A hello is the request that asks a node for its protocol level. Only the leader serves the other requests, from its
+// lock table. Any other node refuses the whole session instead.
+
 import (
 	"net"
 	"time"
 )
 
 const (
-	// roundTripMax is the longest round trip for which a caller waits after its deadline.
+	// roundTripMax limits the extra round trip for which a caller waits after its deadline.
 	roundTripMax = 500 * time.Millisecond
-	// lateAnswerTimeout is the time for which the answer to a request without a caller is awaited before the
-	// connection is closed. It begins no earlier than the end of the server's wait.
+	// lateAnswerTimeout is the time that the reply to an abandoned attempt may take before the connection is closed. It
+	// begins no earlier than the end of the server's wait.
 	lateAnswerTimeout = 1500 * time.Millisecond
-	// releaseAnswerTimeout is the time after which a connection is closed on which a release or a hello has no
-	// answer. The host may be gone, or the process may have been stopped.
+	// releaseAnswerTimeout is the time that the reply to a release, a step or a hello may take before the connection is
+	// closed. The host may be gone, or the process may have been stopped.
 	releaseAnswerTimeout = 6500 * time.Millisecond
 	// readyKey is the key in a release of token 0. Any would do: that token never holds a key.
 	readyKey = "ready"
-	// readBytes is the most that is read at once.
+	// readBytes is the size of the read buffer.
 	readBytes = 16 * 1024
 )
 
@@ -24,61 +32,73 @@ const (
 type endReason int
 
 const (
-	// endLost: it was lost, or an answer did not come in time. What was sent may have been done.
+	// endLost means that the connection broke, or that a reply was overdue. Any request may have been executed.
 	endLost endReason = iota
-	// endReplaced: as endLost. It was found dead, or was idle beside one that was.
+	// endReplaced is like endLost, for a connection that the heartbeat found dead or suspects to be dead.
 	endReplaced
-	// endRefused: the server refused all that is unanswered. A release may have been done.
+	// endRefused means that the server refused the session. No unanswered attempt was granted, but a query may have
+	// been executed.
 	endRefused
-	// endNotLeading: as endRefused, by a node that never led on this connection. No release was done either.
+	// endNotLeading is a refusal by a node that never led during this session, so no query was executed either.
 	endNotLeading
-	// endAuth: the server refused the auth token, and all that was sent behind it.
+	// endAuth means that the server refused the auth token, and with it all unanswered requests.
 	endAuth
+	// endProtocol means that one side broke the protocol.
 	endProtocol
-	// endTLS: the TLS handshake failed in a way that a retry does not fix.
+	// endTLS means that the TLS handshake failed in a way that a retry does not fix.
 	endTLS
-	// endUnknown: the server gave a reason that is not known here.
+	// endUnknown means that the server gave a reason that this client does not know.
 	endUnknown
 )
 
-// A session is one authenticated connection, which carries the calls of many callers. All of it is guarded by
-// the client's lock.
+// A session is one authenticated connection, which carries the requests of many callers. backend.mu guards all of it,
+// and its methods need that lock to be held unless they take it themselves.
 //
-// It sends a hello when it is first chosen for a request, and nothing else until the node has shown its level. A level-1
-// follower refuses a hello together with the connection, so sending it earlier would make the client reconnect in a loop.
+// A session sends its hello when it is first chosen for a request, and nothing else until the node has shown its level.
+// A level-1 follower refuses a hello together with the connection, so an earlier hello would make the client reconnect
+// in a loop.
 type session struct {
-	backend   *connections
-	index     int
-	conn      net.Conn
+	backend *connections
+	// index is the node's position in routes.nodes.
+	index int
+	conn  net.Conn
+	// roundTrip is the latest measurement: of the handshake at first, and then of a hello, a release or a withdrawal.
 	roundTrip time.Duration
-	// output is what the writer has not taken yet; hasOutput wakes it.
+	// output has the requests that the writer has not taken yet. hasOutput wakes the writer.
 	output    []byte
 	hasOutput chan struct{}
 	ended     chan struct{}
 	isEnded   bool
-	// hasServed is true once the lock table answered.
-	hasServed  bool
+	// hasServed is true once the node's lock table has replied on this session.
+	hasServed bool
+	// mayHaveLed is true once the node has announced a leader that may be the node itself.
 	mayHaveLed bool
 	// hasAnnounced is true once the node has named a leader.
 	hasAnnounced bool
-	attempts     map[uint64]*attempt
-	releases     map[releaseID][]*sentQuery
-	// answeredUpTo is the time at which the newest answered release or withdrawal was sent.
+	// attempts has the unanswered acquire requests by their owner id.
+	attempts map[uint64]*attempt
+	// releases has the unanswered releases by token alone, oldest first. Their replies carry no owner id.
+	releases map[releaseID][]*sentQuery
+	// answeredUpTo is the time at which the newest answered release or withdrawal was sent. The server replies in the
+	// order in which it decides, so an attempt that is still unanswered had not been granted by then.
 	answeredUpTo reading
 	heartbeat
-	// level1Probe is set while the probes of level1.go are sent.
+	// level1Probe is the timer for the next probe of level1.go, or nil.
 	level1Probe *time.Timer
 
 	// isLevel4 is true once the node has offered that level. Until then it gets only the frames of level 1.
-	isLevel4   bool
+	isLevel4 bool
+	// hasOffered is true once the node has offered any level.
 	hasOffered bool
-	isGreeted  bool
-	queries    map[uint64]*sentQuery
+	// isGreeted is true once a hello has been sent. moveRequests clears it.
+	isGreeted bool
+	// queries has all other unanswered queries by their owner id.
+	queries map[uint64]*sentQuery
 	// attributes are those of the reply that is arriving, or being handled.
 	attributes attributes
-	// listing is the watch whose holders are arriving.
+	// listing is the poll whose holders are arriving, or nil.
 	listing *sentQuery
-	// watches counts the unanswered watches, which the server counts too even if no one waits for them.
+	// watches counts the unanswered polls. It includes abandoned ones, because the server's limit counts them too.
 	watches int
 	// renewedAt is the time at which a renewal was last answered.
 	renewedAt time.Time
@@ -89,8 +109,8 @@ type releaseID struct {
 	key   string
 }
 
-// startSession makes a session of a connection that is through its handshake. input is what was read behind it. The
-// caller has the client's lock.
+// startSession makes a session of a connection that has finished its handshake. input has the bytes that arrived after
+// the challenge. The caller holds mu.
 func (c *connections) startSession(index int, conn net.Conn, roundTrip time.Duration, input []byte) *session {
 	s := &session{
 		backend:   c,
@@ -108,6 +128,7 @@ func (c *connections) startSession(index int, conn net.Conn, roundTrip time.Dura
 	return s
 }
 
+// write is the writer goroutine. It sends all requests that have gathered in the output with one write.
 func (s *session) write() {
 	for {
 		select {
@@ -131,10 +152,12 @@ func (s *session) wake() {
 	offer(s.hasOutput, struct{}{})
 }
 
+// read is the reader goroutine. input has the bytes that were read before it started.
 func (s *session) read(input []byte) {
 	buffer := make([]byte, readBytes)
 	for {
 		s.backend.mu.Lock()
+		// For the heartbeat, any byte shows that the connection is alive.
 		s.quietTicks, s.isSilent = 0, false
 		input = s.handleReplies(input)
 		isEnded := s.isEnded
@@ -151,7 +174,7 @@ func (s *session) read(input []byte) {
 	}
 }
 
-// handleReplies takes all complete replies, and returns the rest.
+// handleReplies handles all complete replies in input, and returns the bytes that are left.
 func (s *session) handleReplies(input []byte) []byte {
 	for !s.isEnded {
 		found, consumed, err := decode(input)
@@ -162,6 +185,7 @@ func (s *session) handleReplies(input []byte) []byte {
 		if err != nil || found.op == 0 {
 			break
 		}
+		// Each attribute is a frame of its own. They are collected for the reply that follows them.
 		if found.op != '+' {
 			s.handleReply(found)
 			s.attributes = ""
@@ -172,11 +196,14 @@ func (s *session) handleReplies(input []byte) []byte {
 	return input
 }
 
+// handleReply passes one reply to its handler. connection_wire.go lists the ops.
 func (s *session) handleReply(r reply) {
+	// The holders of a poll must follow its reply directly, and may appear nowhere else.
 	if (r.op == 'e') != (s.listing != nil) {
 		s.end(endProtocol, "")
 		return
 	}
+	// A wrong auth token gets only an error, so any other frame shows that the credentials were accepted.
 	if r.op != 'E' {
 		s.backend.credentialsAccepted(s.index)
 	}
@@ -184,19 +211,20 @@ func (s *session) handleReply(r reply) {
 	case 'H':
 		s.handleLevel(r.detail)
 		return
-	case 'A':
+	case 'A': // a grant at level 1
 		s.handleGrant(r.number, r.second, r.body, 0)
 	case 'g':
 		s.handleGrant(r.number, r.second, r.body, time.Duration(r.detail)*time.Millisecond)
-	case 'T':
+	case 'T': // a timeout
 		err := s.singleServerError()
 		if err == nil {
 			err = ErrTimeout
 		}
 		s.handleNotGranted(r.number, r.body, err)
-	case 'B':
+	case 'B': // a busy server at level 1
 		s.handleNotGranted(r.number, r.body, ErrBusy)
-	case 'b':
+	case 'b': // a refusal
+		// Attempts and queries are refused with the same frame, so the owner id decides.
 		if s.queries[r.number] != nil {
 			s.handleQueryReply(r)
 		} else {
@@ -208,12 +236,12 @@ func (s *session) handleReply(r reply) {
 		s.handleHolder(Holder{Token: r.number, Label: r.body})
 	case 'R', 'N':
 		s.handleReleaseReply(r)
-	case 'L':
+	case 'L': // an announcement of the leader
 		s.hasAnnounced = true
 		s.backend.leaderAnnounced(s.index, r.body)
 		s.mayHaveLed = s.mayHaveLed || !s.backend.routes.isOtherNode(s.index, r.body)
 		return
-	case 'M':
+	case 'M': // a refusal of the session, with the leader's address
 		s.backend.moved(s.index, r.body)
 		s.endAsRefused()
 		return
@@ -221,6 +249,7 @@ func (s *session) handleReply(r reply) {
 		s.handleError(r.body)
 		return
 	}
+	// The cases that did not return are replies from the lock table, so this node serves.
 	if !s.hasServed && !s.isEnded {
 		s.hasServed = true
 		s.backend.referredTo = ""
@@ -229,6 +258,7 @@ func (s *session) handleReply(r reply) {
 	}
 }
 
+// greet sends the hello, unless that was done already.
 func (s *session) greet() {
 	if !s.isGreeted {
 		s.isGreeted = true
@@ -236,25 +266,29 @@ func (s *session) greet() {
 	}
 }
 
-// isNegotiated reports whether requests may be sent. Only a leader's level decides what is supported, and an empty follower
-// offers level 1. So below level 4 the lock table must have answered: the hello if the node knows none, otherwise a probe.
+// isNegotiated reports whether requests may be sent. Only a leader's level decides what is supported, and a follower
+// without data offers level 1. So a level below 4 counts only once the lock table has replied: to the hello itself if
+// the server is too old to know hellos, and otherwise to the release of token 0 that handleLevel sends.
 func (s *session) isNegotiated() bool {
 	return s.isLevel4 || s.hasServed && s.isGreeted
 }
 
-// handleLevel takes an 'H': the answer to a hello, or the news of a higher level.
+// handleLevel handles a node's offer of a protocol level. That is the reply to a hello, or a notice that the level has
+// risen.
 func (s *session) handleLevel(level uint32) {
+	// A hello is sent as a release, so it waits among the releases.
 	if hello := s.takeRelease(reply{op: 'N', body: helloKey}); hello != nil {
 		hello.report(nil)
 	}
 	if !s.hasOffered && level < 4 {
-		// The probe that isNegotiated waits for.
+		// Only a leader answers this, which is what isNegotiated waits for.
 		s.sendQuery(releaseQuery(readyKey, 0))
 	}
 	s.hasOffered, s.isLevel4 = true, s.isLevel4 || level >= 4
 	s.backend.notify()
 }
 
+// handleError handles an error frame, which always ends the session.
 func (s *session) handleError(reason string) {
 	switch {
 	case reason == "no_leader":
@@ -265,7 +299,7 @@ func (s *session) handleError(reason string) {
 	case reason == "auth_failed":
 		s.end(endAuth, "")
 	case reason == "bad_request":
-		// The link or this process stood still inside a frame. A new connection mends that.
+		// The link or this process stalled in the middle of a frame. A new connection fixes that.
 		s.end(endLost, "")
 	case isProtocolFault(reason):
 		s.end(endProtocol, "")
@@ -274,8 +308,10 @@ func (s *session) handleError(reason string) {
 	}
 }
 
+// endAsRefused ends the session of a node which has replied that it does not lead.
 func (s *session) endAsRefused() {
-	// Only the nodes of a cluster say this, and such a node announces itself before it serves.
+	// Only the nodes of a cluster reply so, and such a node announces itself before it serves. If it never did, it has
+	// executed nothing on this session.
 	if s.mayHaveLed {
 		s.end(endRefused, "")
 	} else {
@@ -283,19 +319,20 @@ func (s *session) endAsRefused() {
 	}
 }
 
-// endAsLost ends a session whose connection is broken. The caller does not have the client's lock.
+// endAsLost ends a session whose socket has failed. It takes the lock.
 func (s *session) endAsLost() {
 	s.backend.mu.Lock()
 	defer s.backend.mu.Unlock()
 	s.end(endLost, "")
 }
 
-// moveRequests notes that another node leads: the releases may be tried there as well. However often a token is
-// released, that ends at most one grant. Queries can be repeated too. The acquires stay, as this node may have granted
-// them; those that retry under a claim also send their next attempt.
+// moveRequests tells the callers to repeat their requests, because another node now leads. The session stays open.
 //
-// If a stale announcement leads back here, a new hello finds out whether this node is silent.
+// All queries move. That is safe for a release too: however often a token is released, at most one grant ends. The
+// attempts stay here, because this node may have granted them. A call that retries under a claim also makes its next
+// attempt, which would replace such a grant.
 func (s *session) moveRequests() {
+	// If a stale announcement leads back here, a new hello finds out whether this node is silent.
 	s.isGreeted = false
 	for _, attempt := range s.attempts {
 		if attempt.retries && attempt.claim != nil {
@@ -305,7 +342,8 @@ func (s *session) moveRequests() {
 	s.eachQuery(func(sent *sentQuery) { sent.report(errRepeat) })
 }
 
-// end closes the connection, and ends all requests on it. text is a server's reason that is not known here.
+// end closes the connection, and reports an outcome to each unanswered request. text is the server's reason, for
+// endUnknown.
 func (s *session) end(reason endReason, text string) {
 	if s.isEnded {
 		return
@@ -315,11 +353,12 @@ func (s *session) end(reason endReason, text string) {
 	s.cancelKeepAlive()
 	isRefused := reason == endRefused || reason == endNotLeading || reason == endAuth
 	if !isRefused && (len(s.attempts) > 0 || s.hasQuery(func(q *sentQuery) bool { return q.holder != "" })) {
-		// After a plain close the kernel keeps sending. So after an outage, when their calls have ended, an acquire could be
-		// granted, and a release by name could end a grant that the name has acquired again.
+		// After a plain close the kernel keeps sending. So after an outage, when their calls have long ended, an
+		// acquire could be granted, and a release by name could end a grant that the name has acquired again.
 		reset(s.conn)
 	} else {
-		// A late release is useful. With TLS this can wait for the socket.
+		// A release that arrives late still frees its key, so let the kernel send it. With TLS, Close can block on the
+		// socket, which must not happen under the lock.
 		go s.conn.Close()
 	}
 	s.backend.disconnected(s.index, reason, text)
@@ -332,6 +371,7 @@ func (s *session) end(reason endReason, text string) {
 		}
 		attempt.report(s.outcomeWithoutReply(attempt, reason, text))
 	}
+	// Every query is repeated. errRefused also tells its caller that this try was not executed.
 	outcome := errRepeat
 	if reason == endNotLeading || reason == endAuth {
 		outcome = errRefused

@@ -1,9 +1,11 @@
 package ticketing
 
-// Handles: single servers in one list of addresses. They share no locks, so two clients could each get a key from a
-// different one. The leader of a cluster announces itself before it serves, so a grant or a timeout on a connection without
-// an announcement proves a single server. The default list is exempt, because its first address is that of
-// `ticketing serve` too.
+// This file detects a single server in a list of several addresses. Single servers share no locks, so two clients could
+// each get the same key from a different one.
+//
+// The leader of a cluster announces itself before it serves. So a grant or a timeout on a connection without any
+// announcement proves a single server. The default list is exempt, because its first address is also that of `ticketing
+// serve`.
 
 import (
 	"sort"
@@ -17,7 +19,8 @@ func needsCluster(addresses []string) bool {
 	return len(sorted) > 1 && strings.Join(sorted, ",") != devAddresses
 }
 
-// singleServerError returns the error of an acquire that this node has granted or timed out, or nil if it may do so.
+// singleServerError is called when this node has granted an attempt or timed it out. It returns an error if that reply
+// proves a single server where a cluster is needed.
 func (s *session) singleServerError() error {
 	if s.hasAnnounced || !s.backend.needsCluster {
 		return nil
@@ -26,14 +29,15 @@ func (s *session) singleServerError() error {
 		"cluster", s.backend.connectors[s.index].address)
 }
 
-// giveBackHere ends a grant on this connection and no other, where its token might be another holder's.
+// giveBackHere releases a grant on this session only. On another single server, the same token might be another
+// holder's. The caller holds the lock mu of the connections.
 func (s *session) giveBackHere(g grant) {
 	q := releaseQuery(g.key, g.token)
 	if g.claim != nil {
 		q = withdrawalQuery(g.claim, g.token)
 	}
 	sent, c := s.sendQuery(q), s.backend
-	// Close waits for the answer.
+	// Make close wait for the reply.
 	c.calls++
 	go func() {
 		<-sent.done

@@ -1,5 +1,11 @@
 package ticketing
 
+// This file is the codec of docs/reference/PROTOCOL.md. A frame is an op, which is one letter, then a header whose size
+// depends on the op, a body and a newline. Each append function encodes one kind of request. decode reads any reply
+// into the same struct, and layout lists the replies' ops.
+//
+// The owner in a request is an id that the client picks, and that the reply repeats.
+
 import (
 	"bytes"
 	"crypto/sha256"
@@ -26,9 +32,9 @@ const (
 	holdersMax          = 1024
 	holderBytesMax      = 64
 	stickyLeaseMax      = 366 * 24 * time.Hour
-	// helloKey is the key of the release that asks a node for its level.
+	// helloKey is the key of a hello: the release of token 0 that asks a node for its protocol level.
 	helloKey = "\x00level2"
-	// specialFormToken marks an 's' as an acquire or a look-up.
+	// specialFormToken marks a step of a sticky lock ('s') as an acquire or a look-up.
 	specialFormToken = math.MaxUint64
 	// pingFrame shows a server that the client is alive.
 	pingFrame = "p\n"
@@ -36,7 +42,7 @@ const (
 	keepAlive = "\n"
 )
 
-// A refusalCause is the reason in a 'b'.
+// A refusalCause is the reason in the refusal of one request ('b'). PROTOCOL.md explains each value.
 type refusalCause byte
 
 const (
@@ -55,18 +61,19 @@ const (
 // A claimID identifies one call to every leader. It is a secret.
 type claimID [16]byte
 
-// A reply is a frame from a server.
+// A reply is a frame from a server. The meaning of its fields depends on the op.
 type reply struct {
 	op byte
 	// number is the first number of the header: a token, or an owner if there is no token.
 	number uint64
-	// second is the owner of an 'A' or a 'g', the version of an 'h', or the token of an 'S'.
+	// second is the second number: the owner of a grant, the version of a key's holders, or the token of a sticky
+	// grant.
 	second uint64
 	// body is a key, an address, a reason, a label or an attribute.
 	body string
 	// detail is the short field at the end of a header: a level, a cause, a count, flags or milliseconds.
 	detail uint32
-	// leftMs is that of an 'S'.
+	// leftMs is the third number, which only a sticky grant has: what is left of its lease.
 	leftMs uint64
 }
 
@@ -75,6 +82,8 @@ func appendRelease(out []byte, token uint64, key string) []byte {
 	return append(append(out, key...), '\n')
 }
 
+// appendClaimedAcquire appends an acquire with a claim: an 'a', or an 'n' if the grant is to become sticky. wait is in
+// seconds.
 func appendClaimedAcquire(out []byte, wait uint8, owner uint64, r request, claim claimID, attempt uint32) []byte {
 	op := byte('a')
 	if r.holder != "" {
@@ -85,7 +94,7 @@ func appendClaimedAcquire(out []byte, wait uint8, owner uint64, r request, claim
 	return appendBody(binary.BigEndian.AppendUint32(out, attempt), r.key, r.holder, r.label)
 }
 
-// appendBody ends a frame, and leaves out the words that are empty.
+// appendBody ends a frame with the key and the words, separated by spaces. It leaves out the words that are empty.
 func appendBody(out []byte, key string, words ...string) []byte {
 	out = append(out, key...)
 	for _, word := range words {
@@ -96,22 +105,26 @@ func appendBody(out []byte, key string, words ...string) []byte {
 	return append(out, '\n')
 }
 
+// appendStep appends a step of a run ('u') or of a sticky lock ('s').
 func appendStep(out []byte, owner uint64, s step) []byte {
 	if s.kind.isOfRun() {
 		out = append(out, 'u', runStepNumbers[s.kind])
 	} else {
 		out = append(out, 's')
 	}
+	// The token and the claim select the form of a sticky step. An acquire has its limit in place of a claim, a look-up
+	// has all bits set, and a renewal by name leaves both zero.
 	var claim claimID
 	switch {
 	case s.kind == stepAcquire:
 		s.token = specialFormToken
 		binary.BigEndian.PutUint16(claim[len(claim)-2:], s.limit)
 	case s.kind == stepLookUp:
+		// The server ignores the lease of a look-up, but refuses 0.
 		s.token, s.lasts = specialFormToken, time.Second
 		copy(claim[:], bytes.Repeat([]byte{0xff}, len(claim)))
 	case s.kind == stepNameRun:
-		// It has no grant, so any claim will do.
+		// Naming a run needs no grant, so any claim that is not zero will do.
 		claim[0] = 1
 	case s.claim != nil:
 		claim = s.claim.id
@@ -133,7 +146,8 @@ func appendRenew(out []byte, lease uint8, owner, token uint64, claim claimID, ke
 	return append(append(out, key...), '\n')
 }
 
-// appendWithdraw ends the claim's grant with this token, or with token 0 whatever the claim holds or waits for.
+// appendWithdraw appends a request that ends the claim's grant with this token. With token 0 it ends whatever the claim
+// holds or waits for.
 func appendWithdraw(out []byte, owner, token uint64, claim claimID, key string) []byte {
 	out = binary.BigEndian.AppendUint64(append(out, 'w'), owner)
 	out = append(binary.BigEndian.AppendUint64(out, token), claim[:]...)
@@ -146,40 +160,40 @@ func appendWatch(out []byte, wait uint8, owner, version uint64, key string) []by
 	return append(append(out, key...), '\n')
 }
 
-// layout returns the size of a reply's header, which has up to three numbers of 8 bytes and then a shorter one, and the
-// maximum size of its frame. That is 0 for an unknown op.
+// layout returns the size of a reply's header, and the maximum size of its frame. Both are 0 for an unknown op. A
+// header has up to three numbers of 8 bytes, and then a shorter one.
 func layout(op byte) (header, frameMax int) {
 	switch op {
-	case 'A':
+	case 'A': // a grant at level 1
 		return 16, frameBytesMax
-	case 'T', 'B', 'R', 'N':
+	case 'T', 'B', 'R', 'N': // a timeout; busy at level 1; "released"; "not current"
 		return 8, frameBytesMax
-	case 'M', 'L', 'E':
+	case 'M', 'L', 'E': // a refusal that names the leader; an announcement of the leader; an error
 		return 0, frameBytesMax
-	case '+':
+	case '+': // an attribute of the next reply
 		return 0, level4FrameBytesMax
-	case 'H':
+	case 'H': // an offer of a protocol level
 		return 1, level4FrameBytesMax
-	case 'g':
+	case 'g': // a grant
 		return 20, level4FrameBytesMax
-	case 'b', 'd':
+	case 'b', 'd': // the refusal of one request; the result of a withdrawal or of a release by name
 		return 9, level4FrameBytesMax
-	case 'k':
+	case 'k': // a renewal
 		return 12, level4FrameBytesMax
-	case 'h':
+	case 'h': // the version and the number of a key's holders
 		return 18, level4FrameBytesMax
-	case 'S':
+	case 'S': // a sticky grant
 		return 25, level4FrameBytesMax
-	case 'U':
+	case 'U': // the result of a run's step
 		return 10, level4FrameBytesMax
-	case 'e':
+	case 'e': // one holder
 		return 8, level4FrameBytesMax
 	}
 	return 0, 0
 }
 
-// decode returns the first reply in buffer and the number of bytes that it took, with the keep-alives before
-// it. If bytes are missing, the op is 0.
+// decode returns the first reply in buffer, and the number of bytes that it consumed, including the keep-alives before
+// it. If the reply is incomplete, its op is 0.
 func decode(buffer []byte) (reply, int, error) {
 	frame := bytes.TrimLeft(buffer, keepAlive)
 	start := len(buffer) - len(frame)
@@ -194,7 +208,7 @@ func decode(buffer []byte) (reply, int, error) {
 	if len(frame) < body {
 		return reply{}, start, nil
 	}
-	// The header may contain newlines, so the search begins behind it.
+	// The header may contain newlines, so the search begins after it.
 	end := bytes.IndexByte(frame[body:], '\n')
 	if end < 0 && len(frame) > frameMax || body+end > frameMax {
 		return reply{}, start, fmt.Errorf("a frame is too long")
@@ -212,25 +226,27 @@ func decode(buffer []byte) (reply, int, error) {
 	if header >= 24 {
 		found.leftMs = binary.BigEndian.Uint64(frame[17:])
 	}
+	// The header's bytes after its 8-byte numbers are the detail.
 	for _, digit := range frame[body-header%8 : body] {
 		found.detail = found.detail<<8 | uint32(digit)
 	}
 	return found, start + body + end + 1, nil
 }
 
-// nonce returns the nonce in the server's challenge, a line without its newline.
+// nonce returns the nonce in the server's challenge, or false if line is no challenge. line has no newline.
 func nonce(line string) (string, bool) {
 	text := strings.TrimPrefix(line, challengePrefix)
 	return text, len(text) == nonceBytes && len(line) == len(challengePrefix)+nonceBytes
 }
 
-// proof returns the line that proves the auth token.
+// proof returns the reply to a challenge, which proves that the client has the auth token without sending it.
 func proof(authToken []byte, nonce string) []byte {
 	digest := sha256.Sum256(append(append([]byte{}, authToken...), nonce...))
 	return append([]byte(base64.RawURLEncoding.EncodeToString(digest[:])), '\n')
 }
 
-// isProtocolFault tells whether a server gives this reason to a client that breaks the protocol.
+// isProtocolFault reports whether the reason in an error frame means that the client broke the protocol, or is itself
+// malformed.
 func isProtocolFault(reason string) bool {
 	switch reason {
 	case "bad_op", "bad_request", "bad_lease", "bad_key", "line_too_long", "bad_limit", "bad_claim", "bad_label",

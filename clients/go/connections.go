@@ -1,5 +1,14 @@
 package ticketing
 
+// This file has the backend for real servers, and its dispatcher, which finds the session for each request. The routes
+// (connection_routes.go) know which node leads, and a connector (connection_dial.go) keeps each address connected.
+//
+// There is no queue of requests. A caller without a session waits in route, on its own goroutine, and checks again at
+// each change. The rest of the file closes the client, explains why no session was found, and passes the nodes'
+// announcements of a leader to the routes.
+//
+// Methods that do not take mu themselves need it to be held.
+
 import (
 	"context"
 	"errors"
@@ -12,69 +21,78 @@ import (
 const (
 	// followedMax is the maximum number of leaders' addresses that a client keeps beside the configured ones.
 	followedMax = 8
-	// tryTimeout is the time that the answer to an immediate try may take.
+	// tryTimeout is the time that the reply to an immediate try may take.
 	tryTimeout = 5 * time.Second
 	// releaseTimeout is the time for which a release is tried, over new connections if necessary.
 	releaseTimeout = 5 * time.Second
 
+	// noChallenge is the hint for an address whose connector has isMute set.
 	noChallenge = "accepted the connection but sent no challenge: it may expect TLS (set TICKETING_CA), " +
 		"this may be the wrong port, or the server is full or frozen"
 )
 
+// errReplaced is the failure of a connection that the heartbeat has replaced.
 var errReplaced = errors.New("no answer in time")
 
-// connections is the backend for real servers: one connection to each node, and the way of a request through them.
+// connections is the backend for real servers. It has one connection to each node.
 type connections struct {
 	config Config
 	// needsCluster is true if a single server is a mistake in the addresses.
 	needsCluster bool
-	// log gets what a program should know even if it has set no Logger.
+	// log gets the warnings that a program should see even if it has set no Logger. All else goes to config.Logger.
 	log Logger
-	// closing is closed when acquires must end; running ends when the connections must.
+	// closing is closed when close begins, which ends the waiting calls.
 	closing chan struct{}
+	// running ends later, through stop, when the connections are closed too.
 	running context.Context
 	stop    context.CancelFunc
-	// tasks are the goroutines that keep the connections, and those that drain the backlog.
+	// tasks counts the connectors' goroutines, and those that drain the backlog.
 	tasks sync.WaitGroup
 
 	// mu guards all below, and the sessions.
 	mu     sync.Mutex
 	routes routes
-	// connectors has the same indexes as routes.nodes; nil for a free place.
+	// connectors has the same indexes as routes.nodes. An unused entry is nil.
 	connectors []*connector
-	// referredTo is the address to which a node last referred a request, until a leader serves.
+	// referredTo is the leader's address that a node last named when it refused a request. It is kept for error
+	// messages, and is cleared when a node serves, or reports another leader or none.
 	referredTo string
-	// changed is closed, and replaced, when something that waits may continue.
-	changed   chan struct{}
+	// changed is closed, and replaced, whenever a goroutine that waits in route or close may be able to continue.
+	changed chan struct{}
+	// lastOwner is the owner id of the newest request. A reply carries the id of its request.
 	lastOwner uint64
-	// calls counts the acquires, releases and withdrawals in progress.
+	// calls counts the work in progress that close waits for: acquires, steps, releases and withdrawals.
 	calls int
-	// jobs counts the running jobs, for which the connections outlast close.
+	// jobs counts the running jobs of Once. The connections stay open for them, even after close.
 	jobs      int
 	isClosing bool
-	// uses counts the pending calls and the tickets that are held. usedAt is the start of the newest.
+	// uses counts the pending calls and the held tickets, and usedAt is the start of the newest. The connectors dial
+	// more often while the client is in use.
 	uses   int
 	usedAt time.Time
-	// wasAccepted is true once credentials have worked. Until then a refusal is a mistake in the settings.
+	// wasAccepted is true once a node has accepted the credentials. Until then, refused credentials are a mistake in
+	// the settings, and a call fails without waiting for new ones.
 	wasAccepted bool
-	// unfollowed is the leader's address that was last logged as outside the list.
+	// unfollowed is the leader's address that was last logged as outside the list, so that the warning is not repeated.
 	unfollowed string
 	backlog    backlog
 }
 
-// A need is what a request needs of its route.
+// A need tells route which session a request can use, and which faults the request waits through.
 type need struct {
-	// isLevel4 is true for all but the frames of level 1.
+	// isLevel4 is true if the request needs protocol level 4, as all but a plain acquire and a release by token do.
 	isLevel4 bool
-	// hasClaim is true for a request under a claim that a leader has seen. The cluster is then at level 4, so a new leader
-	// that offers less is about to offer that too, and the request waits for it.
+	// hasClaim is true for a request under a claim that a leader has seen. The cluster is then at level 4, so a new
+	// leader that offers less is about to offer level 4 too, and the request waits for that.
 	hasClaim bool
-	// outlastsClose is true for what is sent even while the client closes: a release, a withdrawal, and what a running job needs.
+	// outlastsClose is true for requests that are sent even while the client closes: a release, a withdrawal, and those
+	// of a running job.
 	outlastsClose bool
-	// awaitsCredentials is true if it waits for new credentials after a refusal.
+	// awaitsCredentials is true if the request waits for a new auth token or CA file when the old one stops working.
 	awaitsCredentials bool
 }
 
+// connect returns the backend at once. Its connectors dial in the background.
 func connect(config Config, log Logger) *connections {
 	c := &connections{
 		config:       config,
@@ -94,6 +112,7 @@ func connect(config Config, log Logger) *connections {
 	return c
 }
 
+// isUnserved reports whether err means that no leader took the request.
 func isUnserved(err error) bool {
 	return errors.Is(err, ErrNoLeader) || errors.Is(err, ErrNotConnected)
 }
@@ -102,6 +121,7 @@ func (c *connections) releaseToken(key string, token uint64) (ReleaseOutcome, er
 	return c.runRelease(releaseQuery(key, token))
 }
 
+// hold keeps the pauses between dials short while a ticket is held, so that its renewals soon find a connection.
 func (c *connections) hold(grant, func()) (done func()) { return c.use() }
 
 // use keeps the pauses between dials short until done is called.
@@ -117,6 +137,7 @@ func (c *connections) use() (done func()) {
 	}
 }
 
+// delayClose makes close wait until done is called, for up to releaseTimeout.
 func (c *connections) delayClose() (done func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,6 +149,8 @@ func (c *connections) delayClose() (done func()) {
 	}
 }
 
+// keepOpen keeps the connections open for a running job until done is called. The last job completes a close that has
+// begun meanwhile.
 func (c *connections) keepOpen() (done func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -148,13 +171,14 @@ func (c *connections) callEnded() {
 	c.notifyClose()
 }
 
-// notifyClose wakes close, if it waits for calls and answers.
+// notifyClose wakes close, if it is waiting for calls and replies.
 func (c *connections) notifyClose() {
 	if c.isClosing {
 		c.notify()
 	}
 }
 
+// close ends the waiting calls, gives releases and outstanding replies a short time, and then closes the connections.
 func (c *connections) close() {
 	started := time.Now()
 	c.mu.Lock()
@@ -163,7 +187,7 @@ func (c *connections) close() {
 		close(c.closing)
 		c.notify()
 	}
-	// A grant may be in flight to a withdrawn call. Closing before it arrives would leave the lock held.
+	// A grant may be in flight to an abandoned attempt. Closing before it arrives would leave the lock held.
 	for c.calls > 0 || c.hasUnansweredAttempts() {
 		left := lateAnswerTimeout - time.Since(started)
 		if c.calls > 0 {
@@ -178,6 +202,7 @@ func (c *connections) close() {
 		c.mu.Lock()
 	}
 	if c.jobs > 0 {
+		// The last job calls close again: see keepOpen.
 		c.mu.Unlock()
 		return
 	}
@@ -201,8 +226,8 @@ func (c *connections) hasUnansweredAttempts() bool {
 	return false
 }
 
-// route returns the connection for the next request. It returns none once ctx has ended, nor for a new call once the
-// client is closing.
+// route returns the session for the next request, and waits for one until the deadline. It fails once ctx has ended. It
+// also fails once the client is closing, unless the request outlasts that.
 func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*session, error) {
 	for {
 		ctxErr := contextError(ctx)
@@ -210,6 +235,7 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 		now := time.Now()
 		session, until := c.routes.choose(now)
 		if session != nil {
+			// The first request on a session sends the hello, and all requests wait until the node's level is known.
 			if session.greet(); !session.isNegotiated() {
 				session = nil
 			}
@@ -219,15 +245,17 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 		case c.running.Err() != nil || !n.outlastsClose && c.isClosing:
 			err = ErrClosed
 		case session == nil && !now.Before(deadline):
-			// This names the cause, which the error of ctx would not.
+			// This comes before the error of ctx, because it names the cause.
 			err = c.unservedError()
 		case ctxErr != nil:
 			err = ctxErr
 		case session == nil:
+			// Fail before the deadline if waiting cannot help.
 			if err = c.permanentFailure(); c.waitsDespite(n, err) {
 				err = nil
 			}
 		case n.isLevel4 && !session.isLevel4:
+			// The leader is too old for this request. With hasClaim, its level is about to rise, so wait for that.
 			if session = nil; !n.hasClaim || !now.Before(deadline) {
 				err = ErrUnsupported
 			}
@@ -247,9 +275,10 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 	}
 }
 
-// waitsDespite reports whether a request keeps waiting although every address has failed.
+// waitsDespite reports whether a request keeps waiting although permanentFailure has returned this failure.
 func (c *connections) waitsDespite(n need, failure error) bool {
-	// The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
+	// A malformed frame that ended a call must not end its withdrawal too, because the next connection may work. And
+	// credentials that have worked before may be in rotation, so the connectors may soon read new ones.
 	return n.outlastsClose && n.isLevel4 || n.awaitsCredentials && c.wasAccepted && isCredentialFault(failure)
 }
 
@@ -257,17 +286,19 @@ func isCredentialFault(err error) bool {
 	return err == ErrAuth || errors.Is(err, ErrTLS)
 }
 
-// credentialsAccepted notes that a node has accepted the credentials.
+// credentialsAccepted notes that the node at index has accepted the credentials.
 func (c *connections) credentialsAccepted(index int) {
 	c.wasAccepted, c.connectors[index].credentialFault = true, nil
 }
 
+// obstacle returns a fault in the settings that may explain the loss of a lock, or nil.
 func (c *connections) obstacle() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.misconfiguration()
 }
 
+// outage returns the reason why no leader takes the pending acquires, or nil if one does.
 func (c *connections) outage() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -289,7 +320,7 @@ func (c *connections) outage() error {
 	return c.unservedError()
 }
 
-// misconfiguration returns a leader outside the list or refused credentials, or nil.
+// misconfiguration returns an error if the leader is outside the list of addresses, or if the credentials have failed.
 func (c *connections) misconfiguration() error {
 	if err := c.noLeaderError(); err != ErrNoLeader {
 		return err
@@ -302,7 +333,7 @@ func (c *connections) misconfiguration() error {
 	return nil
 }
 
-// sleep returns true after the duration, or false when one of the channels is ready.
+// sleep returns true after the duration, or false as soon as one of the channels is ready. Either may be nil.
 func sleep(duration time.Duration, one, other <-chan struct{}) bool {
 	timer := time.NewTimer(duration)
 	defer timer.Stop()
@@ -323,7 +354,7 @@ func offer[T any](channel chan<- T, value T) {
 	}
 }
 
-// unservedError returns the error of a call that timed out before it could be sent.
+// unservedError returns the most helpful error for a request that found no session before its deadline.
 func (c *connections) unservedError() error {
 	if err := c.permanentFailure(); err != nil {
 		return err
@@ -331,7 +362,7 @@ func (c *connections) unservedError() error {
 	if err := c.misconfiguration(); err != nil {
 		return err
 	}
-	// A refusal ends the connection, but that node was reached.
+	// A node also counts as reached if it refused a request, although that has ended its connection.
 	isReached := c.routes.isConnected()
 	var causes []string
 	var unknown *UnknownReasonError
@@ -359,6 +390,7 @@ func (c *connections) unservedError() error {
 	return ErrNotConnected
 }
 
+// noLeaderError returns ErrNoLeader, with an explanation if a node has named a leader outside the list of addresses.
 func (c *connections) noLeaderError() error {
 	switch {
 	case c.referredTo == "" || c.routes.isConfigured(c.routes.find(c.referredTo)):
@@ -370,8 +402,8 @@ func (c *connections) noLeaderError() error {
 		"(TICKETING_FOLLOW)", ErrNoLeader, c.referredTo)
 }
 
-// permanentFailure returns the reason why no address will serve: each was tried, none is connected, and at least one
-// failed in a way that waiting does not fix.
+// permanentFailure returns an error if no address is going to serve: each was tried, none is connected, and at least
+// one failed in a way that waiting does not fix. That is ErrAuth, or else a fault of the protocol or of TLS.
 func (c *connections) permanentFailure() error {
 	var found error
 	for _, connector := range c.connectors {
@@ -386,16 +418,18 @@ func (c *connections) permanentFailure() error {
 	return found
 }
 
-// notify wakes everything that waits for a change.
+// notify wakes all goroutines that wait in route or close.
 func (c *connections) notify() {
 	close(c.changed)
 	c.changed = make(chan struct{})
 }
 
+// leaderAnnounced handles an announcement, by the node at index source, that the node at address leads.
 func (c *connections) leaderAnnounced(source int, address string) {
 	if address != c.referredTo {
 		c.referredTo = ""
 	}
+	// Sessions that still name the former leader may be dead, so their requests move and the heartbeat checks them.
 	for _, outdated := range c.routes.compareAnnouncement(source, address, time.Now()) {
 		outdated.moveRequests()
 		outdated.scheduleKeepAlive()
@@ -406,6 +440,7 @@ func (c *connections) leaderAnnounced(source int, address string) {
 	c.moveToNewLeader(former, none)
 }
 
+// moved handles a refusal in which the node at index source names the leader's address.
 func (c *connections) moved(source int, address string) {
 	former := c.routes.leader
 	c.referredTo = address
@@ -414,11 +449,14 @@ func (c *connections) moved(source int, address string) {
 	c.moveToNewLeader(former, source)
 	if !c.config.FollowLeader && c.routes.find(address) == none && address != c.unfollowed {
 		c.unfollowed = address
+		// The logger may block, or call the client, so it must not run under mu.
 		go c.config.Logger.Warn("ticketing: the leader is not followed", "error", c.noLeaderError())
 	}
 }
 
-// moveToNewLeader moves the requests of all other nodes to a new leader, except those that a node is about to refuse.
+// moveToNewLeader moves the requests of all other sessions to the leader, if the leader has changed. former is the
+// previous leader. refusing is a node that has just refused its session, or none. That session is skipped, because its
+// end gives its requests a more exact outcome.
 func (c *connections) moveToNewLeader(former, refusing int) {
 	if c.routes.leader == former {
 		return
@@ -430,6 +468,7 @@ func (c *connections) moveToNewLeader(former, refusing int) {
 	}
 }
 
+// follow starts a connector for a leader's address that is new, if the settings allow that and there is room.
 func (c *connections) follow(address string) {
 	if c.config.FollowLeader && isAddress(address) {
 		if index := c.routes.follow(address); index != none {
@@ -438,6 +477,8 @@ func (c *connections) follow(address string) {
 	}
 }
 
+// dialLeader ends the pause of the leader's connector, and wakes the requests that wait for a session. leader may be
+// none.
 func (c *connections) dialLeader(leader int) {
 	if leader != none {
 		offer(c.connectors[leader].dialNow, struct{}{})
@@ -445,7 +486,7 @@ func (c *connections) dialLeader(leader int) {
 	c.notify()
 }
 
-// disconnected notes the end of a connection, or of an attempt to make one. text has the details.
+// disconnected records the end of a session, or the failure of a dial, for the node at index. text has the details.
 func (c *connections) disconnected(index int, reason endReason, text string) {
 	var failure error
 	switch reason {

@@ -1,5 +1,9 @@
 package ticketing
 
+// This file builds leader election on locks. An election is a key, a candidate is a waiter, and the leader is the
+// holder of an exclusive lock that is renewed. "Leader" here means the program's leader, not that of the Ticketing
+// cluster.
+
 import (
 	"context"
 	"time"
@@ -35,7 +39,7 @@ func (c *Client) Elect(ctx context.Context, key, label string, lease time.Durati
 			ticket.isLeadership = true
 			return &Leadership{ticket}, nil
 		}
-		// A candidate that was paused as its grant arrived stands again.
+		// A candidate that was paused as its grant arrived has given the grant back, and queues again.
 		if err != ErrInsufficientLease {
 			return nil, err
 		}
@@ -57,7 +61,7 @@ func (c *Client) Leader(ctx context.Context, key string) (*Holder, error) {
 
 // WatchLeader sends the current leader of an election, and then each change. It works like Watch.
 func (c *Client) WatchLeader(ctx context.Context, key string) <-chan LeaderUpdate {
-	// Token 0 stands for no leader.
+	// Send an update only when the leader's token changes. Token 0 stands for no leader.
 	hasSent, sentToken := false, uint64(0)
 	return stream(ctx, c, key, func(holders []Holder, err error) (LeaderUpdate, bool) {
 		leader, token := first(holders), uint64(0)

@@ -1,6 +1,7 @@
 package ticketing
 
-// Files and variables as people write them: see docs/reference/INPUT.md.
+// This file parses tokens, lists and CA files as people write them: with quotes, comments, invisible characters,
+// Windows line endings or UTF-16. config.go calls it, and docs/reference/INPUT.md has the rules.
 
 import (
 	"encoding/binary"
@@ -37,7 +38,7 @@ func decodeText(file []byte) (text string, isValid bool) {
 		units[index] = order.Uint16(file[2*index:])
 	}
 	decoded := utf16.Decode(units)
-	// Decode replaces half a surrogate pair, so that does not survive the way back.
+	// Decode replaces half a surrogate pair without an error, so encode the text again to detect that.
 	return string(decoded), len(file)%2 == 0 && reflect.DeepEqual(utf16.Encode(decoded), units)
 }
 
@@ -70,9 +71,11 @@ func splitList(list string) (entries []string) {
 	return entries
 }
 
-// normalisePEM returns a CA file in the only encoding that package pem reads.
+// normalisePEM converts a CA file to UTF-8 with plain newlines and no byte order marks, which is what package pem
+// reads.
 func normalisePEM(file []byte) []byte {
-	// The text between the sections may be in any encoding, and each part of a concatenated file may have a mark.
+	// Invalid text is no error, because the text between the sections may be in any encoding. Each part of a
+	// concatenated file may have its own mark.
 	text, _ := decodeText(file)
 	return []byte(lineEndings.Replace(strings.ReplaceAll(text, byteOrderMark, "")))
 }
@@ -118,12 +121,16 @@ func isForbiddenControl(c rune) bool {
 	return c < ' ' && c != '\t' && c != '\r' && c != '\n' || c == '\x7f'
 }
 
+// isComment reports whether a line of a token file is surely a comment. It must begin with a comment marker, and
+// contain either whitespace or no letter or digit. So "# note" and "####" are comments, but "#abc" could be a token.
 func isComment(line string) bool {
 	isMarked := strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") || strings.HasPrefix(line, "//")
 	isAlphanumeric := func(c rune) bool { return unicode.IsLetter(c) || unicode.IsNumber(c) }
 	return isMarked && (strings.IndexFunc(line, unicode.IsSpace) >= 0 || strings.IndexFunc(line, isAlphanumeric) < 0)
 }
 
+// isAmbiguous reports whether a line that is not a comment may still be meant as something other than a token, such as
+// "#abc", "abc # note", or the fence of a code block.
 func isAmbiguous(line string) bool {
 	return strings.HasPrefix(line, "#") || strings.HasPrefix(line, "```") || strings.Contains(line, " #") ||
 		strings.Contains(line, "\t#")

@@ -1,5 +1,14 @@
 package ticketing
 
+// This file counts a ticket's lease on the client's clock, signals its loss, and releases it. lease_renewal.go extends
+// the lease, and ticket.go has the public methods.
+//
+// The deadline is the end of the lease, or of the maximum hold if that comes first. The lost signal comes one margin
+// before the deadline, so that the work has time to stop. With a renewed lease of 30 s and the default margin of 10 s,
+// a lock counts as lost 20 s after its last renewal. A loss is final, because the work may already have acted on it.
+//
+// A block is the work of WithLock, and a job is the work of Once.
+
 import (
 	"context"
 	"reflect"
@@ -7,22 +16,24 @@ import (
 	"time"
 )
 
-// A grant is a lock that was granted.
+// A grant is a lock as the server gave it, with the options of the call that decide how it is held.
 type grant struct {
 	key   string
 	token uint64
 	lease time.Duration
 	// margin is the time before the end of the lease at which the lock counts as lost.
 	margin time.Duration
-	// workBudget is the time for which a block or a maximum hold lets the work run before the lost signal.
+	// workBudget is the minimum time from the start of the work to the lost signal, in a block or a job, or at a
+	// maximum hold. See marginIn.
 	workBudget time.Duration
-	// since is surely not after the grant.
+	// since is the start of the lease on the client's clock. It is never later than the start on the server.
 	since reading
-	// claim is nil in memory, and at protocol level 1.
+	// claim is nil for a MemoryClient, and at protocol level 1.
 	claim *claim
+	// limit is the number of holders that the call accepted, itself included. It is 1 for an exclusive lock.
 	limit uint16
 	slot  slot
-	// renews is true if it is to be renewed automatically.
+	// renews is true if the lease is to be renewed automatically.
 	renews bool
 	// isJob is true for the key of a run, which is renewed even after the client was closed.
 	isJob bool
@@ -32,7 +43,7 @@ type grant struct {
 	hasDefaultMargin bool
 }
 
-// endsIn is negative once the lease has expired.
+// endsIn returns the time until the lease ends. It is negative once the lease has expired.
 func (g grant) endsIn() time.Duration {
 	return g.lease - readClocks().since(g.since)
 }
@@ -41,21 +52,24 @@ func (g grant) remaining() time.Duration {
 	return longer(g.endsIn(), 0)
 }
 
-// A holding is a grant from its delivery until its release or loss.
+// A holding is the state behind one Ticket: a grant, from its delivery until its release or loss.
 type holding struct {
 	client *Client
-	// grant is as it was at first.
+	// grant is the grant as it was delivered. It never changes, so reading it needs no lock.
 	grant grant
-	// lost is closed with loss; ended also by a release.
+	// lost is closed when loss is set, which is the lost signal. ended is closed by a loss or by a release.
 	lost     chan struct{}
 	ended    chan struct{}
 	contexts contexts
 	// isLeadership is true if a release gives the lost signal. It is set before the program gets the ticket.
 	isLeadership bool
 
-	mu      sync.Mutex
+	// mu guards the fields below.
+	mu sync.Mutex
+	// renewed is the grant with the start of its lease moved forward by the renewals.
 	renewed grant
-	// loss is set once, and never after a release. It is ErrReleased after a Resign.
+	// loss is the reason for the lost signal. It is set once, and never after a release. It is ErrReleased after a
+	// Resign.
 	loss error
 	// cancelWork is set while the work of WithLock or Once runs.
 	cancelWork func(cause error)
@@ -63,24 +77,29 @@ type holding struct {
 	isCapped bool
 	// wasRenewedByHand is true once the program's own call of Renew has succeeded.
 	wasRenewedByHand bool
-	// maxHold is 0 without one. It counts from heldSince.
+	// maxHold is the caller's maximum hold, or 0 if there is none. It counts from heldSince.
 	maxHold   time.Duration
 	heldSince reading
 	// workSince is the start of the work budget: the grant, or the last grant of a set.
-	workSince      reading
-	check          *alarm
+	workSince reading
+	// check calls scheduleCheck when the watch, a renewal or the lost signal is due.
+	check *alarm
+	// endBackendHold tells the backend that the ticket has ended.
 	endBackendHold func()
-	// renewals is nil without automatic renewal, and ends with it. isRenewing is true while one is in flight.
+	// renewals is the context of the automatic renewals and of the watch. It is nil unless they were started.
 	renewals     context.Context
 	stopRenewals context.CancelFunc
-	isRenewing   bool
+	// isRenewing is true while an automatic renewal is in progress.
+	isRenewing bool
 	// triedAt is the start of the first automatic renewal since the last one that succeeded, or zero.
 	triedAt reading
-	// isWatchPending is true until the ticket starts to watch its key.
+	// isWatchPending is true if the ticket is going to watch its key, and has not started yet.
 	isWatchPending bool
-	firstRelease   *pendingRelease
+	// firstRelease is nil until a release begins. Later releases wait for it.
+	firstRelease *pendingRelease
 }
 
+// hold starts to count the lease of a grant that is about to be delivered. It does not start automatic renewal.
 func hold(c *Client, g grant) *holding {
 	t := &holding{client: c, grant: g, renewed: g}
 	t.lost, t.ended = make(chan struct{}), make(chan struct{})
@@ -88,6 +107,7 @@ func hold(c *Client, g grant) *holding {
 	defer t.mu.Unlock()
 	now := readClocks()
 	c.ownKeys.add(g, now)
+	// Only the backend of a MemoryClient calls this function, as when a test calls Expire.
 	t.endBackendHold = c.backend.hold(g, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -101,7 +121,8 @@ func hold(c *Client, g grant) *holding {
 	return t
 }
 
-// scheduleCheck sets the ticket's one alarm, for its watch, its next renewal or its loss. The caller has mu.
+// scheduleCheck does whatever is due: it signals a loss, or starts a renewal or the watch. It then sets the ticket's
+// one alarm for the next of these events. The caller has mu.
 func (t *holding) scheduleCheck() {
 	if t.remaining() > 0 {
 		t.check.set(readClocks(), shorter(shorter(t.signalIn(t.deadlineIn()), t.renewIfDue()), t.watchIfDue()))
@@ -113,18 +134,21 @@ func (t *holding) deadlineIn() time.Duration {
 	return shorter(t.renewed.endsIn(), t.maxHoldLeft())
 }
 
-// marginIn returns the time until the margin begins, given that until the deadline. The caller has mu.
+// marginIn returns the time until the margin begins, from which on the lock counts as lost. deadlineIn is the time
+// until the deadline. The caller has mu.
 func (t *holding) marginIn(deadlineIn time.Duration) time.Duration {
 	marginIn := deadlineIn - t.grant.margin
-	// Work that fits into its budget must be able to finish. Nothing has failed at a maximum hold, and a block's first budget
-	// was covered by its grant.
+	// Work that fits into its budget must be able to finish. With a MaxHold of 10 s and a WorkBudget of 8 s, the margin
+	// is 5 s, but the signal comes only after 8 s. That is safe, because nothing has failed at a maximum hold, and the
+	// grant of a block or a job had a full budget left when it arrived.
 	if t.grant.margin > 0 && t.grant.workBudget > marginIn && (t.grant.isBlock || t.isAtMaxHold()) {
 		marginIn = longer(marginIn, t.grant.workBudget-readClocks().since(t.workSince))
 	}
 	return shorter(marginIn, deadlineIn)
 }
 
-// signalIn is marginIn for the signal that nobody asked for, which waits for a renewal's try. The caller has mu.
+// signalIn returns the time until the library gives the lost signal by itself. That is marginIn, except that with the
+// default margin an overdue renewal first gets its try: see firstTryLeft. The caller has mu.
 func (t *holding) signalIn(deadlineIn time.Duration) time.Duration {
 	marginIn := t.marginIn(deadlineIn)
 	if t.grant.hasDefaultMargin && marginIn < t.grant.renewalInterval() {
@@ -143,7 +167,9 @@ func (t *holding) restartBudget() {
 // remaining returns the time until the deadline, or 0 once the signal is due. The caller has mu.
 func (t *holding) remaining() time.Duration { return t.remainingUntil(t.signalIn) }
 
-// remainingUntil also records a loss, so a renewal that is confirmed later cannot revive the lock. The caller has mu.
+// remainingUntil returns the time until the deadline, or 0 if the ticket has ended. lostIn is marginIn or signalIn. If
+// lostIn says that the time is up, remainingUntil records the loss, so that a renewal whose reply arrives later cannot
+// revive the lock. The caller has mu.
 func (t *holding) remainingUntil(lostIn func(deadlineIn time.Duration) time.Duration) time.Duration {
 	if isClosed(t.ended) {
 		return 0
@@ -154,7 +180,8 @@ func (t *holding) remainingUntil(lostIn func(deadlineIn time.Duration) time.Dura
 	if t.isAtMaxHold() {
 		t.end(ErrMaxHold)
 	} else if obstacle := t.client.backend.obstacle(); obstacle != nil && t.triedAt != (reading{}) {
-		// The obstacle explains the loss only if a renewal was tried. After a pause of this process, none was.
+		// A fault in the settings explains the loss only if a renewal was tried. After a pause of this process, none
+		// was.
 		t.end(&causedError{ErrLeaseOver, obstacle})
 	} else {
 		t.end(ErrLeaseOver)
@@ -162,7 +189,8 @@ func (t *holding) remainingUntil(lostIn func(deadlineIn time.Duration) time.Dura
 	return 0
 }
 
-// end ends the ticket, unless it has ended: by a loss, or by a release if that is nil. The caller has mu.
+// end ends the ticket by this loss, or by a release if loss is nil. It stops the alarm and the renewals, and cancels
+// the contexts. Only its first call has an effect. The caller has mu.
 func (t *holding) end(loss error) {
 	if isClosed(t.ended) {
 		return
@@ -188,20 +216,23 @@ func (t *holding) end(loss error) {
 
 func (t *holding) logLoss(loss error) {
 	details := []any{"key", t.grant.key, "token", t.grant.token, "error", loss}
-	// A block always asks for renewal, so it lacks that only on a server that would refuse the option.
-	// A program that renews by hand wants a stall to end its lock, and automatic renewal would prevent that.
+	// Suggest Options.Renew only where it would help. A block always asks for renewal, so it lacks it only on a server
+	// that would refuse the option. A program that renews by hand wants a stall to end its lock, and automatic renewal
+	// would prevent that.
 	if loss == ErrLeaseOver && !t.grant.renews && !t.grant.isBlock && !t.wasRenewedByHand {
 		details = append(details, "remedy", renewRemedy)
 	}
 	t.client.log.Warn("ticketing: a lock was lost", details...)
 }
 
-// releaseOnce returns the first release, and reports whether this call started it.
+// releaseOnce ends the ticket and starts its release, unless an earlier call has done so. It returns that first
+// release, and reports whether this call started it.
 func (t *holding) releaseOnce() (release *pendingRelease, isFirst bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if isFirst = t.firstRelease == nil; isFirst {
-		// Remaining must be 0 before another client can get the lock. An expiry before this moment is a loss.
+		// End the ticket before sending the release, so that Remaining is 0 before another client can get the lock. If
+		// the lost signal was due before this moment, the lock counts as lost.
 		isLost := t.remaining() == 0
 		if t.isLeadership {
 			t.end(ErrReleased)
@@ -209,10 +240,12 @@ func (t *holding) releaseOnce() (release *pendingRelease, isFirst bool) {
 		t.end(nil)
 		t.firstRelease = startRelease(t.client.backend, isLost, func() (ReleaseOutcome, error) {
 			if isLost {
+				// The server may still have the grant, so release it for the next waiter.
 				return t.client.backend.release(t.grant, true)
 			}
 			outcome, err := t.releaseHeld(false)
 			if outcome == NotCurrent {
+				// The grant had ended on the server without the client noticing, as after a forced release.
 				t.logLoss(ErrLockLost)
 			}
 			return outcome, err
@@ -243,18 +276,20 @@ func (t *holding) isExpired() bool {
 	return t.renewed.remaining() == 0
 }
 
-// endedContextWait is long enough for a healthy cluster to answer a release, and delays a shutdown little in an outage.
+// endedContextWait is the time for which a release is awaited if its context has already ended. It is long enough for a
+// healthy cluster to reply, and delays a shutdown little in an outage.
 const endedContextWait = time.Second
 
-// A pendingRelease has its outcome once done is closed.
+// A pendingRelease is a release that runs in the background. outcome and err are set once done is closed.
 type pendingRelease struct {
-	done    chan struct{}
+	done chan struct{}
+	// isLost is true if the lock was known to be lost when the release began.
 	isLost  bool
 	outcome ReleaseOutcome
 	err     error
 }
 
-// startRelease starts a release, which continues whether or not it is awaited.
+// startRelease runs release in a goroutine, so it continues even if its caller stops waiting. Close waits for it.
 func startRelease(backend backend, isLost bool, release func() (ReleaseOutcome, error)) *pendingRelease {
 	pending, done := &pendingRelease{done: make(chan struct{}), isLost: isLost}, backend.delayClose()
 	go func() {
@@ -265,9 +300,10 @@ func startRelease(backend backend, isLost bool, release func() (ReleaseOutcome, 
 	return pending
 }
 
-// awaitBriefly gives the releases of a ticket or a set time for their answers, if ctx has already ended.
+// awaitBriefly waits up to endedContextWait for the releases of a ticket or a set, but only if ctx has already ended.
 //
-// Handles: a deferred release at a shutdown. It works, so it should not report an unknown outcome.
+// Handles: a deferred release at a shutdown, whose context is cancelled. The release works, so it should not report an
+// unknown outcome.
 func awaitBriefly(ctx context.Context, releases ...*pendingRelease) {
 	if ctx.Err() == nil {
 		return
@@ -280,7 +316,8 @@ func awaitBriefly(ctx context.Context, releases ...*pendingRelease) {
 	}
 }
 
-// wait never lets the server's answer hide a known loss.
+// wait returns the outcome of the release, or ErrIndeterminate if ctx ends first. For a lock that was already lost it
+// returns NotCurrent, so that the server's reply never hides a known loss.
 func (r *pendingRelease) wait(ctx context.Context) (ReleaseOutcome, error) {
 	select {
 	case <-r.done:
@@ -295,15 +332,17 @@ func (r *pendingRelease) wait(ctx context.Context) (ReleaseOutcome, error) {
 	return 0, &causedError{ErrIndeterminate, ctx.Err()}
 }
 
-// contexts has the contexts of a ticket or a set.
+// contexts has the contexts that the Context method of a ticket or a set has returned, and that have not ended.
 type contexts struct {
-	// byParent lets a loop get the same one again, because each needs a goroutine.
+	// byParent maps a parent to its child. Each child needs a goroutine, so a loop that calls Context gets the same one
+	// again.
 	byParent sync.Map
-	// cancels has the function that cancels each.
+	// cancels maps each child to the function that cancels it.
 	cancels sync.Map
 }
 
-// cancel ends the contexts now. Their goroutines might do so only after the next holder has started.
+// cancel ends all contexts before it returns. Left to a goroutine, that might happen only after the next holder has
+// started.
 func (c *contexts) cancel(cause error) {
 	c.cancels.Range(func(_, cancel any) bool {
 		cancel.(func(error))(cause)
@@ -311,10 +350,12 @@ func (c *contexts) cancel(cause error) {
 	})
 }
 
+// until returns a child of parent that is cancelled when the ticket or set ends. ended is the channel that is closed
+// then, and loss checks for a loss and returns it.
 func (c *contexts) until(parent context.Context, ended <-chan struct{}, loss func() error) context.Context {
 	// This reads the clock, and closes ended if the lock is lost.
 	_ = loss()
-	// Other types may panic when they are compared.
+	// Only a pointer or an empty value is used as a key of byParent. Other types may panic when they are compared.
 	kind := reflect.TypeOf(parent)
 	isKey := kind.Kind() == reflect.Pointer || kind.Size() == 0 && kind.Comparable()
 	if isKey && !isClosed(ended) {
@@ -323,6 +364,7 @@ func (c *contexts) until(parent context.Context, ended <-chan struct{}, loss fun
 		}
 	}
 	ctx, cancel := withCancelCause(parent)
+	// Store first and check afterwards, so that an end in between cannot miss this child.
 	c.cancels.Store(ctx, cancel)
 	if isClosed(ended) {
 		c.cancels.Delete(ctx)

@@ -1,32 +1,39 @@
 package ticketing
 
+// This file has the timer that wakes a ticket for its renewals and its lost signal.
+//
+// Go's timers stop while the machine sleeps, but the lease keeps running on the server. So once a second, one sweep for
+// the whole process reads the clocks of lease_clock.go, which count sleep, and corrects the timers that are due. A
+// ticket itself then needs no timer event and no system call between its renewals.
+
 import (
 	"sync"
 	"time"
 )
 
-// leaseCheckInterval is the time between two readings of the clocks that leases are counted on.
+// leaseCheckInterval is the time between two sweeps.
 const leaseCheckInterval = time.Second
 
 // An alarm is a timer on the clocks that leases are counted on.
-//
-// It handles a machine that sleeps, which stops timers. One sweep for the whole process reads the clocks and fires the
-// timers that are overdue, so a ticket needs no timer event and no system call between its renewals.
 type alarm struct{ timer *time.Timer }
 
+// alarms has the due time of each alarm in the process that has not been stopped. isSweeping is true while a sweep is
+// scheduled.
 var alarms = struct {
 	mu         sync.Mutex
 	due        map[*alarm]reading
 	isSweeping bool
 }{due: map[*alarm]reading{}}
 
-// newAlarm calls ring in a goroutine of its own, and again after each set. It may ring early or once more.
+// newAlarm returns an alarm that calls ring after delay, in a goroutine of its own. It may ring early or more than
+// once, so ring must check what is due.
 func newAlarm(now reading, delay time.Duration, ring func()) *alarm {
 	a := &alarm{time.AfterFunc(longestWait, ring)}
 	a.set(now, delay)
 	return a
 }
 
+// set makes the alarm ring at delay after now, in place of its earlier time.
 func (a *alarm) set(now reading, delay time.Duration) {
 	alarms.mu.Lock()
 	defer alarms.mu.Unlock()
@@ -45,6 +52,8 @@ func (a *alarm) stop() {
 	a.timer.Stop()
 }
 
+// sweepAlarms resets the timer of each alarm that is overdue, or due before the next sweep. The sweeps stop when no
+// alarm is left.
 func sweepAlarms() {
 	now := readClocks()
 	alarms.mu.Lock()

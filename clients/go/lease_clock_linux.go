@@ -1,5 +1,8 @@
 package ticketing
 
+// This file reads the two clocks of a reading (lease_clock.go) on Linux. Package time offers neither, so it makes the
+// system call itself.
+
 import (
 	"syscall"
 	"time"
@@ -20,7 +23,7 @@ func readClock(clock uintptr) time.Duration {
 	var at syscall.Timespec
 	_, _, failed := syscall.RawSyscall(syscall.SYS_CLOCK_GETTIME, clock, uintptr(unsafe.Pointer(&at)), 0)
 	if failed != 0 {
-		// Some sandboxes refuse the call, then and always.
+		// Some sandboxes refuse the call. They refuse it every time, so the fallback is never mixed with real readings.
 		return time.Since(started)
 	}
 	return time.Duration(at.Nano())

@@ -1,5 +1,12 @@
 package ticketing
 
+// This file renews a ticket's lease, automatically or when the program calls Renew. It also watches the ticket's key,
+// to notice a release by force. The ticket's alarm drives the automatic parts, through scheduleCheck in lease.go.
+//
+// With a lease of 30 s, the lost signal comes 20 s after the last renewal. The next renewal is due after a third of
+// that time, which leaves two thirds to find a new leader. Renewal stops at a maximum hold, which is the caller's or
+// the identity's limit on the whole time that a lock is held.
+
 import (
 	"context"
 	"errors"
@@ -7,20 +14,21 @@ import (
 )
 
 const (
-	// renewalPause is the time before an automatic renewal that failed without a refusal is tried again.
+	// renewalPause is the pause before an automatic renewal is retried, after an error that was not a refusal.
 	renewalPause = 100 * time.Millisecond
 	// ticketWatchDelay is the time for which a ticket is held before it watches its key. Most are released earlier, and
 	// a watch cannot be cancelled on the server.
 	ticketWatchDelay = time.Second
 )
 
-// A renewal is the server's promise that a grant lasts at least so long after sentAt.
+// A renewal is the server's promise that a grant is held for at least lasts, counted from sentAt.
 type renewal struct {
 	sentAt reading
 	lasts  time.Duration
 }
 
-// afterRenewal returns the grant after a renewal, which never shortens a lease.
+// afterRenewal returns the grant with the start of its lease moved, so that the lease ends when the renewal does. A
+// renewal never shortens a lease.
 func (g grant) afterRenewal(r renewal) grant {
 	if since := r.sentAt.add(r.lasts - g.lease); since.after(g.since) {
 		g.since = since
@@ -28,7 +36,8 @@ func (g grant) afterRenewal(r renewal) grant {
 	return g
 }
 
-// renewalInterval leaves time for two more tries before the lost signal.
+// renewalInterval returns the time from the start of a lease to its renewal. It leaves time for two more tries before
+// the lost signal.
 func (g grant) renewalInterval() time.Duration {
 	return (g.lease - g.margin) / 3
 }
@@ -38,7 +47,7 @@ func (g grant) renewalInterval() time.Duration {
 // lease is as it was. Near a maximum hold Renew succeeds without adding the full lease: see Remaining.
 func (t *holding) Renew(ctx context.Context) error { return t.renew(ctx, byProgram) }
 
-// A renewer is who asked for a renewal.
+// A renewer is the party that asked for a renewal. It only decides which advice is logged after a loss.
 type renewer int
 
 const (
@@ -46,6 +55,8 @@ const (
 	byProgram
 )
 
+// renew sends one renewal and applies its result. A refusal ends the ticket. Any other error leaves the lease as it
+// was.
 func (t *holding) renew(ctx context.Context, by renewer) error {
 	t.mu.Lock()
 	// The server need not keep the lock beyond the maximum hold.
@@ -59,7 +70,7 @@ func (t *holding) renew(ctx context.Context, by renewer) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// A ticket that has ended stays so, whatever the answer.
+	// The ticket may have ended while the renewal was in flight. It then stays ended, whatever the reply.
 	if t.remaining() > 0 && errors.Is(err, ErrRenewalRefused) {
 		t.end(err)
 	}
@@ -71,12 +82,14 @@ func (t *holding) renew(ctx context.Context, by renewer) error {
 	case err != nil:
 		return err
 	}
+	// The server grants less than was asked only at the identity's maximum hold.
 	t.renewed, t.isCapped = t.renewed.afterRenewal(renewed), renewed.lasts < lease
 	t.wasRenewedByHand = t.wasRenewedByHand || by == byProgram
 	return nil
 }
 
-// maxHoldLeft is negative after the caller's maximum hold. The caller has mu.
+// maxHoldLeft returns the time until the caller's maximum hold, which is negative once that has passed. The caller has
+// mu.
 func (t *holding) maxHoldLeft() time.Duration {
 	if t.maxHold == 0 {
 		return Forever
@@ -100,9 +113,11 @@ func (t *holding) startRenewing(maxHold time.Duration) {
 		return
 	}
 	t.renewals, t.stopRenewals = context.WithCancel(context.Background())
-	// If each of many holders watched, each change would send all of them to all of them.
+	// Only an exclusive lock watches its key. If each of many holders watched, every change would send the whole list
+	// to all of them.
 	t.isWatchPending = t.grant.limit == 1
-	// Nothing is due before this. scheduleCheck would be exact, but its readings of the clocks slow down a short block.
+	// Nothing is due before firstCheck. scheduleCheck would be exact, but it reads the clocks several times, which
+	// slows down a short block.
 	firstCheck := shorter(ticketWatchDelay, t.grant.renewalInterval()-now.since(t.grant.since))
 	if maxHold > 0 {
 		firstCheck = shorter(firstCheck, maxHold-t.grant.margin)
@@ -110,8 +125,8 @@ func (t *holding) startRenewing(maxHold time.Duration) {
 	t.check.set(now, firstCheck)
 }
 
-// watchIfDue starts the ticket's watch, or returns the time until that is due. So a ticket that is released early needs no
-// goroutine. The caller has mu.
+// watchIfDue starts the ticket's watch if that is due, so a ticket that is released early needs no goroutine. It
+// returns the time until the watch is due, or Forever if there is nothing to wait for. The caller has mu.
 func (t *holding) watchIfDue() time.Duration {
 	if !t.isWatchPending {
 		return Forever
@@ -124,6 +139,7 @@ func (t *holding) watchIfDue() time.Duration {
 	return Forever
 }
 
+// stopRenewing stops automatic renewal and the watch. The ticket stays valid for the rest of its lease.
 func (t *holding) stopRenewing() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -137,11 +153,13 @@ func (t *holding) canRenew() bool {
 	return t.renewals != nil && t.renewals.Err() == nil && !t.isAtMaxHold()
 }
 
-// firstTryLeft returns the time until the first try to renew counts as failed. The caller has mu.
+// firstTryLeft returns the time until the first try to renew counts as failed. The lost signal waits that long. The
+// caller has mu.
 //
-// Handles: a process that was paused past the default margin, on a healthy cluster. That margin is for renewals that go
-// unanswered, so one is tried first. It gets at most half of the time that was left at its start, so that work which is cut
-// off can still stop. Without a pause the try ends before the margin begins, and does not delay the signal.
+// Handles: a process that was paused past the default margin, on a healthy cluster. That margin is meant for renewals
+// that get no reply, so one is tried first. The try gets at most half of the time that was left at its start, so that
+// the work can still stop if it fails. A process that wakes with 6 s left of its lease thus tries for 3 s. Without a
+// pause the try ends before the margin begins, and does not delay the signal.
 func (t *holding) firstTryLeft(deadlineIn time.Duration) time.Duration {
 	if !t.canRenew() {
 		return 0
@@ -153,7 +171,8 @@ func (t *holding) firstTryLeft(deadlineIn time.Duration) time.Duration {
 	return shorter(t.grant.renewalInterval(), (spent+deadlineIn)/2) - spent
 }
 
-// renewIfDue starts an automatic renewal, or returns the time until one is due. The caller has mu.
+// renewIfDue starts an automatic renewal if one is due. It returns the time until one is due, or Forever if there is
+// nothing to wait for. A renewal schedules the next check itself when it ends. The caller has mu.
 func (t *holding) renewIfDue() time.Duration {
 	if t.isRenewing || !t.canRenew() {
 		return Forever
@@ -181,8 +200,8 @@ func (t *holding) renewIfDue() time.Duration {
 	return Forever
 }
 
-// watchKey learns of a forced release before the next renewal would. A watch may be outdated, so a missing token only
-// triggers a renewal, whose answer decides.
+// watchKey notices a forced release before the next renewal would. A watch may be outdated, so a missing token only
+// triggers a renewal, whose reply decides.
 func (t *holding) watchKey(ctx context.Context) {
 	for ; ctx.Err() == nil; sleep(t.grant.lease, ctx.Done(), nil) {
 		err := t.client.followHolders(ctx, poll{key: t.grant.key, isForTicket: true}, func(holders []Holder) {
@@ -194,6 +213,8 @@ func (t *holding) watchKey(ctx context.Context) {
 			// The ticket records a refusal, and automatic renewal retries after any other error.
 			_ = t.renew(ctx, byLibrary)
 		})
+		// If too many tickets are watching, try again after one lease. Any other error ends the watch, which is
+		// optional.
 		if err != errNoRoomToWatch {
 			return
 		}

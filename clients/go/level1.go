@@ -3,9 +3,10 @@ package ticketing
 // This file adapts calls to a leader at protocol level 1, which has no claims and no renewal. A leader that offers
 // level 2 or 3 is treated the same.
 //
-// Its grant does not report how long it waited, so the lease counts from the latest moment that is surely before the
-// grant. Servers answer in the order in which they decide. So if a release is answered before the grant, it was also sent
-// before the grant. While an acquire waits, a probe is sent each second: a release of token 0, which changes nothing.
+// A grant at level 1 does not report how long it waited. Counted from the request, a lease of 30 s that was granted
+// after 25 s would seem to have only 5 s left. So while an acquire waits, the session sends a probe each second: a
+// release of token 0, which changes nothing. Servers reply in the order in which they decide. If a probe is answered
+// before the grant, the lease began after that probe was sent, and is counted from then.
 
 import (
 	"encoding/binary"
@@ -20,7 +21,8 @@ func appendAcquire(out []byte, wait, lease uint8, owner uint64, key string) []by
 	return append(append(out, key...), '\n')
 }
 
-// sendUnclaimed sends an acquire without its claim and its label, if the node needs that.
+// sendUnclaimed sends the attempt as a level-1 acquire, without its claim and its label, and starts the probes. If the
+// node is at level 4, it does nothing and returns false.
 func (s *session) sendUnclaimed(attempt *attempt, wait uint8, owner uint64) bool {
 	if s.isLevel4 {
 		return false
@@ -32,12 +34,14 @@ func (s *session) sendUnclaimed(attempt *attempt, wait uint8, owner uint64) bool
 	return true
 }
 
+// sendLevel1Probe sends a probe and schedules the next one, for as long as an attempt without a claim waits.
 func (s *session) sendLevel1Probe() {
 	s.backend.mu.Lock()
 	defer s.backend.mu.Unlock()
 	s.level1Probe = nil
 	for _, attempt := range s.attempts {
 		if attempt.claim == nil {
+			// A release that is in flight serves as a probe too.
 			if len(s.releases) == 0 {
 				s.sendQuery(releaseQuery(readyKey, 0))
 			}
@@ -47,8 +51,8 @@ func (s *session) sendLevel1Probe() {
 	}
 }
 
-// unclaimedGrant returns the grant for an acquire without a claim. It is a plain lease, even if the call would have
-// liked to renew it.
+// unclaimedGrant returns the grant for an attempt without a claim. It is a plain lease, even if the call would have
+// renewed it. The lease counts from the request or from the newest answered probe, whichever was sent later.
 func (s *session) unclaimedGrant(attempt *attempt, token uint64) grant {
 	granted := attempt.grant(token, attempt.sentAt)
 	granted.renews, granted.margin = false, 0

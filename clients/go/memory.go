@@ -1,5 +1,12 @@
 package ticketing
 
+// This file has MemoryClient, for testing programs without a server. It replaces only the backend, with a lock table in
+// this process, so tickets, leases and renewals run the same code as with real servers.
+//
+// memoryTable implements the interface backend, whose methods client.go documents. Those methods take the table's mu,
+// and their helpers need it to be held. The table has no timers: an expired holder is removed when its key is next
+// used.
+
 import (
 	"context"
 	"sync"
@@ -10,7 +17,7 @@ import (
 // waitersMax is a server's default limit on the waiters of a key.
 const waitersMax = 2048
 
-// recordName holds the records of runs.
+// recordName is the holder name of every run's record. As on a server, a record is a sticky grant on "key@id".
 const recordName = "once"
 
 // A MemoryClient is a Client with a lock table of its own, for testing programs that use locks. It is a real client
@@ -22,7 +29,8 @@ type MemoryClient struct {
 	table *memoryTable
 }
 
-// greatestMemoryToken is the greatest token of any MemoryClient. It covers a clock that has not moved between two of them.
+// greatestMemoryToken is the greatest token of any MemoryClient. It keeps tokens rising even if the clock has not moved
+// between the creation of two clients.
 var greatestMemoryToken atomic.Uint64
 
 // NewMemoryClient returns a client in which no lock is held. Its tokens start at the time in microseconds since 1970, so a
@@ -33,6 +41,7 @@ func NewMemoryClient() *MemoryClient {
 	return &MemoryClient{Client: clientOf(table, standardLogger{}), table: table}
 }
 
+// raise atomically sets greatest to value, unless it is greater already.
 func raise(greatest *atomic.Uint64, value uint64) {
 	for known := greatest.Load(); known < value; known = greatest.Load() {
 		greatest.CompareAndSwap(known, value)
@@ -49,6 +58,7 @@ func (c *MemoryClient) Expire(key string) bool {
 	}
 	t.mu.Unlock()
 	for _, holder := range holders {
+		// Signal the loss first, so that the holder knows before the next waiter is granted.
 		holder.expire()
 		_, _ = t.releaseToken(key, holder.token)
 	}
@@ -68,30 +78,35 @@ type memoryTable struct {
 	mu   sync.Mutex
 	keys map[string]*memoryKey
 	// changed is closed, and replaced, when a waiter or a watch may be able to continue.
-	changed  chan struct{}
+	changed chan struct{}
+	// tokens is the last token that was granted.
 	tokens   uint64
 	isClosed bool
 	// jobs counts the running jobs, whose requests are served after close.
-	jobs     int
+	jobs int
+	// failures has the errors that FailNext has queued.
 	failures []error
 }
 
 type memoryKey struct {
 	// holders are in order of token.
 	holders []*memoryHolder
-	queue   []*request
+	// queue has the waiting acquires, oldest first.
+	queue []*request
+	// version rises whenever the holders or their labels change. Watches compare it.
 	version uint64
 	job     memoryJob
 }
 
 type memoryHolder struct {
 	grant
-	label  string
+	label string
+	// expire signals the loss to the holder's ticket, if it has one.
 	expire func()
-	// name is empty unless it is sticky. lasts is then the lease that last moved its deadline.
+	// name is empty unless the grant is sticky. lasts is then the lease that last moved its deadline.
 	name  string
 	lasts time.Duration
-	// outcome is empty unless it is the record of a run.
+	// outcome is empty unless the grant is the record of a run.
 	outcome RunOutcome
 }
 
@@ -116,7 +131,8 @@ func (t *memoryTable) remove(key *memoryKey, holder *memoryHolder) {
 	t.notify()
 }
 
-// without returns a new slice, so the old one can still be iterated.
+// without returns the elements of all that differ from removed. It returns a new slice, so a loop over the old one can
+// continue.
 func without[T comparable](all []T, removed T) (others []T) {
 	for _, other := range all {
 		if other != removed {
@@ -126,6 +142,7 @@ func without[T comparable](all []T, removed T) (others []T) {
 	return others
 }
 
+// admits reports whether one more holder fits within this limit, and within the limit of every current holder.
 func (k *memoryKey) admits(limit uint16) bool {
 	for _, holder := range k.holders {
 		if holder.limit < limit {
@@ -135,6 +152,7 @@ func (k *memoryKey) admits(limit uint16) bool {
 	return len(k.holders) < int(limit)
 }
 
+// freeSlot returns the lowest slot that no holder has.
 func (k *memoryKey) freeSlot() slot {
 	isTaken := map[slot]bool{}
 	for _, holder := range k.holders {
@@ -147,6 +165,7 @@ func (k *memoryKey) freeSlot() slot {
 	return free
 }
 
+// find returns the holder with this token, or nil.
 func (k *memoryKey) find(token uint64) *memoryHolder {
 	for _, holder := range k.holders {
 		if holder.token == token {
@@ -156,6 +175,7 @@ func (k *memoryKey) find(token uint64) *memoryHolder {
 	return nil
 }
 
+// named returns the sticky holder with this name, or nil.
 func (k *memoryKey) named(name string) *memoryHolder {
 	for _, holder := range k.holders {
 		if holder.name == name {
@@ -165,7 +185,7 @@ func (k *memoryKey) named(name string) *memoryHolder {
 	return nil
 }
 
-// await gives up mu until something has changed, a lease of the key has expired, or ctx or the pause has ended.
+// await unlocks mu until something has changed, a lease of the key has expired, or ctx or the pause has ended.
 func (t *memoryTable) await(ctx context.Context, key *memoryKey, pause time.Duration) {
 	for _, holder := range key.holders {
 		pause = shorter(pause, holder.remaining())
@@ -176,6 +196,7 @@ func (t *memoryTable) await(ctx context.Context, key *memoryKey, pause time.Dura
 	sleep(pause, changed, ctx.Done())
 }
 
+// interruption returns the reason why a call must stop, which is a closed client or an ended ctx, or nil.
 func (t *memoryTable) interruption(ctx context.Context) error {
 	if t.isClosed {
 		return ErrClosed
@@ -193,10 +214,13 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 	for len(t.failures) > 0 {
 		err := t.failures[0]
 		t.failures = t.failures[1:]
+		// With Retry, a real call continues after an unknown outcome. Unless it is a try, it also continues after a
+		// busy server.
 		if !r.retries || err != ErrIndeterminate && (r.isTry || err != ErrBusy && !isPassing(err)) {
 			return grant{}, err
 		}
 	}
+	// A call with Retry would wait for room in the queue, so here it simply joins.
 	if len(key.queue) >= waitersMax && !r.isTry && !r.retries {
 		return grant{}, ErrBusy
 	}
@@ -207,7 +231,7 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 	}()
 	for {
 		if err := t.interruption(ctx); err != nil {
-			// A server may have granted it in the same moment.
+			// The error is indeterminate as with a server, which may have granted the request in the same moment.
 			return grant{}, &causedError{ErrIndeterminate, err}
 		}
 		if r.holder != "" && t.key(r.key).named(r.holder) != nil {
@@ -223,6 +247,7 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 	}
 }
 
+// add grants the key to a request, under a new token.
 func (t *memoryTable) add(key *memoryKey, r request) *memoryHolder {
 	t.tokens++
 	raise(&greatestMemoryToken, t.tokens)
@@ -233,22 +258,29 @@ func (t *memoryTable) add(key *memoryKey, r request) *memoryHolder {
 	return holder
 }
 
+// step executes a step of a sticky lock or a run, by the rules of section 12 of docs/reference/PROTOCOL.md.
 func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	// A job that has done its work may report its end even after Close.
 	if err := t.interruption(ctx); err != nil && s.kind != stepFinish && s.kind != stepRetry {
 		return stepAnswer{}, err
 	}
 	key := t.key(s.key)
+	// own is the grant that the step names by its token, and named is the sticky grant of the step's name. Either may
+	// be nil.
 	own, named := key.find(s.token), key.named(s.name)
 	switch {
 	case s.kind == stepNameRun:
 		return stepAnswer{attributes: nameMinute(s.attributes)}, checkFieldCount(s.attributes)
 	case !s.kind.isOfRun() && named != nil:
+		// The name already holds the key, so its grant is renewed. A short grant that was to be converted is not
+		// needed.
 		if own != nil {
 			t.remove(key, own)
 		}
-		// A renewal has no limit.
+		// The name's grant cannot satisfy a request that accepts fewer holders. A plain renewal has limit 0, and always
+		// passes.
 		if isStricter := s.limit != 0 && s.limit < named.limit; isStricter && s.kind == stepAcquire {
 			return stepAnswer{}, errHeldByName
 		} else if isStricter {
@@ -263,12 +295,15 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 		t.remove(key, own)
 		return stepAnswer{}, nil
 	}
+	// What is left is the begin or the finish of a run, by the holder of the job's key.
 	run := request{key: s.key + "@" + s.name, limit: 1}
 	record := t.key(run.key).named(recordName)
 	switch {
 	case record != nil && s.kind != stepFinish:
+		// The run has a record, so the caller skips it.
 		return stepAnswer{isRecorded: true, label: record.label, attributes: attribute("outcome", record.outcome)}, nil
 	case record == nil && len(t.key(run.key).holders) > 0:
+		// An ordinary lock holds the record's key.
 		return stepAnswer{}, refusal(causeLimit)
 	case s.attributes == peekFlag:
 		return stepAnswer{}, nil
@@ -277,6 +312,7 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 	case record == nil:
 		record = t.add(t.keys[run.key], run)
 	}
+	// Only a finish, and a begin with AtMostOnce, write the record.
 	t.stick(record, step{name: recordName, label: s.label, lasts: s.lasts})
 	if s.kind == stepBeginAtMostOnce {
 		record.outcome = RunStarted
@@ -288,7 +324,7 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 	return stepAnswer{}, nil
 }
 
-// stick gives a grant the step's name and label, and extends it.
+// stick makes a grant sticky, or renews one that is. It sets the step's name and label, and never shortens the lease.
 func (t *memoryTable) stick(holder *memoryHolder, s step) stepAnswer {
 	if s.lasts == 0 {
 		s.lasts = holder.lasts
@@ -312,7 +348,7 @@ func (t *memoryTable) stick(holder *memoryHolder, s step) stepAnswer {
 
 func (t *memoryTable) releaseName(_ context.Context, key, name string, token uint64) (ReleaseOutcome, error) {
 	t.mu.Lock()
-	// No grant has token 0.
+	// If the name does not hold the key, release token 0, which no grant has.
 	held := uint64(0)
 	if holder := t.key(key).named(name); holder != nil && (token == 0 || token == holder.token) {
 		held = holder.token
@@ -325,12 +361,14 @@ func (t *memoryTable) discard(g grant) {
 	_, _ = t.releaseToken(g.key, g.token)
 }
 
+// hold stores expire, so that MemoryClient.Expire can signal the loss to the grant's ticket.
 func (t *memoryTable) hold(g grant, expire func()) (done func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if holder := t.key(g.key).find(g.token); holder != nil {
 		holder.expire = expire
 	} else {
+		// The grant has ended already. expire needs the ticket's lock, which the caller holds.
 		go expire()
 	}
 	return func() {}
@@ -360,6 +398,7 @@ func (t *memoryTable) outage() error { return nil }
 func (t *memoryTable) renew(ctx context.Context, g grant, lease time.Duration, _ time.Time) (renewal, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	// A running job keeps its lock after Close.
 	if err := t.interruption(ctx); err != nil && !g.isJob {
 		return renewal{}, err
 	}
@@ -391,6 +430,7 @@ func (t *memoryTable) holders(ctx context.Context, p poll) (listing, error) {
 	}
 }
 
+// waitReady fails only if the table is closed.
 func (t *memoryTable) waitReady(context.Context) error {
 	_, err := t.releaseToken(readyKey, 0)
 	return err
@@ -416,6 +456,7 @@ func (t *memoryTable) close() {
 	t.notify()
 }
 
+// notify wakes all calls that wait in await.
 func (t *memoryTable) notify() {
 	close(t.changed)
 	t.changed = make(chan struct{})

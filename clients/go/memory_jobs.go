@@ -1,11 +1,14 @@
 package ticketing
 
+// This file has the parts of Once that a server provides, in a simple form for MemoryClient (memory.go). It counts the
+// attempts of a run, remembers a job's last success, and names runs without a cron parser.
+
 import (
 	"strings"
 	"time"
 )
 
-// earlyMinuteMax is the time by which a call may come before its minute, as on a server.
+// earlyMinuteMax is the time by which a call may come before a minute and still belong to it, as on a server.
 const earlyMinuteMax = 15 * time.Second
 
 // macros are the schedules that a server accepts in place of five fields.
@@ -14,13 +17,17 @@ var macros = []string{"@hourly", "@daily", "@midnight", "@weekly", "@monthly", "
 // A memoryJob is what a memoryTable knows of a job besides its records.
 type memoryJob struct {
 	// unrecorded is the id of the latest run, if its attempts have left no record.
-	unrecorded  string
-	attempts    int
+	unrecorded string
+	// attempts counts how often the latest run was begun.
+	attempts int
+	// lastSuccess is the attribute with the id of the last successful run, or empty.
 	lastSuccess attributes
 }
 
-// begin counts an attempt, and returns the attributes of the reply.
+// begin counts an attempt at the run, and returns the attributes of the reply.
 func (j *memoryJob) begin(s step) attributes {
+	// The count continues only for a run that was begun before and left no record. With AtMostOnce, the begin itself
+	// writes the record, so it is always the first attempt.
 	if s.name != j.unrecorded || s.kind == stepBeginAtMostOnce {
 		j.unrecorded, j.attempts = "", 0
 	}
@@ -30,6 +37,7 @@ func (j *memoryJob) begin(s step) attributes {
 	return attribute("attempt", j.attempts) + j.lastSuccess
 }
 
+// finish notes that the run now has a record, and remembers it if it succeeded.
 func (j *memoryJob) finish(s step) {
 	if j.unrecorded = ""; s.attributes.outcome() == RunOK {
 		j.lastSuccess = attribute("last_success", s.name)
@@ -50,7 +58,8 @@ func checkFieldCount(asked attributes) error {
 	return invalid("schedule: expected five fields (minute, hour, day, month, weekday), or one of %s", strings.Join(macros, ", "))
 }
 
-// nameMinute names a run as if the schedule fired every minute. That tick is made up, so no call sleeps until it.
+// nameMinute returns a server's reply to the request to name a run, as if the schedule fired every minute. That tick is
+// made up, so no call sleeps until it.
 func nameMinute(asked attributes) attributes {
 	tick := func(seconds int64) time.Time { return time.Unix(seconds, 0).Add(earlyMinuteMax).Truncate(time.Minute) }
 	now, _ := asked.number("now")

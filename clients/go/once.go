@@ -1,5 +1,13 @@
 package ticketing
 
+// This file runs a job once among many callers. A job is a key, a run is one execution that is due, and a run's record
+// is the cluster's note that the run was done. Once takes these steps:
+//
+//   - It names the run (once_naming.go), and acquires the job's key, so that only one caller continues at a time.
+//   - It sends the begin, a step whose reply says whether the run has a record. If so, the call skips the run.
+//   - It does the work, under a lock that is renewed.
+//   - It sends the finish, a step that writes the record and releases the key together.
+
 import (
 	"context"
 	"errors"
@@ -8,9 +16,10 @@ import (
 	"time"
 )
 
-// finishTimeout is the least time for which the record of a finished run is sent.
+// finishTimeout is the minimum time for which the finish of a run is retried.
 const finishTimeout = 10 * time.Minute
 
+// errCancelledJob is the error of a job whose work returned nil after its context was cancelled.
 var errCancelledJob error = &subError{
 	ErrIndeterminate, "the job was cancelled and is not recorded, so its work may be complete and may run again"}
 
@@ -94,8 +103,10 @@ func (c *Client) Once(
 	defer c.backend.keepOpen()()
 	ticket.startRenewing(options.MaxHold)
 	begin := options.beginStep(name, lock.Label)
+	// hasBegun is true once the work has started, or the run is recorded as started. isFinished is true once its
+	// outcome is recorded. isReleased is true once a step has released the key.
 	hasBegun, isFinished, isReleased := false, false, false
-	// The work may panic.
+	// This cleans up after every return, and after a panic of the work.
 	defer func() {
 		if hasBegun && !isFinished {
 			c.logUnfinished(begin)
@@ -108,7 +119,8 @@ func (c *Client) Once(
 	// After this long, another runner's record may have been written and have expired while this call waited.
 	isTooLate := func() bool { return readClocks().since(calledAt) >= name.early+begin.lasts }
 	if begin.grant = ticket.grant; isTooLate() {
-		// This call will not work, so it must not record a start, or set the due time back.
+		// This call will not do the work, so it only asks for the record. It must not record a start, or set the job's
+		// due time back.
 		begin.kind, begin.label, begin.attributes = stepBegin, "", peekFlag
 	}
 	begun, err := c.step(ctx, time.Now().Add(ticket.Remaining()), begin)
@@ -121,6 +133,7 @@ func (c *Client) Once(
 		c.logSkip(begin, skipped)
 		return skipped, nil
 	}
+	// With AtMostOnce, the begin has already recorded the run as started, even if the work is not reached.
 	hasBegun = begin.kind == stepBeginAtMostOnce
 	if isTooLate() {
 		return OnceResult{}, &subError{ErrTimeout, fmt.Sprintf("the call waited longer than a run is remembered (%v), so "+
@@ -148,12 +161,14 @@ func (c *Client) Once(
 	finish.kind, finish.label, finish.attributes = stepFinish, recordLabel(lock.Label, outcome), attribute("outcome", outcome)
 	switch {
 	case loss != nil:
+		// The work may have been cut short, so it gets no record.
 		return OnceResult{Ran: true}, withCause(loss, err)
 	case cancellation != nil || err != nil && isClosed(c.closed):
-		// Close fails the work's own calls, so its error may only mean that it was cut short.
+		// The same holds after a cancellation. And Close fails the work's own calls, so an error after Close may also
+		// mean that the work was cut short.
 		return OnceResult{Ran: true}, err
 	case err != nil && options.RetryFailed:
-		// If the report fails, the ticket's release follows.
+		// Report the failure without a record. If that step fails, the deferred function releases the key.
 		finish.kind, finish.attributes = stepRetry, finish.attributes+retryFlag
 		_, failure := c.step(context.Background(), time.Now().Add(releaseTimeout), finish)
 		isReleased = failure == nil
@@ -166,10 +181,11 @@ func (c *Client) Once(
 	return OnceResult{Ran: true, Label: finish.label, outcome: outcome}, err
 }
 
-// sendFinish sends the finish until a leader answers: for finishTimeout, or for the call's wait if that is longer.
+// sendFinish sends the finish until a leader replies: for finishTimeout, or for the call's wait if that is longer. It
+// gives up earlier, after a grace period, if ctx ends or the client is closed.
 //
-// Handles: a job that ends during an outage, and would be repeated by the next caller. The lease does not limit this,
-// because the cluster does not count the time without a leader, and refuses a finish whose grant has ended.
+// Handles: a job that ends during an outage, and would be repeated by the next caller. The lease does not limit these
+// retries, because the cluster does not count the time without a leader, and refuses a finish whose grant has ended.
 func (c *Client) sendFinish(ctx context.Context, finish step, wait time.Duration) error {
 	sending, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -189,13 +205,15 @@ func (c *Client) sendFinish(ctx context.Context, finish step, wait time.Duration
 	}).Stop()
 	_, err := c.step(sending, time.Now().Add(shorter(longer(wait, finishTimeout), longestWait)), finish)
 	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
+		// The caller did not cancel, so it was the grace period after Close that ended.
 		return unknownOutcome(ErrClosed)
 	}
 	return err
 }
 
-// acquireJob names the run and acquires the job's key, both within one wait. A call that is early for its tick or period
-// sleeps in between, or a daily job would read yesterday's date. Its wait begins after that.
+// acquireJob names the run and acquires the job's key, both within one wait. A call that is early for its tick or
+// period sleeps in between, because otherwise a daily job would read yesterday's date. Its wait begins after that
+// sleep.
 func (c *Client) acquireJob(ctx context.Context, key string, o OnceOptions, lock Options) (_ *Ticket, name runName, err error) {
 	waited := make(chan struct{})
 	defer close(waited)
@@ -219,6 +237,8 @@ func (c *Client) acquireJob(ctx context.Context, key string, o OnceOptions, lock
 		}
 		return nil, name, ErrClosed
 	}
+	// The time spent on naming the run counts against the wait, except for the part that the call would have slept
+	// anyway.
 	spent -= shorter(spent, name.early)
 	// A wait that is used up still gets one try.
 	wait := orDefault(o.Wait, name.wait)
@@ -229,7 +249,8 @@ func (c *Client) acquireJob(ctx context.Context, key string, o OnceOptions, lock
 	return ticket, name, err
 }
 
-// recordLabel shortens who if necessary, on a character boundary.
+// recordLabel returns the label of a run's record: the runner's label who, and the outcome. It shortens who if
+// necessary, on a character boundary.
 func recordLabel(who string, outcome RunOutcome) string {
 	if room := labelBytesMax - 1 - len(outcome); len(who) > room {
 		who = strings.ToValidUTF8(who[:room], "")

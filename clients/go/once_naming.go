@@ -1,6 +1,10 @@
 package ticketing
 
-// How Once names its run. A node evaluates a schedule, so that all languages agree on its ticks.
+// This file decides which run a call of Once belongs to. All callers of one run must arrive at the same id.
+//
+// With ID, the caller gives the id. With Per, the id is the number of the period since 1970. With Schedule, it is the
+// schedule's tick: the time at which the cron expression fired. A server evaluates the schedule, so that all languages
+// agree on its ticks.
 
 import (
 	"context"
@@ -12,7 +16,8 @@ import (
 )
 
 const (
-	// rememberMin covers hosts whose clocks differ by more than a short period.
+	// rememberMin is the minimum default lifetime of a record. It covers hosts whose clocks differ by more than a short
+	// period.
 	rememberMin = 5 * time.Minute
 	// earlyCallMax is the maximum time by which a timer may fire early and still name the period that it was set for.
 	earlyCallMax = 5 * time.Second
@@ -20,25 +25,29 @@ const (
 	namingWait = 5 * time.Minute
 )
 
-// A runName is a run's id, the next run's due time by the caller's clock if there is one, and the defaults for Remember
-// and Wait.
+// A runName is a run's id, with the times that follow from it.
 type runName struct {
-	id             string
-	due            time.Time
+	id string
+	// due is when the next run is due, by the caller's clock. It is zero for a run with an ID.
+	due time.Time
+	// remember and wait are the defaults for the options Remember and Wait.
 	remember, wait time.Duration
 	// early is the time by which the call came before its tick or period.
 	early time.Duration
-	// ticks are the attributes by which the cluster orders the run, with the due time that follows from its tick.
+	// ticks are the attributes for the run's begin, by which the cluster orders the job's runs and knows when the next
+	// is due. They are empty for a run with an ID.
 	ticks attributes
 }
 
-// localName names the run of a call at now that has no schedule.
+// localName names the run of a call with ID or Per, which needs no server. now is the time of the call.
 func (o OnceOptions) localName(now time.Time) runName {
 	if o.Per == 0 {
 		return runName{id: o.ID, wait: Forever}
 	}
 	seconds := int64(o.Per / time.Second)
+	// A timer may fire a little early, so a call just before a boundary belongs to the next period.
 	period := now.Add(shorter(earlyCallMax, o.Per/10)).Unix() / seconds
+	// The next run may happen at any time in the next period, so it is due at the end of that period.
 	name := runName{due: time.Unix((period+2)*seconds, 0), remember: 2 * shorter(o.Per, stickyLeaseMax/2), wait: o.Per}
 	name.remember = longer(name.remember, rememberMin)
 	if !o.At.IsZero() {
@@ -53,6 +62,7 @@ func (o OnceOptions) localName(now time.Time) runName {
 	return name
 }
 
+// capTime limits a Unix time to the largest one that an attribute may have.
 func capTime(seconds int64) int64 {
 	if seconds > timeMax {
 		return timeMax
@@ -60,12 +70,16 @@ func capTime(seconds int64) int64 {
 	return seconds
 }
 
+// tickAttributes encodes three Unix times: the one that the run stands for, that of the following run, and when the
+// following run is due.
 func tickAttributes(tick, next, due int64) attributes {
 	return attribute("due", due) + attribute("tick", tick) + attribute("next", next)
 }
 
-// askName has the leader name the run of a call at now. It is retried like an acquire with the caller's wait.
+// askName asks the leader which run a Schedule names at now. The request is retried like an acquire, within the
+// caller's wait.
 func (c *Client) askName(ctx context.Context, key string, o OnceOptions, now time.Time) (runName, error) {
+	// The protocol requires an id and a lifetime in every step of a run. These are placeholders.
 	naming := step{kind: stepNameRun, grant: grant{key: key}, name: "-", lasts: time.Second}
 	if err := checkRun(key, naming.name); err != nil {
 		return runName{}, err
@@ -90,6 +104,7 @@ func (c *Client) askName(ctx context.Context, key string, o OnceOptions, now tim
 	}
 }
 
+// readName decodes the leader's reply to askName. now is the time of the call.
 func readName(named attributes, now time.Time) (runName, error) {
 	id, _ := named.get("id")
 	remember, _ := named.number("remember")
@@ -103,12 +118,15 @@ func readName(named attributes, now time.Time) (runName, error) {
 	if start, _ := named.number("not_before"); start > now.Unix() {
 		name.early = time.Unix(start, 0).Sub(now)
 	}
+	// By default a call waits until the next tick. Its wait begins after any sleep until its own tick.
 	name.wait = name.due.Sub(now) - name.early
-	// The reply's "late" is not passed on, or a service that calls its job at each start would be warned of a late call.
+	// The reply's "late" is not passed on. Otherwise a service that calls its job at each start would be warned of a
+	// late call.
 	name.ticks = tickAttributes(tick, next, next)
 	return name, nil
 }
 
+// checkRun checks that key and id make a valid key for the run's record.
 func checkRun(key, id string) error {
 	if strings.Contains(id, "@") || checkKey(key+"@"+id) != nil {
 		return invalid("an id has no space, line end or @, and key@id has at most %d bytes: %q", keyBytesMax, key+"@"+id)

@@ -1,5 +1,8 @@
 package ticketing
 
+// This file has the options of Once (once.go). It checks them, and derives two things from them: the options for the
+// lock on the job's key, and the begin, which is the step that asks the cluster whether the run was already done.
+
 import (
 	"fmt"
 	"os"
@@ -56,7 +59,7 @@ type OnceOptions struct {
 	Grace time.Duration
 }
 
-// lockOptions checks the options, and returns those for the job's key, except for the wait.
+// lockOptions checks the options, and returns those for the lock on the job's key. acquireJob sets the wait later.
 func (o OnceOptions) lockOptions(key string) (Options, error) {
 	lock := Options{Lease: o.Lease, Label: o.Label, Renew: true, MaxHold: o.MaxHold, WorkBudget: o.WorkBudget, Retry: true}
 	switch {
@@ -90,18 +93,19 @@ func (o OnceOptions) lockOptions(key string) (Options, error) {
 		lock.Lease = defaultLease
 	}
 	if o.Label == "" {
-		// Without a host name, the process id must do.
+		// If the host name is unknown, the process id alone names the runner.
 		host, _ := os.Hostname()
 		lock.Label = fmt.Sprintf("%.64s:%d", host, os.Getpid())
 	}
 	return lock, lock.check(key)
 }
 
+// fitsAttribute reports whether a schedule or a zone can be sent as the value of an attribute.
 func fitsAttribute(text string) bool {
 	return len(text) <= scheduleBytesMax && utf8.ValidString(text) && !strings.Contains(text, "\n")
 }
 
-// beginStep returns the first step of a run, without its grant.
+// beginStep returns the begin of a run. who is the runner's label. The caller adds the grant of the job's key.
 func (o OnceOptions) beginStep(name runName, who string) step {
 	begin := step{
 		kind: stepBegin, name: name.id, lasts: wholeSeconds(orDefault(o.Remember, name.remember)), attributes: detailsFlag,
@@ -110,6 +114,8 @@ func (o OnceOptions) beginStep(name runName, who string) step {
 		begin.kind, begin.label = stepBeginAtMostOnce, recordLabel(who, RunStarted)
 	}
 	if name.ticks != "" {
+		// These attributes replace detailsFlag, because any attribute asks for the details. With "now", the server can
+		// detect a slow clock.
 		begin.attributes = name.ticks + attribute("now", time.Now().Unix())
 	}
 	if o.Grace != 0 {

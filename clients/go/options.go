@@ -1,5 +1,8 @@
 package ticketing
 
+// This file checks the options of an acquire, so that a mistake fails before anything is sent. It then turns them into
+// a request, which has the defaults filled in and one deadline for the whole call.
+
 import (
 	"math"
 	"strings"
@@ -10,7 +13,7 @@ import (
 // Forever is a Wait without end, which needs Retry, or a sticky Lease without end.
 const Forever time.Duration = math.MaxInt64
 
-// defaultLease is that of WithLock and Once.
+// defaultLease is the lease of WithLock and Once if the caller gives none.
 const defaultLease = 30 * time.Second
 
 // longestWait stands in for longer waits, so that sums of times cannot overflow.
@@ -59,26 +62,32 @@ type Options struct {
 	Retry bool
 }
 
-// A request is an acquire whose options were checked.
+// A request is an acquire call with its options resolved. All attempts of the call are made from it.
 type request struct {
 	key, label string
 	// holder is the name for which the grant is to become sticky, or empty.
 	holder string
 	lease  time.Duration
-	// workBudget must be left at the grant. margin is that of the grant.
+	// workBudget is the caller's WorkBudget, which must be left of the lease when the grant arrives. margin is the time
+	// by which the lost signal comes before the end of the lease.
 	workBudget, margin time.Duration
-	// limit is the number of holders that it accepts, itself included.
-	limit       uint16
+	// limit is the number of holders that the call accepts, itself included. It is 1 for an exclusive lock.
+	limit uint16
+	// needsLevel4 is true if the call must fail on a server below protocol level 4.
 	needsLevel4 bool
-	// isJob is true for the key of a run, and isBlock also for that of WithLock.
-	isJob, isBlock   bool
+	// isJob is true for the lock of Once. isBlock is true for the locks of both Once and WithLock.
+	isJob, isBlock bool
+	// hasDefaultMargin is true unless the caller gave a WorkBudget.
 	hasDefaultMargin bool
-	isTry            bool
-	retries          bool
-	renews           bool
-	deadline         time.Time
+	// isTry is true if the call does not wait for the key.
+	isTry   bool
+	retries bool
+	renews  bool
+	// deadline is the end of the call's wait. For a try, it limits the wait for a connection and a reply.
+	deadline time.Time
 }
 
+// grant returns the grant for this request. since is the start of its lease.
 func (r request) grant(token uint64, since reading) grant {
 	return grant{
 		key: r.key, token: token, lease: r.lease, workBudget: longer(r.workBudget, r.margin), margin: r.margin, since: since,
@@ -86,6 +95,7 @@ func (r request) grant(token uint64, since reading) grant {
 	}
 }
 
+// check returns an error that matches ErrInvalidInput if the options or the key are not valid.
 func (o Options) check(key string) error {
 	switch {
 	case lacksUnit(o.Lease, durationMin):
@@ -119,7 +129,8 @@ func (o Options) check(key string) error {
 	return checkKey(key)
 }
 
-// blockRequest checks the options of WithLock, and starts the wait.
+// blockRequest checks the options of WithLock, and returns its request. That always asks for renewal, and has a default
+// lease.
 func (o Options) blockRequest(key string) (request, error) {
 	isRenewalOptional := !o.Renew && o.MaxHold == 0
 	o.Renew = true
@@ -129,13 +140,13 @@ func (o Options) blockRequest(key string) (request, error) {
 	r := o.request(key)
 	r.isBlock = true
 	if isRenewalOptional && r.limit == 1 {
-		// A leader at level 1 then grants a plain lease.
+		// The caller did not ask for renewal itself, so a leader that is too old for it may grant a plain lease.
 		r.needsLevel4 = false
 	}
 	return r, o.check(key)
 }
 
-// request starts the wait.
+// request resolves the options. The call's wait starts now.
 func (o Options) request(key string) request {
 	r := request{
 		key: key, label: o.Label, lease: wholeSeconds(o.Lease), limit: 1, isTry: o.Wait == 0, retries: o.Retry,
@@ -143,6 +154,8 @@ func (o Options) request(key string) request {
 		hasDefaultMargin: o.WorkBudget == 0,
 	}
 	if o.Renew {
+		// The margin is the work budget, but it leaves at least half of the lease, and half of the maximum hold, for
+		// the work.
 		r.margin = shorter(orDefault(o.WorkBudget, r.lease/3), r.lease/2)
 		if o.MaxHold > 0 {
 			r.margin = shorter(r.margin, o.MaxHold/2)
@@ -152,6 +165,7 @@ func (o Options) request(key string) request {
 		r.deadline = time.Now().Add(tryTimeout)
 	}
 	if o.Shared {
+		// A reader accepts as many holders as a key can have.
 		r.limit = holdersMax
 	} else if o.Permits > 1 {
 		r.limit = uint16(o.Permits)

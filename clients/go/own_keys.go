@@ -1,7 +1,8 @@
 package ticketing
 
-// Handles: work that waits for its own key, and so for itself. The client cannot tell that from another goroutine's turn at
-// the key, so it never ends such a wait. It only names the possibility, in the log and in the error of a timeout.
+// This file helps to diagnose work that waits for a key which it already holds, and so waits for itself. The client
+// cannot distinguish that from a wait for another goroutine, so it never ends such a wait. It only mentions the
+// possibility, in the log and in the error of a timeout.
 
 import (
 	"fmt"
@@ -9,9 +10,10 @@ import (
 	"time"
 )
 
-// ownKeyWarningDelay is far longer than the usual turn of a goroutine at a key, so ordinary contention logs nothing.
+// ownKeyWarningDelay is far longer than a goroutine usually holds a key, so ordinary contention logs nothing.
 const ownKeyWarningDelay = 30 * time.Second
 
+// ownKeyHint is added to the error of a wait that timed out while the client held the key.
 const ownKeyHint = "this client holds the key itself, perhaps in another goroutine. " +
 	"If the call is nested inside that lock: locks are not reentrant"
 
@@ -29,7 +31,8 @@ type ownGrant struct {
 	token       uint64
 	since       reading
 	isExclusive bool
-	hasWarned   bool
+	// hasWarned is true once a wait for this grant has been logged.
+	hasWarned bool
 }
 
 func (o *ownKeys) add(g grant, now reading) {
@@ -61,7 +64,8 @@ func (o *ownKeys) blocks(r request) bool {
 	return o.oldestBlocking(r) != nil
 }
 
-// oldestBlocking returns nil if the client's own grants leave room for the request. The caller has mu.
+// oldestBlocking returns the client's oldest grant of the key, if the client's own grants leave no room for the
+// request. Otherwise, and for a try, which never waits, it returns nil. The caller has mu.
 func (o *ownKeys) oldestBlocking(r request) *ownGrant {
 	if grants := o.byKey[r.key]; len(grants) > 0 && !r.isTry && (grants[0].isExclusive || len(grants) >= int(r.limit)) {
 		return &grants[0]
@@ -69,7 +73,8 @@ func (o *ownKeys) oldestBlocking(r request) *ownGrant {
 	return nil
 }
 
-// warn is called once a request has waited for warningDelay. It logs one warning for a grant, however many calls wait for it.
+// warn is called once a request has waited for warningDelay. It logs one warning for a grant, however many calls wait
+// for it.
 func (o *ownKeys) warn(r request, log Logger) {
 	o.mu.Lock()
 	own := o.oldestBlocking(r)

@@ -1,5 +1,12 @@
 package ticketing
 
+// This file acquires and renews sticky locks, which belong to a holder name and outlive the process. sticky_release.go
+// releases them.
+//
+// A sticky lock is acquired in two stages. The call first waits for an ordinary grant with a short lease, and then
+// converts that grant into a sticky one. The conversion is a step: a request that is safe to repeat. The runs of Once
+// use steps too, so the type is defined here for both.
+
 import (
 	"context"
 	"errors"
@@ -12,9 +19,9 @@ import (
 const shortLease = 10 * time.Second
 
 var (
-	// errHeldByName is the outcome of an acquire whose name holds the key already.
+	// errHeldByName means that the holder name already holds the key, in a way that keeps this request from succeeding.
 	errHeldByName = errors.New("the name holds the key")
-	// errEnded is the outcome of a step whose grant is not current.
+	// errEnded means that the grant which a step names, by token or by holder name, is not current.
 	errEnded error = &subError{ErrLockLost, "the lock was lost: the server does not have this grant"}
 )
 
@@ -37,39 +44,48 @@ type step struct {
 	grant
 	// name is the holder's name, or the run's id.
 	name, label string
-	// lasts is the lease of the sticky grant or record: whole seconds, Forever, or 0 for the grant's own.
+	// lasts is the lease of the sticky grant or the record: whole seconds, Forever, or 0 to reuse the grant's own
+	// lease.
 	lasts      time.Duration
 	attributes attributes
 }
 
-// A stepKind is a form of 'u' if it has a number in runStepNumbers, and otherwise of 's'.
+// A stepKind says what a step does. Those in runStepNumbers belong to a run, and the others to a sticky lock.
 type stepKind byte
 
 const (
-	// stepStick renews the name's grant, or converts a short one.
+	// stepStick renews the name's grant, or converts a short grant into a sticky one.
 	stepStick stepKind = iota
+	// stepBegin asks whether a run has a record, and begins the run if not.
 	stepBegin
+	// stepBeginAtMostOnce is a stepBegin that also writes the record at once.
 	stepBeginAtMostOnce
+	// stepFinish writes a run's record, and releases the job's key.
 	stepFinish
-	// stepAcquire is a renewal that is refused unless the name's grant satisfies the acquire.
+	// stepAcquire renews the name's grant, but only if that grant satisfies the acquire's limit and lease.
 	stepAcquire
 	// stepLookUp returns the token of the name's grant, and changes nothing.
 	stepLookUp
 	// stepNameRun asks which run a schedule names. It needs no grant, and changes nothing.
 	stepNameRun
-	// stepRetry reports a failure and releases the grant, but writes no record.
+	// stepRetry reports a run's failure and releases the job's key, but writes no record.
 	stepRetry
 )
 
+// runStepNumbers has the protocol's number for each step of a run. Kinds that share a number differ in their
+// attributes.
 var runStepNumbers = map[stepKind]byte{stepNameRun: 1, stepBegin: 1, stepBeginAtMostOnce: 2, stepFinish: 3, stepRetry: 3}
 
 func (k stepKind) isOfRun() bool { return runStepNumbers[k] != 0 }
 
+// A stepAnswer is the reply to a step. Its StickyGrant has a meaning only for a sticky lock.
 type stepAnswer struct {
 	StickyGrant
-	attributes             attributes
+	attributes attributes
+	// isRecorded is true if the run has a record. isVolatile is true if the server would forget its state at a restart.
 	isRecorded, isVolatile bool
-	label                  string
+	// label is that of the run's record.
+	label string
 }
 
 // AcquireSticky acquires key for the name holder. The lock outlives this process: options.Lease may be up to 366 days,
@@ -102,6 +118,9 @@ func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options 
 	if err := c.awaitReleases(ctx, r.deadline, stickyName{key, holder}); err != nil {
 		return StickyGrant{}, err
 	}
+	// Each round first tries by name, in case the name already holds the key. If it does not, the round acquires a
+	// short grant and converts it. isLate is true in a round that starts after the wait has expired, which only tries
+	// by name.
 	for deadline, isLate := r.deadline, false; ; deadline, isLate = r.stepDeadline(), !time.Now().Before(r.deadline) {
 		if held, err := c.step(ctx, deadline, byName); err == errHeldByName {
 			return StickyGrant{}, &subError{ErrForbidden, fmt.Sprintf(
@@ -114,6 +133,7 @@ func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options 
 		convert := byName
 		convert.kind = stepStick
 		if convert.grant, err = c.acquireGrant(ctx, r); err == errHeldByName || err == ErrInsufficientLease {
+			// The name got the key during the wait, or the short grant had expired when it arrived.
 			continue
 		} else if err != nil {
 			return StickyGrant{}, err
@@ -122,9 +142,11 @@ func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options 
 		if err == nil {
 			return held.StickyGrant, nil
 		} else if err == errEnded {
+			// The server refused the conversion, for example because the short grant had ended.
 			continue
 		}
-		// This goes by the claim, which a converted grant no longer has.
+		// This withdraws the claim. A converted grant has no claim any more, so a conversion that succeeded is not
+		// undone.
 		c.backend.discard(convert.grant)
 		if !IsDefinitive(err) {
 			err = fmt.Errorf("%w: the name may hold the key; repeat the call, or release by name", err)
@@ -133,7 +155,8 @@ func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options 
 	}
 }
 
-// stepDeadline leaves time for the step after an answer that came at the end of the wait.
+// stepDeadline returns the deadline for a step of this call. A step gets at least tryTimeout, because a grant may
+// arrive at the very end of the wait.
 func (r request) stepDeadline() time.Time {
 	if least := time.Now().Add(tryTimeout); least.After(r.deadline) {
 		return least
@@ -152,7 +175,7 @@ func (c *Client) RenewSticky(ctx context.Context, key, holder string, lease time
 	return held.StickyGrant, err
 }
 
-// stickStep checks its arguments, and returns the step by name.
+// stickStep checks its arguments, and returns the step that renews the grant of the name holder.
 func stickStep(key, holder string, lease time.Duration) (step, error) {
 	switch {
 	case len(holder) > holderBytesMax || checkKey(holder) != nil:
@@ -165,10 +188,12 @@ func stickStep(key, holder string, lease time.Duration) (step, error) {
 	default:
 		lease = wholeSeconds(lease)
 	}
-	// The details are the slot, or the server's reason for a refusal.
+	// detailsFlag asks for the slot, and for the server's reason if it refuses.
 	return step{grant: grant{key: key}, name: holder, lasts: lease, attributes: detailsFlag}, checkKey(key)
 }
 
+// step passes a step to the backend. It warns once if the server does not keep sticky locks and records across a
+// restart.
 func (c *Client) step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error) {
 	if err := contextError(ctx); err != nil {
 		return stepAnswer{}, err

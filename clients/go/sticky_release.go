@@ -1,5 +1,9 @@
 package ticketing
 
+// This file releases a sticky lock, which belongs to a holder name (sticky.go). A release continues in the background
+// if its caller stops waiting. So the client tracks the releases in progress, and a new acquire under the same name
+// waits for them.
+
 import (
 	"context"
 	"errors"
@@ -23,6 +27,7 @@ func (c *Client) ReleaseSticky(ctx context.Context, key, holder string, token ui
 	if err := contextError(ctx); err != nil {
 		return 0, err
 	}
+	// Register the release for awaitReleases.
 	done := make(chan struct{})
 	c.stickyReleases.Store(done, stickyName{key, holder})
 	outcome, err := startRelease(c.backend, false, func() (ReleaseOutcome, error) {
@@ -43,7 +48,8 @@ func (c *Client) ReleaseSticky(ctx context.Context, key, holder string, token ui
 }
 
 // awaitReleases waits for this client's releases of the name. One that continues in the background would otherwise end
-// the grant that an acquire is about to report.
+// the grant that an acquire is about to report. It fails at the deadline. If ctx ends, it returns nil, and the caller's
+// next step fails.
 func (c *Client) awaitReleases(ctx context.Context, deadline time.Time, name stickyName) (err error) {
 	c.stickyReleases.Range(func(done, released any) bool {
 		if released == name && sleep(time.Until(deadline), done.(chan struct{}), ctx.Done()) {

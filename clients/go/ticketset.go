@@ -1,5 +1,8 @@
 package ticketing
 
+// This file acquires several keys as one set. Each key has its own ticket, with its own lease and renewals (lease.go).
+// The set adds one lost signal for all of them.
+
 import (
 	"context"
 	"fmt"
@@ -15,21 +18,25 @@ const KeysMax = 16
 // A TicketSet is several locks that are held together. It is lost when any of them is; the others are then no longer
 // renewed. Its methods can be called from any goroutine.
 type TicketSet struct {
-	// Goroutines refer only to this, so the tickets are collected with the set.
+	// Goroutines refer only to the holdingSet, so a set that the program has dropped can be garbage collected.
 	*holdingSet
+	// owned keeps the tickets alive for as long as the set is. A ticket that is collected without a release logs a
+	// warning.
 	owned []*Ticket
 }
 
+// A holdingSet is the state behind a TicketSet.
 type holdingSet struct {
 	contexts contexts
-	// lost is closed when a ticket is lost; ended also by a release.
+	// lost is closed when any ticket is lost. ended is closed then too, or when the set is released.
 	lost  chan struct{}
 	ended chan struct{}
 
 	mu sync.Mutex
 	// tickets does not change once LockAll has returned.
 	tickets []*holding
-	loss    error
+	// loss is the first loss, with its key.
+	loss error
 }
 
 // LockAll acquires all keys, or none. It takes them in order of their bytes under one deadline, so callers that name
@@ -54,6 +61,7 @@ func (c *Client) LockAll(ctx context.Context, keys []string, options Options) (*
 	return set, nil
 }
 
+// sortedKeys checks the keys and the options, and returns the distinct keys in the order in which they are acquired.
 func sortedKeys(keys []string, options Options) ([]string, error) {
 	var sorted []string
 	seen := map[string]bool{}
@@ -73,13 +81,17 @@ func sortedKeys(keys []string, options Options) ([]string, error) {
 	return sorted, nil
 }
 
+// acquire acquires the keys one after another, under one deadline. After an error, the caller releases those that are
+// in the set.
 func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, options Options) error {
 	r := options.request("")
 	if len(keys) > 1 {
+		// The earlier keys must be renewed during the wait for the later ones, and an older server cannot do that.
 		r.needsLevel4 = true
 	}
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// The loss of an earlier key ends the wait for the next one.
 	untilLost := s.Context(waiting)
 	for index, key := range keys {
 		r.key = key
@@ -89,6 +101,7 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 		}
 		ticket, err := client.acquire(untilLost, r)
 		if err == nil {
+			// Even without Renew, a key is renewed while later keys are awaited.
 			if options.Renew || index < len(keys)-1 {
 				ticket.startRenewing(options.MaxHold)
 			}
@@ -109,7 +122,8 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 			ticket.stopRenewing()
 		}
 	}
-	// An earlier lease may be a third used.
+	// An earlier key may have used a third of its lease since its last renewal. If that leaves less than the work
+	// budget, renew all keys once.
 	if budget := options.WorkBudget; budget > 0 && s.Remaining() < budget {
 		if s.renew(ctx, byLibrary) != nil || s.Remaining() < budget {
 			return ErrInsufficientLease
@@ -118,6 +132,7 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 	return nil
 }
 
+// add adds a ticket to the set, and starts a goroutine that passes the ticket's lost signal on to the set.
 func (s *holdingSet) add(ticket *holding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,9 +181,12 @@ func (s *holdingSet) Done() <-chan struct{} { return s.lost }
 // Err checks each lock for a loss, as Ticket.Err does. The error names the first key that was lost, and matches its reason.
 func (s *holdingSet) Err() error { return s.firstLoss((*holding).Err) }
 
+// signalled is Err for the library's own checks. Unlike Err, it lets an overdue renewal have its try before it reports
+// a loss.
 func (s *holdingSet) signalled() error { return s.firstLoss((*holding).signalled) }
 
-// firstLoss ends the set if a ticket is lost.
+// firstLoss checks each ticket with lossOf, and returns the set's loss or nil. The first loss ends the set, and stops
+// the renewal of all its tickets.
 func (s *holdingSet) firstLoss(lossOf func(*holding) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -185,7 +203,7 @@ func (s *holdingSet) firstLoss(lossOf func(*holding) error) error {
 	return s.loss
 }
 
-// end needs mu.
+// end closes ended and cancels the set's contexts, unless that was done already. The caller has mu.
 func (s *holdingSet) end() {
 	if isClosed(s.ended) {
 		return
@@ -218,7 +236,7 @@ func (s *holdingSet) renew(ctx context.Context, by renewer) error {
 // calls return the same outcome.
 func (s *TicketSet) Release(ctx context.Context) (ReleaseOutcome, error) {
 	defer runtime.KeepAlive(s)
-	// An expiry before this moment is a loss.
+	// Record a loss that was due before this moment, so that the release cannot hide it.
 	_ = s.signalled()
 	s.mu.Lock()
 	s.end()
@@ -228,6 +246,7 @@ func (s *TicketSet) Release(ctx context.Context) (ReleaseOutcome, error) {
 		releases[index], _ = ticket.releaseOnce()
 	}
 	awaitBriefly(ctx, releases...)
+	// NotCurrent is worse than Over, which is worse than Released.
 	worst := Released
 	var failure error
 	for _, release := range releases {
@@ -237,6 +256,7 @@ func (s *TicketSet) Release(ctx context.Context) (ReleaseOutcome, error) {
 			worst = outcome
 		}
 	}
+	// A known loss matters more than a release that failed.
 	if failure != nil && s.Err() == nil {
 		return 0, failure
 	}

@@ -1,14 +1,16 @@
 package ticketing
 
-// Go reads a bare number as nanoseconds, so "Remember: 86400" compiles. Rounded up to one second, it would run a job twice.
-// A wait is not checked, because it may be what is left of a deadline.
+// This file detects durations that lack their unit. Go reads a bare number as nanoseconds, so "Remember: 86400"
+// compiles. Rounded up to one second, it would let a job run twice. A wait is not checked, because it may be what is
+// left of a deadline.
 
 import "time"
 
 const (
-	// durationMin is the shortest duration that is taken as meant.
+	// durationMin is the shortest duration that is accepted.
 	durationMin = time.Millisecond
-	// longDurationMin is the same for what may last 366 days. That number of seconds is read as 32 ms.
+	// longDurationMin replaces durationMin for options that may last 366 days. That many seconds, written as a bare
+	// number, are read as 32 ms.
 	longDurationMin = stickyLeaseMax/time.Second + 1
 )
 

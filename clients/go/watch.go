@@ -1,5 +1,9 @@
 package ticketing
 
+// This file lists and watches the holders of a key. A watch is a loop of long polls. Each poll names the version of the
+// holders that the client last saw, and the server replies when that version has changed, or after watchWait. Versions
+// are the same on every node, so a watch continues across a failover.
+
 import (
 	"context"
 	"math/rand"
@@ -7,7 +11,7 @@ import (
 )
 
 const (
-	// watchWait is the time for which a server keeps a watch on a key that does not change.
+	// watchWait is the time for which a server keeps a poll on a key that does not change.
 	watchWait = 30 * time.Second
 	// contactTimeout is the time without a leader after which a watch has lost contact.
 	contactTimeout = 2 * time.Second
@@ -26,15 +30,18 @@ type HoldersUpdate struct {
 	Err     error
 }
 
-// A poll asks for the holders of a key once their version is another one. No state has version 0.
+// A poll asks for the holders of a key, as soon as their version differs from this one. No state has version 0, so that
+// gets a reply at once.
 type poll struct {
 	key      string
 	version  uint64
 	deadline time.Time
-	// isWatch is true for the polls of a watch.
+	// isWatch is true for the polls of a watch, and false for a call of Holders. isForTicket is true if a ticket
+	// watches its own key.
 	isWatch, isForTicket bool
 }
 
+// A listing is the reply to a poll.
 type listing struct {
 	version uint64
 	holders []Holder
@@ -59,6 +66,7 @@ func (c *Client) Watch(ctx context.Context, key string) <-chan HoldersUpdate {
 	})
 }
 
+// contactKey is the context key for the function that OnContact stores.
 type contactKey struct{}
 
 // OnContact returns a context for Watch and WatchLeader. The watch calls report with false when it loses contact with
@@ -67,7 +75,8 @@ func OnContact(ctx context.Context, report func(hasContact bool)) context.Contex
 	return context.WithValue(ctx, contactKey{}, report)
 }
 
-// stream sends an update for each state of a key, and for the error at the end, unless convert reports that it is no news.
+// stream runs a watch in a goroutine, and returns the channel for its updates. convert turns each state of the key, and
+// the final error, into an update. The update is sent only if convert sets isNews, and ctx has not ended.
 func stream[Update any](
 	ctx context.Context, client *Client, key string, convert func([]Holder, error) (update Update, isNews bool),
 ) <-chan Update {
@@ -91,10 +100,11 @@ func stream[Update any](
 	return updates
 }
 
-// followHolders calls changed with each state of a key, until ctx ends or an error lasts. A ticket's watch is optional,
-// so any refusal ends it.
+// followHolders polls a key, and calls changed with each new state. It returns when ctx ends, or at an error that
+// waiting does not fix. A ticket's watch is optional, so any refusal ends it.
 func (c *Client) followHolders(ctx context.Context, p poll, changed func([]Holder)) error {
 	p.deadline, p.isWatch = time.Now().Add(longestWait), true
+	// version is the last one that was passed to changed. It differs from p.version after a loss of contact.
 	for refusals, version, hadContact := 0, uint64(0), true; ; {
 		listed, err := c.backend.holders(ctx, p)
 		if hadContact && err == errNoContact || !hadContact && err == nil {
@@ -103,9 +113,10 @@ func (c *Client) followHolders(ctx context.Context, p poll, changed func([]Holde
 		}
 		switch {
 		case err == errNoContact:
-			// The next leader answers this version at once.
+			// Version 0 makes the next leader reply at once, which shows that contact is back.
 			p.version = 0
 		case isPassing(err) && !p.isForTicket:
+			// The server is busy, so back off.
 			refusals++
 			sleep(pause(refusals, rand.Float64()), ctx.Done(), nil)
 		case err != nil:
@@ -119,6 +130,7 @@ func (c *Client) followHolders(ctx context.Context, p poll, changed func([]Holde
 	}
 }
 
+// reportContact logs that a watch has lost or regained contact, and calls the function from OnContact if there is one.
 func (c *Client) reportContact(ctx context.Context, key string, hasContact bool) {
 	if hasContact {
 		c.log.Warn("ticketing: a watch has regained contact", "key", key)
