@@ -102,7 +102,7 @@ export interface Command {
   readonly seconds?: number;
   /** Without one the label stays as it is. */
   readonly label?: string | undefined;
-  /** The grant that the command is about, which `claim` proves to be the caller's. */
+  /** The grant that the command is about. A conversion and the steps of a run also send its `claim`, as proof. */
   readonly token?: bigint;
   readonly claim?: Uint8Array;
   readonly step?: Step;

@@ -3,13 +3,13 @@
  * rest of the library can assume claims: the secrets by which a server recognizes the attempts of one call.
  *
  * A server of level 1 stores no claim. So a grant is given back and released by its token alone, and nothing can be
- * renewed, shared or watched. The adapter encodes acquires in the old form, and translates the old grants and refusals
- * to the new ones.
+ * renewed, shared or watched. The adapter encodes acquires for level 1, and translates that level's grants and refusals
+ * to those of level 4.
  *
- * An old grant does not report how long its request waited, so a lease of 30 s would seem spent after a wait of 30 s.
- * But servers reply in the order in which they decide, so a release whose reply precedes the grant was also sent before
- * the grant. While an acquire waits, the adapter sends a probe each second: a release of token 0, which changes
- * nothing. The lease counts from the newest release that has its reply.
+ * A grant of level 1 does not report how long its request waited, so a lease of 30 s would seem spent after a wait of
+ * 30 s. But servers reply in the order in which they decide, so a release whose reply precedes the grant was also sent
+ * before the grant. While an acquire waits, the adapter sends a probe each second: a release of token 0, which changes
+ * nothing. The lease counts from the time at which the newest release with a reply was sent.
  */
 
 import { type AcquireAttempt, type Call, QueryCall, ReleaseCall } from "./call/calls.js";

@@ -71,7 +71,10 @@ export function firstToken(file: Buffer): Buffer {
   return Buffer.from(clean(first));
 }
 
-/** A comment starts with `#`, `;` or `//`, and has a space, or no letter or digit. `#abc` could be a token. */
+/**
+ * A comment starts with `#`, `;` or `//`. It must also contain a space, or consist of symbols only, because `#abc`
+ * could be a token.
+ */
 function isComment(line: string): boolean {
   return /^(#|;|\/\/)/.test(line) && (/\p{White_Space}/u.test(line) || !/[\p{Alphabetic}\p{N}]/u.test(line));
 }

@@ -161,7 +161,7 @@ class MemoryTable implements Backend {
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
     if (this.isClosing) return refuseAsClosed(answer);
     for (let failure = this.failures.shift(); failure; failure = this.failures.shift()) {
-      // A real call would retry after this failure. An immediate try retries only an unknown outcome.
+      // With `retry`, a real call would continue after this failure: an immediate try only if its outcome is unknown.
       if (request.retries && !(request.isImmediate && failure.definitive)) continue;
       answer(failure);
       return () => {};
@@ -334,7 +334,7 @@ class MemoryTable implements Backend {
       const watches = request.renews && request.limit === 1;
       if (loss === "expired" || (loss && watches)) grant.endAsLost(loss);
     }
-    // A new grant has already reported the change.
+    // If `serve` makes a grant, that reports the change to the watches.
     if (!this.serve(lock)) lock.changed();
   }
 

@@ -102,7 +102,7 @@ export interface Plan {
   readonly request: Omit<AcquireRequest, "key">;
   /** The work budget: the time that a grant must have left on delivery, and the basis of the lost signal's margin. */
   readonly budgetMs: number;
-  /** The time from the start of the work during which the margin may be suspended: see `Grant.grace`. */
+  /** The time that the work gets before a maximum hold may signal a loss ahead of its deadline: see `Grant.grace`. */
   readonly graceMs: number;
   /** True if the caller gave no work budget. */
   readonly hasDefaultMargin: boolean;
@@ -114,7 +114,7 @@ export interface Plan {
 
 /**
  * Checks the options of an acquire, and throws a `RangeError` for an invalid one. The wait starts at `now`. `form` is
- * "block" for `withLock`, `withLocks` and `once`, which renew unless told not to.
+ * "block" for `withLock`, `withLocks` and `once`, and makes renewal the default.
  */
 export function plan(given: AcquireOptions | undefined, now: number, form?: "block"): Plan {
   const options = given === undefined ? {} : given;

@@ -4,9 +4,9 @@
  * A `Hold` has the grants behind one ticket or ticket set, from their delivery to their release or loss. Each grant
  * counts its own lease (lease/grant.ts). The hold adds the lost signal, starts and stops the renewals, and releases.
  *
- * Reading the state can change it. After a stall, a renewal gets a short try to save the lock, but a check by the
- * program ends that try, because the program is about to rely on the result. So the library's own code uses
- * `peekRemainingMs` and `lossBeforeRelease`, which do not count as checks.
+ * Reading the state can change it. If a stall ends when the lost signal is already due, a renewal may get a short try
+ * to save the lock. A check by the program ends that try, because the program is about to rely on the result.
+ * `peekRemainingMs` and `lossBeforeRelease` read the state without counting as such a check.
  */
 
 import { type Backend, type ReleaseOutcome, promised } from "../backend.js";
@@ -278,7 +278,7 @@ export class Hold {
     const ms = this.released ? 0 : Math.min(LEASE_CHECK_MS, ...this.grants.map((grant) => grant.untilLostMs()));
     if (ms > 0) this.timer = this.time.after(ms, this.check, "background");
     if (!this.controller || this.isSignalled || !this.lossBeforeRelease) return;
-    // Set this first, because aborting reads `aborted`, which calls this method again.
+    // Set this first, because an abort listener that reads `aborted` calls this method again.
     this.isSignalled = true;
     this.controller.abort(new LockLostError("lease_over", this.lossText()));
   }

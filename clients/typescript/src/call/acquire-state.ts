@@ -1,6 +1,7 @@
 /**
  * The life of one attempt, which is one acquire request, as a table: a state and an event give the next action. The
- * dispatcher reports the events, and carries out the actions.
+ * dispatcher reports the events, and carries out the actions. An attempt's caller is its acquire (acquisition.ts),
+ * which may start another attempt instead of passing an error on to the program.
  *
  * Handles: a request that is sent twice; a caller that gets "not acquired" for a lock that was or will be granted to
  * it; a grant that no caller knows of.

@@ -64,7 +64,7 @@ export function acquire<H extends Hold>(
       giveBackAll();
       reject(error);
     };
-    /** The first key has been held for the maximum hold. Frees all keys for others, and queues again. */
+    /** Runs when the first key has been held for the maximum hold. Frees all keys, and queues again if time is left. */
     const startOver = async () => {
       giveBackAll();
       if (request.isImmediate || time.now() >= request.deadline) throw timeoutError(keys[grants.length] as string);

@@ -131,7 +131,7 @@ export class Acquisition {
     this.pause?.cancel();
     if (answer instanceof TicketingError) this.claim.withdrawIfOpen();
     this.answer(answer);
-    // This comes last, so that a client that is closing sees the withdrawal, and waits for it.
+    // This comes last, so that a client that is closing waits for the withdrawal, and for what `answer` gave back.
     this.dispatcher.acquisitionEnded(this);
   }
 }

@@ -80,15 +80,15 @@ export interface Query {
   readonly op: "k" | "d" | "h" | "S" | "U";
   /** The time for which the server may delay its reply on purpose. */
   readonly waitMs?: number;
-  /** The time without a reply after which the client checks whether another node leads. */
+  /** The time without a reply after which the client asks whether another node leads, and may reconnect. */
   readonly patienceMs?: number;
   /** True if it fails when the auth token or a certificate is refused. Other queries wait for new credentials. */
   readonly failsOnDistrust?: boolean;
   /** The grant that it renews, if it is a renewal. */
   readonly renews?: Grant;
   /**
-   * True for a withdrawal, a finish, or a step of a release by name. It keeps waiting whatever the reason why no server
-   * is usable, and a client that is closing still sends it.
+   * True for a withdrawal, a finish, or a step of a release by name. A client that is closing still sends it. Once a
+   * node has accepted the client, it also keeps waiting through any outage, until its time limit.
    */
   readonly isRelease?: boolean;
   /** True if it comes from the backlog. It keeps waiting like a release, but closing the client ends it. */

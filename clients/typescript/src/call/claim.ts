@@ -24,7 +24,7 @@ export class Claim {
   openAttempts = 0;
   /** The number of such attempts at servers of level 1, which a withdrawal cannot reach. */
   openLevel1Attempts = 0;
-  /** True while a withdrawal is in flight. It also ends any grant that arrives meanwhile. */
+  /** True until a withdrawal has its result. A grant that arrives meanwhile needs no second one. */
   isWithdrawing = false;
   /** True once the call has ended without a ticket. */
   private isUnwanted = false;

@@ -340,7 +340,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.release(key, token, () => {});
   }
 
-  /** Handles the first reply on a session that only a leader gives. It also proves that the credentials work. */
+  /** Notes that a session's node has replied as the leader for the first time, so the credentials work. */
   served(session: Session): void {
     [this.wasAccepted, this.authRefusal] = [true, undefined];
     this.routes.answered(session.index);
@@ -476,7 +476,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
   /**
    * Moves the requests of a session whose node no longer counts as the leader. An attempt stays, because that node may
    * have granted it. But if its call retries, it is abandoned, so that the next attempt goes to the new leader and
-   * replaces any such grant.
+   * replaces any such grant. That takes a claim, so an attempt at level 1 always stays.
    */
   private superseded(former: Session): void {
     this.queue = new Set([...this.takeReleases(former, true), ...this.queue]);
@@ -502,7 +502,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     }
   }
 
-  /** Detaches a session's releases, and returns them to be sent elsewhere. `mayBeDone` is as for the queries. */
+  /** Detaches and returns a session's releases. `mayBeDone` is true if its node may have executed them. */
   private takeReleases(session: Session, mayBeDone: boolean): ReleaseCall[] {
     const calls: ReleaseCall[] = [];
     for (const { call } of session.releases) {
@@ -616,7 +616,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     attempt.answer(error);
   }
 
-  /** Fails a release and logs that. The release continues in the backlog if its acquire had `retry`. */
+  /** Fails a release and logs that. The release continues in the backlog if its grant's claim allows that. */
   private failRelease(call: ReleaseCall, error: TicketingError): void {
     this.removeCall(call);
     // Token 0 changes nothing, so its outcome is never unknown.

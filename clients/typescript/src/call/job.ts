@@ -147,7 +147,8 @@ export function planRun(key: string, options: OnceOptions, now: number): [RunRec
   checkShape(options, SHAPE);
   const { schedule, tz, graceMs, perMs, at, id, rememberMs, atMostOnce, retryFailed, ...holds } = options;
   if (atMostOnce && retryFailed) throw new RangeError("atMostOnce and retryFailed exclude each other");
-  // A `null` may be an `Infinity` that has passed through JSON, so it must not select the default wait.
+  // With `perMs` or `id`, a `null` gets the default wait. With a schedule, `nameRun` would take it for a wait that the
+  // caller has set, and the call would end after `NAMING_WAIT_MS`.
   if (schedule) refuseNull("waitMs", holds.waitMs);
   const record = recordOf(key, options);
   const label = holds.label || fitLabel(`${hostname()}:${process.pid}`, "");

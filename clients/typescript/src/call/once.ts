@@ -93,7 +93,7 @@ export async function once<T>(
     const label = outcome && fitLabel(planned.request.label, ` ${outcome}`);
     return { ...record, step, label, attributes, token: grant.token, claim: grant.claim.secret };
   };
-  /** Passes an abort on to the work. The run will get no record, so the next caller repeats it. */
+  /** Passes an abort on to the work. It must stop, because no finish is sent, and the next caller may repeat it. */
   const abort = () => {
     const aborted = `the option signal has aborted the run ${nameOf(record)} during its work`;
     logger?.warn(`ticketing: ${aborted}; to limit only the wait, use waitMs instead`);
@@ -123,7 +123,7 @@ export async function once<T>(
       } catch (error) {
         // The finish has failed, so free the key with an ordinary release.
         const released = new Promise((resolve) => backend.release(key, grant.token, resolve, grant));
-        // A caller that has aborted has already waited 5 s for the finish, and does not wait for the release too.
+        // After an abort, the finish has had up to 5 s. The caller does not wait for the release too.
         if (signal?.aborted) throw outcome === "ok" ? abortedError(signal) : signal.reason;
         await released;
         const cause = workError ?? error;
@@ -222,7 +222,7 @@ function warnOnce(backend: Backend, run: string, warning: string): void {
 
 /**
  * Asks the server which run of the schedule this call belongs to. Returns the completed record, and the plan with its
- * final deadline. The request counts towards the wait, but the sleep of an early call does not.
+ * final deadline. The request counts towards the wait, unless the call is early: its wait starts only at the tick.
  */
 async function nameRun(unnamed: RunRecord, planned: Plan, options: OnceOptions, backend: Backend, time: Time) {
   const [started, { request }] = [time.now(), planned];

@@ -22,7 +22,7 @@ import type { ClockReading } from "../lease/time.js";
 import { LEASE_SECONDS_MAX } from "../api/options.js";
 import type { Logger } from "../logger.js";
 
-/** Renews a grant. A reply extends or ends the grant directly, so `answer` gets an error only if there was none. */
+/** Renews a grant. A reply extends or ends the grant directly, so `answer` gets an error only if no reply came. */
 export function renewal(grant: Grant, answer: Answer<undefined>): Query {
   const { claim, key, token, leaseMs, marginMs } = grant;
   const lease = grant.nextLeaseSeconds();

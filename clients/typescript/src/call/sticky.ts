@@ -76,7 +76,7 @@ export async function acquireSticky(named: Command, options: StickyOptions, back
   for (let leastMs = 0; ; leastMs = IMMEDIATE_TIMEOUT_MS) {
     const held = await extend(Math.max(request.deadline - time.now(), leastMs)).catch(startOver);
     if (held) return held;
-    // A call whose wait has expired gets one immediate try before it times out.
+    // If the wait has expired before this round could ask for the key, the call still gets one immediate try.
     if (time.now() >= request.deadline) {
       if (request.isImmediate) throw timeoutError(named.key);
       request = { ...request, isImmediate: true, deadline: time.now() + IMMEDIATE_TIMEOUT_MS };

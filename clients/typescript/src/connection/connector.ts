@@ -2,9 +2,10 @@
  * Keeps one address connected: dials it, runs a session on the connection until that ends, pauses, and dials again.
  *
  * Handles: many clients that reconnect at once to a node that has just restarted, and keep it busy. So each new dial
- * follows a random pause, which doubles with each failure, from 0.1 s up to 3.2 s. Two things shorten the pause:
+ * follows a random pause, whose maximum doubles with each failure, from 0.1 s up to 3.2 s. The pause can end early:
  *
- * - News that this node leads ends it, because the node can serve now.
+ * - News that this node leads ends it, because the node can serve now. So do new credentials, after a refusal of the
+ *   old ones.
  * - While the client holds a lock or has a call pending, it lasts at most 200 ms, so that no lease expires during it.
  *   That does not apply while the leader and most nodes are connected: thousands of holders would flood a node that is
  *   down.
@@ -145,8 +146,9 @@ export class Connector {
   }
 
   /**
-   * Pauses for up to `ms`, in steps of 100 to 200 ms. After each step it checks whether the client needs this node. If
-   * it is neither well connected nor in demand, it sleeps for the rest, which a new call can cut short.
+   * Pauses for up to `ms`, in steps of 100 to 200 ms. The steps continue while the leader and most nodes are connected.
+   * Otherwise the pause ends after a step if the client holds a lock or has a call pending. If it has neither, the rest
+   * of the pause is one sleep, which a new call ends.
    */
   private rest(ms: number): Promise<void> {
     return new Promise((resolve) => {

@@ -57,7 +57,7 @@ export class Heartbeat {
   private keepAliveTimer: Timer | undefined;
   /** True while acquires wait, so that each tick sends a ping. */
   private isPinging = false;
-  /** The ticks since the last byte from the server. */
+  /** The ticks since the last byte from the server. `start` sets it ahead, so that the first probe comes sooner. */
   private quietTicks = 0;
   /** True if no byte has arrived since the connection became outdated. */
   private isSilent = false;

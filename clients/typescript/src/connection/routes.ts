@@ -259,7 +259,7 @@ export class Routes<S> {
     source.isOutdated = false;
     const areListed = this.isConfigured(this.indexOf(former)) && this.isConfigured(this.indexOf(address));
     const outdated = former === address || areListed ? [] : this.outdate(former, now);
-    // If every current connection agrees on this leader, the outdated ones that name it were right after all.
+    // Outdated connections that name this leader were right after all, unless one that is not outdated disagrees.
     const open = this.nodes.flatMap((node) => node.connected ?? []);
     if (open.every(({ isOutdated, named }) => isOutdated || named === undefined || named === address)) {
       for (const connected of open) connected.isOutdated &&= connected.named !== address;

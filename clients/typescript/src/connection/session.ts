@@ -5,9 +5,9 @@
  * reports the result through `SessionEvents`. There are three kinds of request: attempts of acquires, releases, and
  * queries, such as renewals and polls. Most replies repeat the request's id, which is called its owner.
  *
- * The session also sends two requests of its own, both as a release of token 0, which changes nothing:
+ * A release of token 0 changes nothing, so the session uses it for two questions of its own:
  *
- * - The hello asks for the protocol level. It is sent only when the connection gets its first call. A node of level 1
+ * - The hello asks for the protocol level. It is not sent until the connection gets its first call. A node of level 1
  *   that does not lead refuses a hello, so one on every new connection would end each of them.
  * - The leader check shows whether the node leads, because only a leader replies to it. Any other node refuses the
  *   session.
@@ -79,7 +79,7 @@ export interface SessionEvents {
   releaseAnswered(call: ReleaseCall, outcome: ReleaseOutcome): void;
   /** Releases a grant that no caller will receive. */
   releaseStrayGrant(key: string, token: bigint): void;
-  /** The first reply has arrived that only a leader gives. */
+  /** The node has replied as the leader for the first time on this session. */
   served(session: Session): void;
   /** Returns the error for an acquire that a single server has decided, unless the client may use one. */
   singleServerError(session: Session): TicketingError | undefined;
@@ -142,8 +142,9 @@ export class Session {
   /** The time at which the newest release that has a reply was sent. */
   answeredSentAt: ClockReading | undefined;
   /**
-   * True if the node may have announced itself as the leader, which it does before it serves. If it has not, its
-   * refusal also proves that it executed none of the releases and queries.
+   * True if the node may have announced itself as the leader, which it does before it serves. If it has not, and
+   * then refuses the session as a follower, it has executed none of the releases and queries. `not_active` does not
+   * prove that, because a single server serves without an announcement.
    */
   private mayHaveLed = false;
   /** True once the node has announced any leader, which shows that it belongs to a cluster. */
@@ -359,8 +360,8 @@ export class Session {
   /** Handles a renewal that has had no reply for `patienceMs`. `replies` is the count from when it was sent. */
   private renewalOverdue(replies: number, patienceMs: number): void {
     this.events.renewalOverdue(this);
-    // A new connection helps if only this one is dead. But closing makes the outcome of its attempts unknown, which the
-    // brief patience of a short lease does not justify.
+    // A new connection helps if only this one is dead. But closing makes the outcome of its attempts unknown, and with
+    // a short lease, a renewal is overdue too soon to justify that.
     const mayClose = this.attempts.size === 0 || patienceMs >= SILENCE_MS_MIN;
     if (this.replies === replies && mayClose) this.endAsSilent();
   }

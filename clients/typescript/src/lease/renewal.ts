@@ -5,12 +5,12 @@
  * 20 s after the last renewal. This handles:
  *
  * - A leader that fails. A renewal starts after a third of those 20 s, which leaves two thirds to find the next leader.
- * - A process that stalls into the default margin, say for 24 s. Nothing shows that the cluster is out of reach, so
- *   that margin applies only after a try: a short time in which a renewal got no reply while the process ran. The try
- *   is counted in ticks, and a stall is only one tick. This is safe, because the end of the lease still ends the lock.
- *   A holder that is cut off has used up its ticks long before the margin, so it gets the signal no later. After a
- *   stall, the ticks leave the work at least half of the remaining time to stop. A holder that checks its lock inside
- *   the margin does not wait for them.
+ * - A process that stalls, and resumes inside the default margin, say 24 s after the last renewal. Nothing shows that
+ *   the cluster is out of reach, so that margin applies only after a try: up to 2 s in which a renewal got no reply
+ *   while the process ran. The try is counted in timer ticks, and a stall is only one tick. This is safe, because the
+ *   end of the lease still ends the lock. A holder that is cut off has used up its ticks long before the margin, so it
+ *   gets the signal no later. After a stall, the ticks leave the work at least half of the remaining time to stop. A
+ *   holder that checks its lock inside the margin does not wait for them.
  * - An operator who releases the lock by force. A watch shows that the token is gone, and a renewal confirms it at
  *   once. The watch alone proves nothing, because a deposed leader may have answered it. Only exclusive locks are
  *   watched: n holders of a shared one would each receive n entries at every change.
@@ -118,8 +118,8 @@ export class Renewal {
     this.timer?.cancel();
     if (grant.loss || !this.isWanted()) return this.stop();
     this.isRenewing = true;
-    // The try gets a quarter of the time from a renewal to the margin. A renewal that succeeds in time leaves at least
-    // a third of that, so the next try fits in.
+    // The try gets at most a quarter of the time from a renewal to the margin. A renewal that succeeds in time leaves
+    // at least a third of that time, so the next try ends before the next margin.
     const tryMs = Math.min(TRY_MS_MAX, (grant.leaseMs - grant.marginMs) / 4);
     if (this.hasDefaultMargin && !this.tryTimer) this.countTicks(TRY_TICKS, tryMs / TRY_TICKS);
     // Keep trying until the margin begins. After a stall it has begun already, and the renewal gets one try.
