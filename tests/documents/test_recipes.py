@@ -1,6 +1,6 @@
 """Runs the commands of docs/guide/RECIPES.md, each with only the settings that the page gives it.
 
-Scripts stand in for the reader's jobs.
+Scripts stand in for the reader's jobs. test_ci_recipes.py has the recipes that hold a lock across CI steps.
 """
 
 import contextlib
@@ -671,40 +671,6 @@ class Recipes(ServerTest):
         self.assertEqual(host.wait(PATIENCE), 1)
         self.assertRegex(host.stderr.read(), r"(curl: .*\n){9}.*may run again\n$")
 
-    def test_pipelines_get_different_environments_and_reuse_a_free_one(self) -> None:
-        require("jq", shutil.which("jq"))
-        self.use_settings(block("guide/RECIPES.md", "A lock across CI steps"))
-        acquire, test, release = commands_of("A pool of test environments", "- run: ")
-        self.script("smoke-test.sh", 'echo "${1#staging-}" >>runs')
-        for pipeline, more in [("a", []), ("b", []), ("c", []), ("b", [release]), ("d", [])]:
-            for step in (acquire, test, *more):
-                self.assertEqual(self.code(f"export GITHUB_RUN_ID={pipeline}; {step}"), 0, step)
-        self.assertEqual(self.runs(), [0, 1, 2, 1, 1])
-
-    def test_a_broken_environment_stays_out_of_the_pool_until_it_is_put_back(self) -> None:
-        require("jq", shutil.which("jq"))
-        self.use_settings(block("guide/RECIPES.md", "A lock across CI steps"))
-        self.use_admin_ports()
-        recipe = block("guide/RECIPES.md", "Taking a member out of a pool").replace("  if: always()\n", "")
-        steps = [step.removeprefix("|") for step in recipe.split("- run: ")[1:]]
-        self.script("reset.sh", 'echo "${1#staging-}" >>runs; test ! -e "$1.down"')
-        self.script("smoke-test.sh", "test ! -e bug")
-
-        def pipeline(name: str) -> list[int]:
-            (self.folder / "broken").unlink(missing_ok=True)
-            options = {"cwd": self.folder, "env": self.environment | {"GITHUB_RUN_ID": name}}
-            return [run("bash", "-ec", step, **options).returncode for step in steps]
-
-        (self.folder / "staging-0.down").touch()
-        self.assertEqual([pipeline("a"), pipeline("b")], [[0, 1, 0], [0, 0, 0]])
-        for text in ("without an end", "run-a", "staging-0 is broken"):
-            self.assertIn(text, self.shell("ticketing inspect pool/staging").stdout)
-        self.assertEqual((self.code("ticketing release --holder run-a pool/staging"), pipeline("c")), (0, [0, 1, 0]))
-        # A rerun puts it back too, and a test that fails takes nothing out.
-        (self.folder / "staging-0.down").rename(self.folder / "bug")
-        self.assertEqual([pipeline("c"), pipeline("d")], [[0, 1, 0], [0, 1, 0]])
-        self.assertEqual(self.runs(), [0, 1, 0, 0, 0])
-
     def test_replicas_get_different_worker_ids(self) -> None:
         self.script("worker", f'echo "$2" >>runs; {UNTIL_DONE}')
         for _ in range(3):
@@ -728,17 +694,6 @@ class Recipes(ServerTest):
         self.assertEqual(evicted.wait(PATIENCE), 143)
         (self.folder / "done").touch()
         self.assertEqual((self.code(line), len(self.runs())), (0, 2))
-
-    def test_a_pipeline_keeps_its_lock_between_steps(self) -> None:
-        self.use_settings(block("guide/RECIPES.md", "A lock across CI steps"))
-        acquire, *_, release = commands_of("A lock across CI steps", "- run: ")
-        first, second = "export GITHUB_RUN_ID=1; ", "export GITHUB_RUN_ID=2; "
-        self.assertEqual(self.code(first + acquire), 0)
-        waiting = self.start(second + acquire)
-        self.assertIn("waiting for", waiting.stderr.readline())
-        self.assertEqual(self.code(first + acquire), 0, "a rerun gets it back")
-        self.assertEqual((self.code(second + release), waiting.poll()), (79, None))
-        self.assertEqual((self.code(first + release), waiting.wait(PATIENCE)), (0, 0))
 
     def test_a_deploy_waits_for_the_last_of_two_freezes(self) -> None:
         recipe = block("guide/RECIPES.md", "A deploy freeze")
