@@ -21,6 +21,7 @@ _unread = {heading: found for page in _PAGES.split() for heading, found in secti
 
 EMPTY, START, PROMOTE = _unread.pop("Replace a node")
 ADD_HOST, SWAP_HOSTS = _unread.pop("A new host")
+DISABLE, REMOVE_HOST, DELETE_FOLDER = _unread.pop("Grow and shrink")
 STOP, INSPECT_DATA, RECOVER, PRINT_TOKEN = _unread.pop("Lost quorum")
 SAVE, RESTORE = _unread.pop("Backup and restore")
 [RECOVER_FROM_TOKEN] = _unread.pop("Without any data")
@@ -52,6 +53,8 @@ assert not _unread, f"no test runs these commands: {_unread}"
 
 def retrying(block: str) -> str:
     """Repeats each change to the membership while it exits with 69, as the page advises."""
+    # On a busy machine the next leader may be too slow, and a transfer then fails.
+    block = re.sub(r"(?m)^if .* leader transfer .*; fi$", r"until \g<0>; do sleep 1; done", block)
     return re.sub(r"(?m)^\w+ members .*--yes$", r"until \g<0>; do [ $? = 69 ]; sleep 1; done", block)
 
 

@@ -106,13 +106,56 @@ class Runbooks:
             repeat(third, f"{pages.INSPECT_LOCK.strip()} | grep 'token {held}:'")
             first.run(pages.START)
 
-    def test_a_host_is_replaced(self) -> None:
+    def make_leader(self, node: Machine) -> None:
+        transfer = f"ticketing leader transfer --to {node.host}:5225 --yes"
+        repeat(node, f"{pages.ADMIN_ON_NODE}ticketing members | grep -F '* {node.host}:5225 ' || {transfer}")
+
+    def add_fourth_host(self, init: str) -> str:
+        """Starts its node, and returns the commands that `init` has printed for changing the membership."""
+        printed = self.operator.run(f"{init}{BE_PATIENT} >/dev/null")
+        self.nodes.append(self.install("lock4.example.net"))
+        self.grant()
+        step = printed.partition("\n2. ")[2].partition("\n3. ")[0]
+        return "".join(re.findall(r"(?m)^    (.*\n)", step))
+
+    def test_a_dead_host_is_replaced(self) -> None:
         with self.cluster() as nodes:
             nodes.pop().run(pages.STOP)
-            self.operator.run(pages.ADD_HOST + BE_PATIENT)
-            nodes.append(self.install("lock4.example.net"))
-            self.grant()
+            printed = self.add_fourth_host(pages.ADD_HOST)
+            # So the tests of either cover both.
+            as_on_the_page = self.operator.run(f"cat <<'END'\n{pages.SWAP_HOSTS}END")
+            assert printed.strip().endswith(as_on_the_page), printed
             administer(nodes[0], pages.SWAP_HOSTS)
+
+    def replace_running_host(self, leader: int) -> str:
+        """Replaces the third host with the steps that `init` prints, and returns their output."""
+        with self.cluster() as nodes:
+            self.make_leader(nodes[leader])
+            old = nodes.pop(2)
+            printed = self.add_fourth_host(pages.ADD_HOST)
+            output = nodes[0].run(pages.retrying(printed))
+            old.run(pages.DISABLE)
+            return output
+
+    def test_a_host_is_replaced_while_it_leads(self) -> None:
+        self.replace_running_host(leader=2)
+
+    def test_a_host_is_replaced_while_it_follows(self) -> None:
+        assert "transfers leadership" not in self.replace_running_host(leader=1)
+
+    def test_the_cluster_grows_and_shrinks(self) -> None:
+        with self.cluster() as nodes:
+            printed = self.add_fourth_host(pages.ADD_HOST.replace(f" --replace {HOSTS[2]}", ""))
+            nodes[0].run(pages.retrying(printed))
+            self.make_leader(nodes[2])
+            nodes.pop(2).run(pages.DISABLE)
+            administer(nodes[0], pages.REMOVE_HOST)
+            # As long as its folder exists, `init` treats the removed host as a member.
+            peers = "ticketing init --add lock5.example.net | grep CLUSTER_PEERS="
+            self.operator.run(f"{peers} | grep -F {HOSTS[2]}:5225")
+            self.operator.run(f"{pages.RENEW.strip()} | grep -F nodes/{HOSTS[2]}")
+            self.operator.run(pages.DELETE_FOLDER)
+            self.operator.run(f"{peers} | grep -vF {HOSTS[2]}:5225")
 
     def test_a_node_is_moved_to_another_address(self) -> None:
         write_folder, reinstall, change_members = pages.MOVE_NODE

@@ -62,6 +62,47 @@ fn a_dead_host_is_replaced_by_a_new_name_while_a_lock_is_held() {
     assert!(holder.wait(SETTLE).success(), "{}", holder.log());
 }
 
+/// tests/runbooks has the other cases. Its local nodes share one host, so a new one accepts the
+/// certificate of a leader that it does not list.
+#[test]
+fn the_printed_steps_replace_a_host_that_leads() {
+    let _gate = gate::shared();
+    let site = Site::new();
+    let [old, new] = [3, 4].map(|number| site.host(number));
+    site.init("");
+    let _nodes = site.start_all();
+    eventually("the old host leads", SETTLE, || {
+        if site.operate(1, "members").contains(&format!("* {old}")) {
+            return Some(());
+        }
+        let token = site.folder(1).join("admin-token");
+        site.run(&format!(
+            "ticketing leader transfer --to {old} --yes --admin {} --admin-token-file '{}'",
+            site.admin(1),
+            token.display()
+        ));
+        None
+    });
+    let printed = site.succeed(&format!("ticketing init --add {new} --replace {old}"));
+    let _fourth = site.start(4);
+
+    let step = printed.lines().skip_while(|line| !line.starts_with("2. "));
+    let lines = step.skip(1).map_while(|line| line.strip_prefix("    "));
+    let (exports, commands): (Vec<_>, Vec<_>) = lines.partition(|it| it.starts_with("export "));
+    let folder = format!("'{}'", site.folder(1).display());
+    let settings = exports.join("; ").replace("/etc/ticketing/node", &folder);
+    for command in commands {
+        // On a busy machine, an election may make a command fail once.
+        site.await_output(&format!("{settings}; {command}"), 0, |_| true);
+    }
+    let members = site.operate(1, "members");
+    assert_eq!(members.matches("voter").count(), 3, "{members}");
+    assert!(
+        members.contains(&new) && !members.contains(&old),
+        "{members}"
+    );
+}
+
 #[test]
 fn a_second_run_changes_nothing_and_no_node_gets_the_key_of_the_ca() {
     let site = Site::new();

@@ -233,6 +233,14 @@ pub(super) fn join(root: &Path, cluster: &Cluster<'_>, added: &[Node], replaced:
     say!("    export TICKETING_ADMIN_ADDRS={admin}");
     say!("    export TICKETING_ADMIN_TOKEN_FILE={INSTALLED}/admin-token");
     let address = |node: &Node| quoted(&node.client.to_string());
+    if let Some(old) = replaced {
+        // A new node does not list the old host, so it cannot join while that one leads. The
+        // transfer has a condition, or it could make a running old host the leader.
+        let leads = quoted(&format!("* {} ", old.client));
+        say!(
+            "    if ticketing members | grep -F {leads}; then ticketing leader transfer --yes; fi"
+        );
+    }
     for node in added {
         say!(
             "    ticketing members admit {} --yes",
@@ -242,6 +250,10 @@ pub(super) fn join(root: &Path, cluster: &Cluster<'_>, added: &[Node], replaced:
     }
     if let Some(old) = replaced {
         say!("    ticketing members remove {} --yes", address(old));
+        say!(
+            "   If {} still runs, stop it there with `sudo systemctl disable --now ticketing`.",
+            old.client.host
+        );
     }
     // Only a node that cannot bootstrap may list an even number.
     let never = match all.len().is_multiple_of(2) {
