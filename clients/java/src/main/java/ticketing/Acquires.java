@@ -22,10 +22,10 @@ final class Acquires {
     private static final long ROUND_TRIP_MAX = 500_000_000L;
 
     /** The time that a server has to answer a request without a caller, after the request's wait. */
-    private static final long LATE_ANSWER_TIMEOUT = 1_500_000_000L;
+    private static final long LATE_REPLY_TIMEOUT = 1_500_000_000L;
 
     /** The time before the end of a frame's wait at which a longer wait sends its next attempt, to keep its place. */
-    private static final long REPEAT_MARGIN = 5_000_000_000L;
+    private static final long NEXT_ATTEMPT_LEAD = 5_000_000_000L;
 
     private final Dispatcher dispatcher;
     private final Time time;
@@ -56,7 +56,7 @@ final class Acquires {
     }
 
     void abandon(Call.Acquire call) {
-        if (calls.contains(call)) happen(call, AcquireState.Event.ABANDONED, null);
+        if (calls.contains(call)) applyEvent(call, AcquireState.Event.ABANDONED, null);
         else if (!call.answer.isCompletedExceptionally()) giveBack(call, call.answer.join());
     }
 
@@ -65,7 +65,7 @@ final class Acquires {
         for (Call.Acquire call : List.copyOf(calls)) {
             if (!calls.contains(call)) continue;
             if (call.state == AcquireState.UNSENT) fail(call, new TicketingException(TicketingException.Reason.CLOSED));
-            else happen(call, AcquireState.Event.ABANDONED, null);
+            else applyEvent(call, AcquireState.Event.ABANDONED, null);
         }
     }
 
@@ -73,16 +73,16 @@ final class Acquires {
         if (!call.isPartial()) return;
         long waitLeft = call.waitEnd - time.now();
         if (call.isClaimed) {
-            setTimer(call, waitLeft - REPEAT_MARGIN, () -> dispatcher.submit(setAside(call)));
+            setTimer(call, waitLeft - NEXT_ATTEMPT_LEAD, () -> dispatcher.submit(setAside(call)));
         } else {
             // The next request follows the answer. A connection that owes that for too long is lost.
-            setTimer(call, waitLeft + LATE_ANSWER_TIMEOUT, () -> call.session.end(DisconnectReason.OVERDUE));
+            setTimer(call, waitLeft + LATE_REPLY_TIMEOUT, () -> call.session.end(DisconnectReason.OVERDUE));
         }
     }
 
     void granted(Call.Acquire call, Grant grant) {
         if (call.state.after(AcquireState.Event.GRANTED) == AcquireState.Action.DELIVER) {
-            end(call);
+            untrack(call);
             call.answer.complete(grant);
         } else {
             // First, so that a client that is being closed waits for it.
@@ -97,12 +97,12 @@ final class Acquires {
         if (call.withdrawal != null) withdraw(call);
     }
 
-    /** {@code answer} is a {@code T} or a {@code B}. */
-    void notGranted(Call.Acquire call, AcquireState.Event answer) {
-        if (answer == AcquireState.Event.TIMED_OUT && call.isPartial() && canRetry(call)) {
-            dispatcher.submit(nextAttempt(call));
+    /** {@code reply} is a {@code T} or a {@code B}. */
+    void notGranted(Call.Acquire call, AcquireState.Event reply) {
+        if (reply == AcquireState.Event.TIMED_OUT && call.isPartial() && canRetry(call)) {
+            dispatcher.submit(prepareNextAttempt(call));
         } else {
-            happen(call, answer, null);
+            applyEvent(call, reply, null);
         }
     }
 
@@ -110,15 +110,15 @@ final class Acquires {
         if (cause == Cause.SILENT) {
             // The server only dropped it from the queue, so the next attempt is safe without retries too.
             call.wasQueued = true;
-            if (hasTime(call)) dispatcher.submit(nextAttempt(call));
-            else happen(call, AcquireState.Event.TIMED_OUT, null);
+            if (canAttemptAgain(call)) dispatcher.submit(prepareNextAttempt(call));
+            else applyEvent(call, AcquireState.Event.TIMED_OUT, null);
             return;
         }
         if (!cause.isPassing() || call.request.isImmediate() || !canRetry(call)) {
             fail(call, cause.exception());
             return;
         }
-        nextAttempt(call);
+        prepareNextAttempt(call);
         long pause = Connector.pauseMs(++call.refusals, ThreadLocalRandom.current().nextDouble()) * 1_000_000;
         long left = call.request.deadline() - time.now();
         if (pause >= left) {
@@ -142,13 +142,13 @@ final class Acquires {
             call.wasQueued |= session.hasAnsweredSince(call.sentAt);
             if (event == AcquireState.Event.SESSION_LOST && canRetry(call)) {
                 call.isLost |= !call.isClaimed;
-                rerouted.add(nextAttempt(call));
-            } else if (event == AcquireState.Event.AUTH_REFUSED && call.isLasting() && hasTime(call)) {
-                rerouted.add(nextAttempt(call));
+                rerouted.add(prepareNextAttempt(call));
+            } else if (event == AcquireState.Event.AUTH_REFUSED && call.isLasting() && canAttemptAgain(call)) {
+                rerouted.add(prepareNextAttempt(call));
             } else if (call.state.after(event) == AcquireState.Action.REROUTE) {
-                rerouted.add(unsent(call));
+                rerouted.add(markUnsent(call));
             } else {
-                happen(call, event, reason.detail());
+                applyEvent(call, event, reason.detail());
             }
         }
         // The end of one call can end another: that of a set of keys, or all as the client closes.
@@ -171,56 +171,56 @@ final class Acquires {
         TicketingException.Reason reason = exception.reason();
         // A timeout shows that the claim does not hold the key, and a forbidden call fails with each of its attempts.
         // If the name holds the key, the call continues by name, and the claim is withdrawn.
-        boolean isFinal = reason == TicketingException.Reason.TIMEOUT || exception instanceof ForbiddenException
+        boolean provesNotHeld = reason == TicketingException.Reason.TIMEOUT || exception instanceof ForbiddenException
                 || exception.refusal == Cause.HELD_BY_NAME;
         boolean isUnserved =
                 reason == TicketingException.Reason.NO_LEADER || reason == TicketingException.Reason.NOT_CONNECTED;
-        TicketingException told = exception;
-        if (exception.isDefinitive() && (call.isLost || call.openAttempts > 0 && !isFinal)) {
+        TicketingException reported = exception;
+        if (exception.isDefinitive() && (call.isLost || call.openAttempts > 0 && !provesNotHeld)) {
             String detail = "a request was lost, and then: " + exception.getMessage();
-            told = new TicketingException(TicketingException.Reason.INDETERMINATE, detail);
+            reported = new TicketingException(TicketingException.Reason.INDETERMINATE, detail);
         } else if (isUnserved && call.wasQueued) {
-            told = new TicketingException(TicketingException.Reason.TIMEOUT);
+            reported = new TicketingException(TicketingException.Reason.TIMEOUT);
         }
-        withdrawOnce(call);
-        end(call);
-        call.answer.completeExceptionally(told);
+        withdrawIfOpen(call);
+        untrack(call);
+        call.answer.completeExceptionally(reported);
     }
 
     /** Ends a call because of the client's settings. */
     void failAsInvalid(Call.Acquire call, String why) {
-        withdrawOnce(call);
-        end(call);
+        withdrawIfOpen(call);
+        untrack(call);
         call.answer.completeExceptionally(new IllegalArgumentException(why));
     }
 
     private boolean canRetry(Call.Acquire call) {
-        return call.request.options().retry() && hasTime(call);
+        return call.request.options().retry() && canAttemptAgain(call);
     }
 
-    private boolean hasTime(Call.Acquire call) {
+    private boolean canAttemptAgain(Call.Acquire call) {
         return call.state == AcquireState.SENT && time.now() < call.request.deadline() && !isClosing;
     }
 
     /** Leaves the newest attempt with its connection, and prepares the next one. */
     private Call.Acquire setAside(Call.Acquire call) {
-        call.session.setAside(call, Math.max(0, call.waitEnd - time.now()) + LATE_ANSWER_TIMEOUT);
-        return nextAttempt(call);
+        call.session.setAside(call, Math.max(0, call.waitEnd - time.now()) + LATE_REPLY_TIMEOUT);
+        return prepareNextAttempt(call);
     }
 
-    private Call.Acquire nextAttempt(Call.Acquire call) {
+    private Call.Acquire prepareNextAttempt(Call.Acquire call) {
         call.owner = dispatcher.nextOwner();
-        return unsent(call);
+        return markUnsent(call);
     }
 
-    private Call.Acquire unsent(Call.Acquire call) {
+    private Call.Acquire markUnsent(Call.Acquire call) {
         call.state = AcquireState.UNSENT;
         setDeadline(call, call.request.deadline() - time.now());
         return call;
     }
 
     /** Changes an acquire after an event that brings no grant. {@code detail} may be null. */
-    private void happen(Call.Acquire call, AcquireState.Event event, String detail) {
+    private void applyEvent(Call.Acquire call, AcquireState.Event event, String detail) {
         switch (call.state.after(event)) {
             case FAIL_TIMEOUT -> fail(call, new TicketingException(TicketingException.Reason.TIMEOUT));
             case FAIL_BUSY -> fail(call, new TicketingException(TicketingException.Reason.BUSY));
@@ -228,8 +228,8 @@ final class Acquires {
             case FAIL_INDETERMINATE -> fail(call, lostRequest(call, detail));
             case FAIL_UNSERVED -> fail(call, dispatcher.unserved());
             case FORGET -> {
-                withdrawOnce(call);
-                end(call);
+                withdrawIfOpen(call);
+                untrack(call);
                 call.answer.cancel(false);
             }
             case AWAIT_REFUSAL -> {
@@ -240,8 +240,8 @@ final class Acquires {
                 call.state = AcquireState.CANCELLED;
                 // A server's wait for the lock ends by itself. Closing does not take that long.
                 long wait = isClosing ? 0 : Math.max(0, call.waitEnd - time.now());
-                setDeadline(call, wait + LATE_ANSWER_TIMEOUT);
-                withdrawOnce(call);
+                setDeadline(call, wait + LATE_REPLY_TIMEOUT);
+                withdrawIfOpen(call);
                 String why = isClosing ? "the client was closed while the call was waiting for the lock" : null;
                 call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.INDETERMINATE, why));
             }
@@ -266,7 +266,7 @@ final class Acquires {
     }
 
     /** Withdraws the claim of a call that ends without a ticket, if it may hold the key or wait for it. */
-    private void withdrawOnce(Call.Acquire call) {
+    private void withdrawIfOpen(Call.Acquire call) {
         if (call.openAttempts > 0 && call.withdrawal == null) withdraw(call);
     }
 
@@ -290,10 +290,10 @@ final class Acquires {
         // The wait in the frame was rounded up, so the server may owe its answer only later.
         long owedIn = call.state == AcquireState.SENT ? call.waitEnd - time.now() : 0;
         if (owedIn > 0) setDeadline(call, owedIn);
-        else happen(call, AcquireState.Event.DEADLINE, null);
+        else applyEvent(call, AcquireState.Event.DEADLINE, null);
     }
 
-    private void end(Call.Acquire call) {
+    private void untrack(Call.Acquire call) {
         calls.remove(call);
         dispatcher.end(call);
     }

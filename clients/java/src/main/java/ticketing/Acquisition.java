@@ -20,7 +20,7 @@ final class Acquisition extends Pending<Ticket> {
                     }
                     ticket = new Ticket(grant, backend);
                     ticket.lease.isExclusive = request.options().limit() == 1;
-                    if (grant.renews()) ticket.lease.startRenewing(request.options());
+                    if (grant.renews()) ticket.lease.startAutoRenewal(request.options());
                     answer.complete(ticket);
                 });
     }
@@ -36,7 +36,7 @@ final class Acquisition extends Pending<Ticket> {
 
     @Override
     void abandon() {
-        if (ticket != null) ticket.lease.end();
+        if (ticket != null) ticket.lease.endLocally();
         backend.abandon(call);
     }
 }

@@ -27,15 +27,15 @@ final class Backlog {
     private record Unanswered(Call.Query query, long deadline) {}
 
     private final Time time;
-    private final BiFunction<Call.Query, Long, CompletableFuture<?>> ask;
+    private final BiFunction<Call.Query, Long, CompletableFuture<?>> send;
     private final Queue<Unanswered> waiting = new ArrayDeque<>();
     private int inFlight;
     private boolean isClosed;
 
-    /** {@code ask} repeats a query until it is answered, for at most so many ns. */
-    Backlog(Time time, BiFunction<Call.Query, Long, CompletableFuture<?>> ask) {
+    /** {@code send} repeats a query until it is answered, for at most so many ns. */
+    Backlog(Time time, BiFunction<Call.Query, Long, CompletableFuture<?>> send) {
         this.time = time;
-        this.ask = ask;
+        this.send = send;
     }
 
     /** Takes a release or withdrawal that got no answer, and returns whether it continues. */
@@ -61,7 +61,7 @@ final class Backlog {
         if (inFlight >= IN_FLIGHT_MAX || waiting.isEmpty()) return;
         Unanswered next = waiting.remove();
         inFlight++;
-        ask.apply(next.query, Math.max(0, next.deadline - time.now())).whenComplete(
+        send.apply(next.query, Math.max(0, next.deadline - time.now())).whenComplete(
                 (answer, failure) -> {
                     inFlight--;
                     if (failure != null && !isClosed) Dispatcher.warnOfFailedRelease(next.query.key, failure);

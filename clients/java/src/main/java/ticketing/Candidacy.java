@@ -15,10 +15,10 @@ final class Candidacy extends Pending<Leadership> {
         this.backend = backend;
         this.key = key;
         options = OPTIONS.withLease(lease).withLabel(label);
-        stand();
+        startAcquire();
     }
 
-    private void stand() {
+    private void startAcquire() {
         acquisition = new Acquisition(backend, Call.AcquireRequest.starting(key, options, backend.time.now()));
         acquisition.answer.whenComplete(
                 (ticket, failure) -> {
@@ -29,7 +29,7 @@ final class Candidacy extends Pending<Leadership> {
                     } else {
                         // A candidate that was paused as its grant arrived stands again.
                         acquisition.abandon();
-                        stand();
+                        startAcquire();
                     }
                 });
     }

@@ -146,12 +146,12 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
 
     @Override
     public Ticket acquire(String key, AcquireOptions options) throws InterruptedException {
-        return Pending.await(backend, () -> ticket(key, options));
+        return Pending.await(backend, () -> startAcquire(key, options));
     }
 
     @Override
     public CompletableFuture<Ticket> acquireAsync(String key, AcquireOptions options) {
-        return Pending.async(backend, () -> ticket(key, options));
+        return Pending.async(backend, () -> startAcquire(key, options));
     }
 
     @Override
@@ -333,7 +333,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
         }
     }
 
-    private Acquisition ticket(String key, AcquireOptions options) {
+    private Acquisition startAcquire(String key, AcquireOptions options) {
         return new Acquisition(backend, Call.AcquireRequest.starting(key, options.forBareCall(), backend.time.now()));
     }
 }

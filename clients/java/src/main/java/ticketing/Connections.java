@@ -19,7 +19,7 @@ final class Connections {
     private static final Pattern ADDRESS = Pattern.compile("[^/]+:(\\d{1,5})");
 
     private final Credentials credentials;
-    private final int configured;
+    private final int configuredCount;
     private final Dispatcher dispatcher;
 
     /** By the index of their node. The dispatcher's lock guards it. */
@@ -30,7 +30,7 @@ final class Connections {
 
     private Connections(List<String> addresses, Credentials credentials, int followedMax) {
         this.credentials = credentials;
-        configured = addresses.size();
+        configuredCount = addresses.size();
         dispatcher = new Dispatcher(addresses, followedMax, SystemTime::new, this::dialNow);
         exitHook = new Thread(() -> dispatcher.releasesEnded().join(), "ticketing-exit");
     }
@@ -62,7 +62,7 @@ final class Connections {
         unlessExiting(() -> Runtime.getRuntime().addShutdownHook(exitHook));
         synchronized (dispatcher) {
             dispatcher.whenClosed(this::stop);
-            for (int index = 0; index < configured; index++) dialNow(index);
+            for (int index = 0; index < configuredCount; index++) dialNow(index);
         }
     }
 
@@ -79,7 +79,7 @@ final class Connections {
             return;
         }
         // The files may have changed long before a leader is followed.
-        boolean isStale = index >= configured;
+        boolean isStale = index >= configuredCount;
         var connector = new Connector(dispatcher, index, dispatcher.address(index), new Dialer(credentials), isStale);
         connectors.put(index, connector);
         Threads.background("ticketing-read", connector).start();

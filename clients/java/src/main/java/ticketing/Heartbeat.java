@@ -33,7 +33,7 @@ final class Heartbeat {
     private static final int FIRST_PROBE_AFTER_TICKS = 2;
 
     /** The ticks for which the answer is awaited: 5 s, as long as a release is tried. */
-    private static final int ANSWER_TICKS = 10;
+    private static final int REPLY_TICKS = 10;
 
     private final Session session;
     private final Time time;
@@ -81,7 +81,7 @@ final class Heartbeat {
     void scheduleKeepAlive() {
         cancelKeepAlive();
         isSilent = true;
-        keepAliveTimer = time.after(TICK, this::keepAlive);
+        keepAliveTimer = time.after(TICK, this::sendKeepAlive);
     }
 
     void cancelKeepAlive() {
@@ -100,15 +100,15 @@ final class Heartbeat {
         isPingDue = isProbeDue = isKeepAliveDue = false;
     }
 
-    private void keepAlive() {
+    private void sendKeepAlive() {
         isKeepAliveDue = session.isIdle();
-        if (isKeepAliveDue) awaitByte(ANSWER_TICKS);
+        if (isKeepAliveDue) replaceIfStillSilent(REPLY_TICKS);
         session.write(List.of());
     }
 
-    private void awaitByte(int ticksLeft) {
+    private void replaceIfStillSilent(int ticksLeft) {
         if (!isSilent) return;
-        if (ticksLeft > 0) keepAliveTimer = time.after(TICK, () -> awaitByte(ticksLeft - 1));
+        if (ticksLeft > 0) keepAliveTimer = time.after(TICK, () -> replaceIfStillSilent(ticksLeft - 1));
         else if (session.isIdle()) dispatcher.replaceIfOutdated(session);
     }
 
@@ -117,7 +117,7 @@ final class Heartbeat {
         isPinging = isPingDue = hasAcquires;
         isTicking = session.endReason == null && (hasAcquires || session.queries.hasWatches());
         if (!isTicking) return;
-        if (++quietTicks >= PROBE_AFTER_TICKS + ANSWER_TICKS) {
+        if (++quietTicks >= PROBE_AFTER_TICKS + REPLY_TICKS) {
             dispatcher.foundDead(session);
             return;
         }

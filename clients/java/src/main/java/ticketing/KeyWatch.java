@@ -41,7 +41,7 @@ final class KeyWatch {
         Call.Query.Kind kind = contactChanged == null ? Call.Query.Kind.TICKET_WATCH : Call.Query.Kind.WATCH;
         // The next leader answers version 0 at once.
         poll = backend.holders(key, hasContact ? version : 0, kind);
-        poll.whenComplete(this::answered);
+        poll.whenComplete(this::pollEnded);
     }
 
     void stop() {
@@ -50,7 +50,7 @@ final class KeyWatch {
         if (pause != null) pause.cancel();
     }
 
-    private void answered(Backend.Listing listing, Throwable failure) {
+    private void pollEnded(Backend.Listing listing, Throwable failure) {
         if (isStopped) return;
         if (failure == null) {
             boolean isChanged = listing.version() != version;
@@ -62,7 +62,7 @@ final class KeyWatch {
         } else if (contactChanged != null && Answers.hasReason(failure, TicketingException.Reason.NO_LEADER)) {
             setContact(false);
             start();
-        } else if (contactChanged != null && isPassing(failure)) {
+        } else if (contactChanged != null && isServerBusy(failure)) {
             long pauseMs = Connector.pauseMs(++refusals, ThreadLocalRandom.current().nextDouble());
             pause = backend.time.after(pauseMs * 1_000_000, this::start);
         } else {
@@ -77,7 +77,7 @@ final class KeyWatch {
         contactChanged.accept(hasContact);
     }
 
-    private static boolean isPassing(Throwable failure) {
+    private static boolean isServerBusy(Throwable failure) {
         return Answers.hasReason(failure, TicketingException.Reason.BUSY) && !(failure instanceof ForbiddenException);
     }
 }

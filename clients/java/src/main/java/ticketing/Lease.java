@@ -23,7 +23,7 @@ final class Lease {
     final Signal lost = new Signal(loss, this::check);
 
     /** Is told of the loss too. It can be replaced, so that the lease does not keep a former owner reachable. */
-    Consumer<Loss> owner = reason -> {};
+    Consumer<Loss> lossListener = reason -> {};
 
     /** The time of the lost signal, as of the last reading of the clocks. */
     private long lostAt;
@@ -33,7 +33,7 @@ final class Lease {
 
     private volatile String whyLost = "the server no longer had it";
 
-    private Time.Timer leaseCheck;
+    private Time.Timer pollTimer;
 
     /** Null unless it is renewed automatically. */
     private Renewer renewer;
@@ -77,7 +77,7 @@ final class Lease {
         heldSince = grant.since();
         backend.holdings.add(this);
         grant.expired().thenRun(this::expire);
-        checkLease();
+        pollClock();
     }
 
     Duration remaining() {
@@ -115,7 +115,7 @@ final class Lease {
         return new LockLostException(reason, grant.key(), whyLost);
     }
 
-    private TicketingException endException() {
+    private TicketingException notHeldException() {
         if (isLostBeforeRelease()) return lossException(TicketingException.Reason.LEASE_OVER);
         String message = "the lock " + grant.key() + " is not held";
         return new TicketingException(TicketingException.Reason.LEASE_OVER, message, "it was released");
@@ -128,7 +128,7 @@ final class Lease {
             boolean isLost = left() == 0;
             // The loss may have released it, as one of several keys.
             if (released != null) return released;
-            end();
+            endLocally();
             if (!isLost && signalsRelease) loss.complete(Loss.RELEASED);
             CompletableFuture<ReleaseOutcome> answer = backend.release(grant, isLost);
             if (isLost) released = answer.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT);
@@ -157,17 +157,17 @@ final class Lease {
         synchronized (backend) {
             // A first renewal that comes after the expiry does not count.
             if (left() > 0) isRenewedByHand = true;
-            return startRenewal();
+            return renewOnce();
         }
     }
 
-    CompletableFuture<Duration> startRenewal() {
+    CompletableFuture<Duration> renewOnce() {
         synchronized (backend) {
             long left = left();
-            if (left == 0) return CompletableFuture.failedFuture(endException());
+            if (left == 0) return CompletableFuture.failedFuture(notHeldException());
             CompletableFuture<Duration> result = new CompletableFuture<>();
             // The server need not keep the lock beyond the maximum hold.
-            long lease = Math.max(1, Math.min(grant.lease(), holdLeft(backend.time.read())));
+            long lease = Math.max(1, Math.min(grant.lease(), maxHoldLeft(backend.time.read())));
             int seconds = (int) AcquireOptions.wholeSeconds(Duration.ofNanos(lease));
             CompletableFuture<Backend.Renewal> renewal = backend.renew(grant, seconds, left);
             renewals.add(renewal);
@@ -175,8 +175,8 @@ final class Lease {
                     (renewed, failure) -> {
                         renewals.remove(renewal);
                         // A ticket that has ended stays so, whatever the answer.
-                        if (left() > 0) take(renewed, seconds, failure);
-                        if (isEnded) result.completeExceptionally(endException());
+                        if (left() > 0) applyRenewal(renewed, seconds, failure);
+                        if (isEnded) result.completeExceptionally(notHeldException());
                         else if (failure != null) result.completeExceptionally(failure);
                         else result.complete(remaining());
                     });
@@ -184,7 +184,7 @@ final class Lease {
         }
     }
 
-    private void take(Backend.Renewal renewed, int askedSeconds, Throwable failure) {
+    private void applyRenewal(Backend.Renewal renewed, int askedSeconds, Throwable failure) {
         if (failure == null) {
             grant = grant.renewed(renewed);
             isCapped = renewed.lasts() < askedSeconds * 1_000_000_000L;
@@ -199,7 +199,7 @@ final class Lease {
     long left() {
         if (isEnded) return 0;
         ClockReading now = backend.time.read();
-        long left = Math.min(grant.remaining(now), holdLeft(now));
+        long left = Math.min(grant.remaining(now), maxHoldLeft(now));
         long lostIn = left - grant.margin();
         boolean isAtMaxHold = isAtMaxHold(now);
         // The grant promised time for one work budget, so the margin must not cut into that in a block, or at a maximum hold.
@@ -214,22 +214,22 @@ final class Lease {
     }
 
     /** Starts automatic renewal. The maximum hold counts from now. */
-    void startRenewing(AcquireOptions options) {
+    void startAutoRenewal(AcquireOptions options) {
         if (isEnded) return;
         maxHold = options.maxHold().toNanos();
         heldSince = backend.time.read();
-        startWork(options);
+        startFirstBudget(options);
         renewer = new Renewer(this, backend, options);
         // The next check starts it, so a ticket that is released before then needs no timer for renewal.
-        if (Math.min(renewalDueIn(), lostAt - backend.time.now()) <= LEASE_CHECK_INTERVAL) checkLease();
+        if (Math.min(renewalDueIn(), lostAt - backend.time.now()) <= LEASE_CHECK_INTERVAL) pollClock();
     }
 
     /** Counts the first work budget from now. */
-    void startWork(AcquireOptions options) {
+    void startFirstBudget(AcquireOptions options) {
         firstBudgetEnd = backend.time.read().since(heldSince) + Math.max(options.workBudget().toNanos(), grant.margin());
     }
 
-    void stopRenewing() {
+    void stopAutoRenewal() {
         if (renewer != null) renewer.stop();
     }
 
@@ -240,28 +240,28 @@ final class Lease {
         return isAtMaxHold(now) ? left : grant.remaining(now) - grant.lease() + grant.renewalInterval();
     }
 
-    private long holdLeft(ClockReading now) {
+    private long maxHoldLeft(ClockReading now) {
         return maxHold - now.since(heldSince);
     }
 
     /** Returns whether the lease reaches a maximum hold. */
     private boolean isAtMaxHold(ClockReading now) {
-        return isCapped || grant.endsIn(now) >= holdLeft(now);
+        return isCapped || grant.endsIn(now) >= maxHoldLeft(now);
     }
 
     /** Stops all that keeps or observes the lock, without releasing it. */
-    void end() {
+    void endLocally() {
         isEnded = true;
         backend.holdings.remove(this);
-        stopRenewing();
-        if (leaseCheck != null) leaseCheck.cancel();
+        stopAutoRenewal();
+        if (pollTimer != null) pollTimer.cancel();
         for (CompletableFuture<?> renewal : List.copyOf(renewals)) renewal.cancel(false);
     }
 
     private void expire() {
         if (isEnded) return;
         // A test can end a lease in memory before the maximum hold.
-        boolean isEarly = grant.expired().isDone() && holdLeft(backend.time.read()) > 0;
+        boolean isEarly = grant.expired().isDone() && maxHoldLeft(backend.time.read()) > 0;
         lose(!isEarly && isAtMaxHold(backend.time.read()) ? Loss.MAX_HOLD : Loss.EXPIRED);
     }
 
@@ -271,8 +271,8 @@ final class Lease {
         whyLost = reason.description + (detail == null ? "" : ": " + detail);
         warnOfLoss();
         loss.complete(reason);
-        owner.accept(reason);
-        end();
+        lossListener.accept(reason);
+        endLocally();
     }
 
     /** Returns the cause of an expiry or its remedy, or null if neither is known. */
@@ -296,11 +296,11 @@ final class Lease {
         Threads.warn("the lock " + grant.key() + " was lost under token " + token + ": " + whyLost);
     }
 
-    private void checkLease() {
-        if (leaseCheck != null) leaseCheck.cancel();
+    private void pollClock() {
+        if (pollTimer != null) pollTimer.cancel();
         if (left() == 0) return;
         long delay = Math.min(lostAt - backend.time.now(), LEASE_CHECK_INTERVAL);
-        leaseCheck = backend.time.after(delay, this::checkLease);
+        pollTimer = backend.time.after(delay, this::pollClock);
         if (renewer != null) renewer.start();
     }
 }

@@ -32,7 +32,7 @@ final class MemoryJobs {
      *
      * @throws UnsupportedException a server's refusal of a schedule that is neither five fields nor a macro
      */
-    static Attributes name(Attributes asked) {
+    static Attributes nameRun(Attributes asked) {
         String schedule = asked.get("schedule").toLowerCase(Locale.ROOT);
         List<String> fields = FIELD.matcher(schedule).results().map(MatchResult::group).toList();
         if (fields.size() != 5 && !MACROS.contains(String.join(" ", fields))) {

@@ -40,7 +40,7 @@ final class MemoryTable extends Backend {
         long seconds;
 
         /** Has the outcome, if it is the record of a run. */
-        Attributes end;
+        Attributes outcome;
 
         Held(Grant grant, AcquireOptions options) {
             this.grant = grant;
@@ -102,7 +102,7 @@ final class MemoryTable extends Backend {
                 || call.isLasting() && failures.peek() == TicketingException.Reason.BUSY) {
             failures.remove();
         }
-        boolean isFull = key(call.key).waiters.size() >= WAITERS_MAX && !request.isImmediate() && !call.isLasting();
+        boolean isFull = stateOf(call.key).waiters.size() >= WAITERS_MAX && !request.isImmediate() && !call.isLasting();
         if (!failures.isEmpty() || isFull) {
             TicketingException.Reason reason = failures.isEmpty() ? TicketingException.Reason.BUSY : failures.remove();
             boolean isBusy = reason == TicketingException.Reason.BUSY;
@@ -110,8 +110,8 @@ final class MemoryTable extends Backend {
             return call;
         }
         call.timer = time.after(request.deadline() - time.now(), () -> fail(call, TicketingException.Reason.TIMEOUT));
-        key(call.key).waiters.add(call);
-        serve(key(call.key));
+        stateOf(call.key).waiters.add(call);
+        serveWaiters(stateOf(call.key));
         if (isClosed) fail(call, TicketingException.Reason.CLOSED);
         else if (request.isImmediate()) fail(call, TicketingException.Reason.TIMEOUT);
         return call;
@@ -127,14 +127,14 @@ final class MemoryTable extends Backend {
     synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
         Frames.keyBytes(key);
         if (isClosed && runningJobs == 0) return closed();
-        boolean wasHeld = free(key(key), token);
+        boolean wasHeld = free(stateOf(key), token);
         return CompletableFuture.completedFuture(wasHeld ? ReleaseOutcome.RELEASED : ReleaseOutcome.NOT_CURRENT);
     }
 
     @Override
     synchronized CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout) {
         if (isClosed && !grant.isJob()) return closed();
-        Held held = key(grant.key()).holders.get(grant.token());
+        Held held = stateOf(grant.key()).holders.get(grant.token());
         if (held == null) return CompletableFuture.failedFuture(Cause.ENDED.exception());
         Renewal renewal = new Renewal(time.read(), leaseSeconds * 1_000_000_000L);
         extend(held, renewal.lasts());
@@ -143,7 +143,7 @@ final class MemoryTable extends Backend {
 
     @Override
     synchronized CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token) {
-        Held held = key(key).named(holder);
+        Held held = stateOf(key).named(holder);
         // No grant has token 0.
         return release(key, held != null && (token == 0 || token == held.grant.token()) ? held.grant.token() : 0);
     }
@@ -151,8 +151,8 @@ final class MemoryTable extends Backend {
     @Override
     synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
         if (isClosed && step.kind() != Step.Kind.FINISH && step.kind() != Step.Kind.RETRY) return closed();
-        if (step.kind() == Step.Kind.NAME_RUN) return answer(null, MemoryJobs.name(step.attributes()));
-        Key key = key(step.key());
+        if (step.kind() == Step.Kind.NAME_RUN) return runReply(null, MemoryJobs.nameRun(step.attributes()));
+        Key key = stateOf(step.key());
         Held own = step.grant() == null ? null : key.holders.get(step.grant().token());
         Held named = step.kind() == Step.Kind.STICK ? key.named(step.name()) : null;
         if (own == null && named == null) return CompletableFuture.failedFuture(Cause.ENDED.exception());
@@ -171,31 +171,31 @@ final class MemoryTable extends Backend {
         }
         AcquireOptions shortest = AcquireOptions.DEFAULT.withLease(Duration.ofSeconds(1));
         var run = new Call.AcquireRequest(step.key() + "@" + step.name(), shortest, 0);
-        Held record = key(run.key()).named(RECORD_NAME);
-        if (record == null && !key(run.key()).holders.isEmpty()) {
+        Held record = stateOf(run.key()).named(RECORD_NAME);
+        if (record == null && !stateOf(run.key()).holders.isEmpty()) {
             return CompletableFuture.failedFuture(Cause.LIMIT.exception());
         }
         if (step.kind() == Step.Kind.BEGIN || step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) {
-            if (record != null) return answer(record.label, record.end);
-            if (step.attributes().equals(Attributes.PEEK)) return answer(null, Attributes.NONE);
+            if (record != null) return runReply(record.label, record.outcome);
+            if (step.attributes().equals(Attributes.PEEK)) return runReply(null, Attributes.NONE);
             if (step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) {
-                record = hold(run);
-                record.end = Attributes.NONE.with("outcome", "started");
+                record = addGrant(run);
+                record.outcome = Attributes.NONE.with("outcome", "started");
                 stick(record, RECORD_NAME, step);
             }
-            return answer(null, jobs.begin(step));
+            return runReply(null, jobs.begin(step));
         }
         if (step.kind() == Step.Kind.FINISH) {
             jobs.finish(step);
-            if (record == null) record = hold(run);
-            record.end = step.attributes();
+            if (record == null) record = addGrant(run);
+            record.outcome = step.attributes();
             stick(record, RECORD_NAME, step);
         }
         free(key, own.grant.token());
-        return answer(null, Attributes.NONE);
+        return runReply(null, Attributes.NONE);
     }
 
-    private static CompletableFuture<Step.Result> answer(String record, Attributes attributes) {
+    private static CompletableFuture<Step.Result> runReply(String record, Attributes attributes) {
         return CompletableFuture.completedFuture(new Step.Result(null, record, attributes));
     }
 
@@ -203,7 +203,7 @@ final class MemoryTable extends Backend {
     synchronized CompletableFuture<Listing> holders(String name, long version, Call.Query.Kind kind) {
         Frames.keyBytes(name);
         if (isClosed) return closed();
-        Key key = key(name);
+        Key key = stateOf(name);
         if (key.version != version) return CompletableFuture.completedFuture(key.listing());
         CompletableFuture<Listing> watch = new CompletableFuture<>();
         key.watches.add(watch);
@@ -234,24 +234,25 @@ final class MemoryTable extends Backend {
     }
 
     synchronized boolean expire(String key) {
-        List<Held> holders = List.copyOf(key(key).holders.values());
+        List<Held> holders = List.copyOf(stateOf(key).holders.values());
         for (Held held : holders) expire(held.grant);
         return !holders.isEmpty();
     }
 
     private void expire(Grant grant) {
         grant.expired().complete(null);
-        free(key(grant.key()), grant.token());
+        free(stateOf(grant.key()), grant.token());
     }
 
-    private Key key(String name) {
+    private Key stateOf(String name) {
         return keys.computeIfAbsent(name, absent -> new Key());
     }
 
-    private Held hold(Call.AcquireRequest request) {
-        Held held = new Held(request.grant(++token, key(request.key()).freeSlot(), time.read(), null), request.options());
-        key(request.key()).holders.put(token, held);
-        key(request.key()).version++;
+    private Held addGrant(Call.AcquireRequest request) {
+        Held held =
+                new Held(request.grant(++token, stateOf(request.key()).freeSlot(), time.read(), null), request.options());
+        stateOf(request.key()).holders.put(token, held);
+        stateOf(request.key()).version++;
         extend(held, 0);
         return held;
     }
@@ -270,13 +271,13 @@ final class MemoryTable extends Backend {
         long seconds = step.seconds() == 0 ? held.seconds : step.seconds();
         if (extend(held, seconds * 1_000_000_000L) || held.name == null) held.seconds = seconds;
         held.name = name;
-        Key key = key(held.grant.key());
+        Key key = stateOf(held.grant.key());
         if (!step.label().isEmpty() && !step.label().equals(held.label)) {
             held.label = step.label();
             key.version++;
             notifyWatches(key);
         }
-        serve(key);
+        serveWaiters(key);
         Duration left = Duration.ofNanos(held.grant.remaining(time.read()));
         Optional<Duration> remaining = held.seconds == Step.ENDLESS ? Optional.empty() : Optional.of(left);
         return new StickyGrant(held.grant.token(), remaining, held.grant.slot());
@@ -287,13 +288,13 @@ final class MemoryTable extends Backend {
         if (held == null) return false;
         held.expiry.cancel();
         key.version++;
-        serve(key);
+        serveWaiters(key);
         notifyWatches(key);
         return true;
     }
 
     /** Grants the key to the waiters at the head of its queue, as far as the limits allow. */
-    private void serve(Key key) {
+    private void serveWaiters(Key key) {
         for (Call.Acquire call : key.waiters.stream().filter(call -> key.named(call.request.holder()) != null).toList()) {
             key.waiters.remove(call);
             call.timer.cancel();
@@ -303,7 +304,7 @@ final class MemoryTable extends Backend {
             Call.Acquire call = key.waiters.iterator().next();
             key.waiters.remove(call);
             call.timer.cancel();
-            call.answer.complete(hold(call.request).grant);
+            call.answer.complete(addGrant(call.request).grant);
             notifyWatches(key);
         }
     }
@@ -314,10 +315,10 @@ final class MemoryTable extends Backend {
 
     /** Ends a call, unless it has ended. */
     private void fail(Call.Acquire call, TicketingException.Reason reason) {
-        if (!key(call.key).waiters.remove(call)) return;
+        if (!stateOf(call.key).waiters.remove(call)) return;
         call.timer.cancel();
         call.answer.completeExceptionally(new TicketingException(reason));
-        serve(key(call.key));
+        serveWaiters(stateOf(call.key));
     }
 
     private static <T> CompletableFuture<T> closed() {

@@ -32,7 +32,7 @@ final class NameRelease {
 
     CompletableFuture<ReleaseOutcome> start() {
         lookUp = dispatcher.lookUpName(key, holder);
-        return lookUp.handle((token, failure) -> failure == null ? found(token) : notFound(failure))
+        return lookUp.handle((token, failure) -> failure == null ? releaseFound(token) : lookUpFailed(failure))
                 .thenCompose(outcome -> outcome);
     }
 
@@ -41,12 +41,12 @@ final class NameRelease {
         if (expected == 0) lookUp.cancel(false);
     }
 
-    private CompletableFuture<ReleaseOutcome> found(long token) {
+    private CompletableFuture<ReleaseOutcome> releaseFound(long token) {
         if (expected != 0 && token != expected) return CompletableFuture.completedFuture(ReleaseOutcome.NOT_CURRENT);
         return dispatcher.endNamedGrant(key, holder, token);
     }
 
-    private CompletableFuture<ReleaseOutcome> notFound(Throwable failure) {
+    private CompletableFuture<ReleaseOutcome> lookUpFailed(Throwable failure) {
         if (lookUp.isCancelled()) return CompletableFuture.failedFuture(failure);
         Cause refusal = failure instanceof TicketingException exception ? exception.refusal : null;
         if (refusal == Cause.HELD_BY_NAME) {

@@ -29,29 +29,29 @@ abstract class Pending<T> {
     /** Starts a call under the backend's lock, and waits for it. */
     static <T> T await(Backend backend, Supplier<Pending<T>> start) throws InterruptedException {
         if (Thread.interrupted()) throw new InterruptedException();
-        Pending<T> call = started(backend, start);
+        Pending<T> call = startUnderLock(backend, start);
         try {
-            return call.take();
+            return call.awaitUsable();
         } catch (InterruptedException | TicketingException failure) {
-            call.abandonUnder(backend);
+            call.abandonUnlessFailed(backend);
             throw failure;
         }
     }
 
     /** Starts a call under the backend's lock, and returns a future for users. Cancelling it abandons the call. */
     static <T> CompletableFuture<T> async(Backend backend, Supplier<Pending<T>> start) {
-        Pending<T> call = started(backend, start);
+        Pending<T> call = startUnderLock(backend, start);
         CompletableFuture<T> result = new CompletableFuture<>();
         // The call failed, or the user cancelled it, gave it a time limit or completed it with a fallback.
         result.whenComplete(
                 (value, failure) -> {
-                    if (failure != null || !call.hasResult(value)) call.abandonUnder(backend);
+                    if (failure != null || !call.hasResult(value)) call.abandonUnlessFailed(backend);
                 });
         call.answer.whenCompleteAsync(
                 (value, failure) -> {
                     if (result.isDone()) return;
                     try {
-                        result.complete(call.take());
+                        result.complete(call.awaitUsable());
                     } catch (TicketingException | IllegalArgumentException | InterruptedException exception) {
                         result.completeExceptionally(exception);
                     }
@@ -60,7 +60,7 @@ abstract class Pending<T> {
         return result;
     }
 
-    private static <T> Pending<T> started(Backend backend, Supplier<Pending<T>> start) {
+    private static <T> Pending<T> startUnderLock(Backend backend, Supplier<Pending<T>> start) {
         synchronized (backend) {
             return start.get();
         }
@@ -70,13 +70,13 @@ abstract class Pending<T> {
         return answer.isDone() && !answer.isCompletedExceptionally() && answer.join() == value;
     }
 
-    private T take() throws InterruptedException {
+    private T awaitUsable() throws InterruptedException {
         T result = Answers.await(answer);
         if (isUsable(result)) return result;
         throw new TicketingException(TicketingException.Reason.INSUFFICIENT_LEASE);
     }
 
-    private void abandonUnder(Backend backend) {
+    private void abandonUnlessFailed(Backend backend) {
         synchronized (backend) {
             if (!answer.isCompletedExceptionally()) abandon();
         }

@@ -17,7 +17,7 @@ final class Renewer {
     /** The ns before the watch starts. Most tickets are released earlier, and a server cannot cancel a watch. */
     private static final long WATCH_DELAY = 1_000_000_000L;
 
-    private final Lease ticket;
+    private final Lease lease;
     private final Backend backend;
     private final boolean hasDefaultMargin;
     private final long watchAt;
@@ -30,8 +30,8 @@ final class Renewer {
     /** The start of the first renewal since the last one that succeeded, or null. */
     private ClockReading triedAt;
 
-    Renewer(Lease ticket, Backend backend, AcquireOptions options) {
-        this.ticket = ticket;
+    Renewer(Lease lease, Backend backend, AcquireOptions options) {
+        this.lease = lease;
         this.backend = backend;
         hasDefaultMargin = !options.hasChosenBudget();
         watchAt = backend.time.now() + WATCH_DELAY;
@@ -41,7 +41,9 @@ final class Renewer {
     void start() {
         if (isStarted || isStopped) return;
         isStarted = true;
-        if (ticket.isExclusive) watchTimer = backend.time.after(Math.max(0, watchAt - backend.time.now()), this::watch);
+        if (lease.isExclusive) {
+            watchTimer = backend.time.after(Math.max(0, watchAt - backend.time.now()), this::startWatch);
+        }
         renewIfDue();
     }
 
@@ -62,7 +64,7 @@ final class Renewer {
     long signalDelay(ClockReading now) {
         if (isStopped || !hasDefaultMargin) return 0;
         ClockReading start = triedAt == null ? now : triedAt;
-        return Math.min(ticket.grant.renewalInterval(), ticket.grant.remaining(start) / 2) - now.since(start);
+        return Math.min(lease.grant.renewalInterval(), lease.grant.remaining(start) / 2) - now.since(start);
     }
 
     /** Returns whether it has tried to renew, and is still waiting for a success. */
@@ -71,13 +73,13 @@ final class Renewer {
     }
 
     private void renewIfDue() {
-        long dueIn = ticket.renewalDueIn();
+        long dueIn = lease.renewalDueIn();
         if (isStopped) return;
         if (dueIn > 0) {
             checkAfter(Math.min(dueIn, Lease.LEASE_CHECK_INTERVAL));
         } else {
             if (triedAt == null) triedAt = backend.time.read();
-            ticket.startRenewal()
+            lease.renewOnce()
                     .whenComplete(
                             (remaining, failure) -> {
                                 if (Answers.hasReason(failure, TicketingException.Reason.CLOSED)) stop();
@@ -91,19 +93,19 @@ final class Renewer {
         if (!isStopped) renewalTimer = backend.time.after(delay, this::renewIfDue);
     }
 
-    private void watch() {
-        watch = new KeyWatch(backend, ticket.grant.key(), null, this::changed, this::watchEnded);
+    private void startWatch() {
+        watch = new KeyWatch(backend, lease.grant.key(), null, this::holdersChanged, this::watchEnded);
         watch.start();
     }
 
-    private void changed(List<Holder> holders) {
-        if (holders.stream().noneMatch(holder -> holder.token() == ticket.grant.token())) ticket.startRenewal();
+    private void holdersChanged(List<Holder> holders) {
+        if (holders.stream().noneMatch(holder -> holder.token() == lease.grant.token())) lease.renewOnce();
     }
 
     private void watchEnded(Throwable failure) {
         // There may be room later. After a refusal the ticket does without.
         if (Answers.hasReason(failure, TicketingException.Reason.TOO_MANY_CALLS)) {
-            watchTimer = backend.time.after(ticket.grant.lease(), this::watch);
+            watchTimer = backend.time.after(lease.grant.lease(), this::startWatch);
         }
     }
 }

@@ -32,8 +32,8 @@ final class RunCall {
     private final CountDownLatch closed;
     private final String key;
     private final OnceOptions options;
-    private final AcquireOptions lock;
-    private final String who;
+    private final AcquireOptions lockOptions;
+    private final String runner;
     private final ClockReading calledAt;
     private final RunLog log;
 
@@ -51,8 +51,8 @@ final class RunCall {
         this.key = key;
         this.options = options;
         calledAt = backend.time.read();
-        lock = options.lock();
-        who = lock.label().isEmpty() ? PROCESS : lock.label();
+        lockOptions = options.lock();
+        runner = lockOptions.label().isEmpty() ? PROCESS : lockOptions.label();
         log = new RunLog(backend, warnedRuns, key);
     }
 
@@ -75,7 +75,7 @@ final class RunCall {
     private Ticket acquire() throws InterruptedException {
         log.waitStarted();
         try {
-            AcquireOptions waiting = lock.withLabel(who).withMaxWait(nameRun());
+            AcquireOptions waiting = lockOptions.withLabel(runner).withMaxWait(nameRun());
             var request = Call.AcquireRequest.starting(key, waiting, backend.time.now()).forJob();
             return Pending.await(backend, () -> new Acquisition(backend, request));
         } catch (UnsupportedException refused) {
@@ -91,7 +91,7 @@ final class RunCall {
         boolean isLocal = naming.schedule() == null;
         Instant now = Instant.now();
         long started = backend.time.now();
-        name = isLocal ? naming.local(now) : naming.ask(backend, key, now, options.maxWait);
+        name = isLocal ? naming.nameLocally(now) : naming.askLeader(backend, key, now, options.maxWait);
         Frames.checkRun(key, name.id());
         log.named(name.id());
         rememberSeconds = Objects.requireNonNullElse(options.rememberSeconds, name.rememberSeconds());
@@ -125,7 +125,7 @@ final class RunCall {
                         : step(Step.Kind.BEGIN, "", ticket, attributes);
         Step.Result begun;
         try {
-            begun = Sticky.await(backend, step, ticket.lease.remaining().toNanos());
+            begun = Sticky.runStep(backend, step, ticket.lease.remaining().toNanos());
         } catch (UnsupportedException refused) {
             throw refused.forCaller();
         }
@@ -163,18 +163,18 @@ final class RunCall {
         } catch (Throwable failure) {
             // The next caller would be refused too, after repeating whatever the work has done.
             boolean isRefused = failure instanceof Unfinished.Refusal;
-            if (isRefused && isCancelled(interrupts)) throw interrupted();
+            if (isRefused && wasInterrupted(interrupts)) throw interrupted();
             // Closing fails the work's own calls, so its error may only mean that it was cut short.
             boolean isClosing = closed.getCount() == 0 && !isRefused;
             boolean isStopped = isClosing || failure instanceof InterruptedException || failure instanceof CancellationException
-                    || isCancelled(interrupts) || ticket.lease.isLost();
+                    || wasInterrupted(interrupts) || ticket.lease.isLost();
             if (isStopped) throw failure;
             if (options.policy == OnceOptions.Policy.RETRY_FAILED && !isRefused) leaveToNextCaller(ticket);
             else finish(ticket, failure);
             throw failure;
         }
         // A loss interrupts the work too, and the finish reports that.
-        if (!ticket.lease.isLost() && isCancelled(interrupts)) throw interrupted();
+        if (!ticket.lease.isLost() && wasInterrupted(interrupts)) throw interrupted();
         return new OnceResult<>(true, value, finish(ticket, null), RunOutcome.OK);
     }
 
@@ -188,7 +188,7 @@ final class RunCall {
     }
 
     /** Work that catches an interrupt and returns has probably stopped early, whether or not it restores the flag. */
-    private static boolean isCancelled(InterruptWatch interrupts) {
+    private static boolean wasInterrupted(InterruptWatch interrupts) {
         return Thread.currentThread().isInterrupted() || interrupts.sawInterrupt();
     }
 
@@ -205,7 +205,7 @@ final class RunCall {
         synchronized (backend) {
             if (ticket.lease.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
             // The finish releases the lock, so the ticket must end first.
-            ticket.lease.end();
+            ticket.lease.endLocally();
             long wait = AcquireOptions.shorter(maxWait(), AcquireOptions.FOREVER).toNanos();
             answer = backend.step(step, Math.max(Backend.FINISH_TIMEOUT, wait));
         }
@@ -249,7 +249,7 @@ final class RunCall {
         Step step = step(Step.Kind.RETRY, label("failed"), ticket, Attributes.NONE.with("outcome", "failed").with("retry"));
         CompletableFuture<Step.Result> answer;
         synchronized (backend) {
-            ticket.lease.end();
+            ticket.lease.endLocally();
             answer = backend.step(step, Backend.RELEASE_TIMEOUT);
         }
         if (answer.handle((result, problem) -> problem == null).join()) {
@@ -263,7 +263,7 @@ final class RunCall {
 
     /** Shortens the runner's name if necessary, on a character boundary. */
     private String label(String outcome) {
-        byte[] bytes = Frames.labelBytes(who);
+        byte[] bytes = Frames.labelBytes(runner);
         int end = Math.min(bytes.length, Frames.LABEL_BYTES_MAX - 1 - outcome.length());
         while (end < bytes.length && (bytes[end] & 0xc0) == 0x80) end--;
         return new String(bytes, 0, end, StandardCharsets.UTF_8) + " " + outcome;

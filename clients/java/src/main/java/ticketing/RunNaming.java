@@ -27,7 +27,7 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
     record Name(String id, long rememberSeconds, Duration maxWait, Long due, Duration early, Attributes ticks) {}
 
     /** Names the run of a call at {@code now} that has no schedule. */
-    Name local(Instant now) {
+    Name nameLocally(Instant now) {
         if (id != null) return new Name(id, 0, AcquireOptions.FOREVER, null, Duration.ZERO, null);
         Duration period = Duration.ofSeconds(periodSeconds);
         long current = now.plus(AcquireOptions.shorter(EARLY_CALL_MAX, period.dividedBy(10))).getEpochSecond() / periodSeconds;
@@ -49,7 +49,7 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
     }
 
     /** Has the leader name the run of a call at {@code now}. {@code maxWait} is the caller's, or null. */
-    Name ask(Backend backend, String key, Instant now, Duration maxWait) throws InterruptedException {
+    Name askLeader(Backend backend, String key, Instant now, Duration maxWait) throws InterruptedException {
         Frames.checkRun(key, "-");
         Attributes asked = schedule.with("now", now.getEpochSecond()).with("at", at == null ? null : at.getEpochSecond());
         Step step = new Step(Step.Kind.NAME_RUN, key, "-", "", 1, null, 0, asked);
@@ -58,8 +58,8 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
         var request = Call.AcquireRequest.starting(key, waiting, backend.time.now());
         for (int refusals = 1; ; refusals++) {
             try {
-                Step.Result named = Sticky.await(backend, step, request.deadline() - backend.time.now());
-                return read(named == null ? Attributes.NONE : named.attributes(), now);
+                Step.Result named = Sticky.runStep(backend, step, request.deadline() - backend.time.now());
+                return parseName(named == null ? Attributes.NONE : named.attributes(), now);
             } catch (TicketingException failure) {
                 if (failure.refusal == null || !failure.refusal.isPassing() || request.isImmediate()) throw failure;
                 long pauseMs = Connector.pauseMs(refusals, ThreadLocalRandom.current().nextDouble());
@@ -69,7 +69,7 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
         }
     }
 
-    private static Name read(Attributes named, Instant now) {
+    private static Name parseName(Attributes named, Instant now) {
         String id = named.get("id");
         Long remember = named.number("remember", Step.LEASE_MAX.getSeconds());
         Long due = named.number("due", Attributes.TIME_MAX);

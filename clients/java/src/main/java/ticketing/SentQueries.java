@@ -21,13 +21,13 @@ final class SentQueries {
     static final int TICKET_WATCHES_MAX = 256;
 
     private static final class Sent {
-        final Call.Query call;
+        final Call.Query query;
         final ClockReading at;
         final List<Holder> holders = new ArrayList<>();
         Time.Timer overdue;
 
-        Sent(Call.Query call, ClockReading at) {
-            this.call = call;
+        Sent(Call.Query query, ClockReading at) {
+            this.query = query;
             this.at = at;
         }
     }
@@ -37,7 +37,7 @@ final class SentQueries {
     private final Dispatcher dispatcher;
 
     /** By owner. */
-    private final Map<Long, Sent> sent = new LinkedHashMap<>();
+    private final Map<Long, Sent> byOwner = new LinkedHashMap<>();
 
     /** The same for those whose answers have no owner, in the order of sending. */
     private final Map<Long, Sent> releases = new LinkedHashMap<>();
@@ -57,31 +57,31 @@ final class SentQueries {
         this.dispatcher = dispatcher;
     }
 
-    boolean hasRoomFor(Call.Query call) {
-        return call.kind != Call.Query.Kind.TICKET_WATCH || watches < TICKET_WATCHES_MAX;
+    boolean hasRoomFor(Call.Query query) {
+        return query.kind != Call.Query.Kind.TICKET_WATCH || watches < TICKET_WATCHES_MAX;
     }
 
     /** Appends the frame of a query. */
-    void put(ByteBuffer out, Call.Query call, ClockReading at) {
+    void put(ByteBuffer out, Call.Query query, ClockReading at) {
         long owner = dispatcher.nextOwner();
-        Sent query = new Sent(call, at);
-        query.overdue = time.after(call.patience, () -> suspect(query));
-        (call.kind.answerType == Reply.Released.class ? releases : sent).put(owner, query);
-        if (call.kind.isWatch()) {
+        Sent request = new Sent(query, at);
+        request.overdue = time.after(query.patience, () -> replyOverdue(request));
+        (query.kind.answerType == Reply.Released.class ? releases : byOwner).put(owner, request);
+        if (query.kind.isWatch()) {
             watches++;
             session.heartbeat.start();
         }
-        call.session = session;
-        out.put(call.attributes.bytes());
-        call.frame.accept(out, owner);
+        query.session = session;
+        out.put(query.attributes.bytes());
+        query.frame.accept(out, owner);
     }
 
     boolean isEmpty() {
-        return sent.isEmpty() && releases.isEmpty();
+        return byOwner.isEmpty() && releases.isEmpty();
     }
 
     boolean has(Predicate<Call.Query> matches) {
-        return sent.values().stream().anyMatch(query -> matches.test(query.call));
+        return byOwner.values().stream().anyMatch(request -> matches.test(request.query));
     }
 
     boolean hasWatches() {
@@ -99,11 +99,11 @@ final class SentQueries {
 
     /** Takes an answer. Returns false if it fits no query. */
     boolean take(Reply.Answer answer) {
-        Sent query = sent.get(answer.owner());
-        if (query == null || !query.call.key.equals(answer.key())) return false;
-        if (!(answer instanceof Reply.Denied) && !query.call.kind.answerType.isInstance(answer)) return false;
+        Sent request = byOwner.get(answer.owner());
+        if (request == null || !request.query.key.equals(answer.key())) return false;
+        if (!(answer instanceof Reply.Denied) && !request.query.kind.answerType.isInstance(answer)) return false;
         if (answer instanceof Reply.Holders holders && holders.count() > 0) listing = holders;
-        else complete(sent.remove(answer.owner()), answer);
+        else complete(byOwner.remove(answer.owner()), answer);
         return true;
     }
 
@@ -111,10 +111,10 @@ final class SentQueries {
     boolean take(Reply.Released answer) {
         // Answers come in the order of sending, so it is nearly always the first.
         for (Iterator<Sent> unanswered = releases.values().iterator(); unanswered.hasNext(); ) {
-            Sent query = unanswered.next();
-            if (query.call.token != answer.token() || !query.call.key.equals(answer.key())) continue;
+            Sent request = unanswered.next();
+            if (request.query.token != answer.token() || !request.query.key.equals(answer.key())) continue;
             unanswered.remove();
-            complete(query, answer);
+            complete(request, answer);
             return true;
         }
         return false;
@@ -122,67 +122,68 @@ final class SentQueries {
 
     void take(Holder holder) {
         Reply.Holders answer = listing;
-        List<Holder> holders = sent.get(answer.owner()).holders;
+        List<Holder> holders = byOwner.get(answer.owner()).holders;
         holders.add(holder);
         if (holders.size() < answer.count()) return;
         listing = null;
-        complete(sent.remove(answer.owner()), answer);
+        complete(byOwner.remove(answer.owner()), answer);
     }
 
     /** Returns the queries that still need an answer, to be tried elsewhere. */
     List<Call.Query> takeBack(boolean mayBeDone) {
         List<Call.Query> calls = new ArrayList<>();
-        for (Sent query : all()) {
-            Call.Query call = query.call;
-            if (call.session != session || call.answer.isDone() || call.kind == Call.Query.Kind.CHECK) continue;
-            if (call.pinned != null) continue;
-            call.session = null;
-            call.wasTried |= mayBeDone;
+        for (Sent request : all()) {
+            Call.Query query = request.query;
+            if (query.session != session || query.answer.isDone() || query.kind == Call.Query.Kind.CHECK) continue;
+            if (query.pinned != null) continue;
+            query.session = null;
+            query.wasTried |= mayBeDone;
             // A follower that refuses at once does not count as contact.
-            boolean hadLeader = session.hasServed || time.now() - query.at.awake() > Dispatcher.CONTACT_TIMEOUT;
-            if (hadLeader) call.contactUntil = time.now() + Dispatcher.CONTACT_TIMEOUT;
-            calls.add(call);
+            boolean hadLeader = session.hasServed || time.now() - request.at.awake() > Dispatcher.CONTACT_TIMEOUT;
+            if (hadLeader) query.contactUntil = time.now() + Dispatcher.CONTACT_TIMEOUT;
+            calls.add(query);
         }
         return calls;
     }
 
     void stopTimers() {
-        all().forEach(query -> query.overdue.cancel());
+        all().forEach(request -> request.overdue.cancel());
     }
 
     private List<Sent> all() {
-        return Stream.concat(sent.values().stream(), releases.values().stream()).toList();
+        return Stream.concat(byOwner.values().stream(), releases.values().stream()).toList();
     }
 
-    private void complete(Sent query, Reply answer) {
-        if (answer instanceof Reply.Released || answer instanceof Reply.Withdrawn) session.released(query.at);
-        query.overdue.cancel();
-        if (query.call.kind.isWatch()) watches--;
-        if (query.call.kind == Call.Query.Kind.RENEWAL) renewedAt = time.now();
+    private void complete(Sent request, Reply answer) {
+        if (answer instanceof Reply.Released || answer instanceof Reply.Withdrawn) session.released(request.at);
+        request.overdue.cancel();
+        if (request.query.kind.isWatch()) watches--;
+        if (request.query.kind == Call.Query.Kind.RENEWAL) renewedAt = time.now();
         if (!(answer instanceof Reply.Denied denied)) {
-            query.call.answer.complete(new Call.Query.Result(answer, session.attributes, query.at, query.holders));
+            request.query.answer.complete(
+                    new Call.Query.Result(answer, session.attributes, request.at, request.holders));
         } else if (session.attributes.refusal() != null) {
-            query.call.answer.completeExceptionally(session.attributes.refusal());
-        } else if (query.call.mayChangeState() && query.call.wasTried && denied.cause().isPassing()) {
+            request.query.answer.completeExceptionally(session.attributes.refusal());
+        } else if (request.query.mayChangeState() && request.query.wasTried && denied.cause().isPassing()) {
             // A busy server has not looked at what an earlier try did.
-            dispatcher.fail(query.call, denied.cause().exception());
+            dispatcher.fail(request.query, denied.cause().exception());
         } else {
-            query.call.answer.completeExceptionally(denied.cause().exception());
+            request.query.answer.completeExceptionally(denied.cause().exception());
         }
     }
 
-    private void suspect(Sent query) {
-        if (query.call.kind == Call.Query.Kind.RENEWAL) {
+    private void replyOverdue(Sent request) {
+        if (request.query.kind == Call.Query.Kind.RENEWAL) {
             // A node that answers other renewals is only slow. A new connection would put this one behind them all.
-            long left = renewedAt + query.call.patience - time.now();
+            long left = renewedAt + request.query.patience - time.now();
             if (left > 0) {
-                query.overdue = time.after(left, () -> suspect(query));
+                request.overdue = time.after(left, () -> replyOverdue(request));
                 return;
             }
             dispatcher.suspected();
         }
-        if (query.call.kind == Call.Query.Kind.WATCH && query.call.session == session) {
-            dispatcher.fail(query.call, new TicketingException(TicketingException.Reason.NO_LEADER));
+        if (request.query.kind == Call.Query.Kind.WATCH && request.query.session == session) {
+            dispatcher.fail(request.query, new TicketingException(TicketingException.Reason.NO_LEADER));
         }
         session.end(DisconnectReason.OVERDUE);
     }

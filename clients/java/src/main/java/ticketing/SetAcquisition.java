@@ -44,14 +44,14 @@ final class SetAcquisition extends Pending<TicketSet> {
     private void acquireNext() {
         String key = keys.get(held.size());
         // An earlier key is renewed while the call waits. A maximum hold counts from each key's own grant.
-        boolean isAsAsked = options.renew() || held.size() == keys.size() - 1;
-        AcquireOptions step = isAsAsked ? options : options.withWorkBudget(Duration.ZERO).withRenew();
+        boolean usesCallersOptions = options.renew() || held.size() == keys.size() - 1;
+        AcquireOptions keyOptions = usesCallersOptions ? options : options.withWorkBudget(Duration.ZERO).withRenew();
         long now = backend.time.now();
         // If the wait is used up, the other keys may still be free.
         Call.AcquireRequest request =
                 now < deadline
-                        ? new Call.AcquireRequest(key, step, deadline)
-                        : Call.AcquireRequest.starting(key, step.withMaxWait(Duration.ZERO), now);
+                        ? new Call.AcquireRequest(key, keyOptions, deadline)
+                        : Call.AcquireRequest.starting(key, keyOptions.withMaxWait(Duration.ZERO), now);
         next = new Acquisition(backend, request);
         next.answer.whenComplete(this::acquired);
     }
@@ -65,24 +65,25 @@ final class SetAcquisition extends Pending<TicketSet> {
         } else {
             next = null;
             held.add(ticket);
-            ticket.lease.owner = reason -> fail(ticket.lease.lossException(TicketingException.Reason.LEASE_OVER));
+            ticket.lease.lossListener =
+                    reason -> fail(ticket.lease.lossException(TicketingException.Reason.LEASE_OVER));
             if (answer.isDone()) return;
             if (held.size() < keys.size()) acquireNext();
-            else finish();
+            else allAcquired();
         }
     }
 
-    private void finish() {
-        if (!options.renew()) held.forEach(ticket -> ticket.lease.stopRenewing());
+    private void allAcquired() {
+        if (!options.renew()) held.forEach(ticket -> ticket.lease.stopAutoRenewal());
         TicketSet set = new TicketSet(backend, held);
         // An earlier lease may be a third used. If its renewal fails, the lease is insufficient.
         if (isUsable(set)) deliver(set);
-        else set.startRenewal(Lease::startRenewal).whenComplete((remaining, failure) -> deliver(set));
+        else set.renewEach(Lease::renewOnce).whenComplete((remaining, failure) -> deliver(set));
     }
 
     private void deliver(TicketSet set) {
         // The work starts only now, also under the keys that were granted earlier.
-        held.forEach(ticket -> ticket.lease.startWork(options));
+        held.forEach(ticket -> ticket.lease.startFirstBudget(options));
         answer.complete(set);
     }
 

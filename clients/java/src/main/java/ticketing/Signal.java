@@ -26,7 +26,7 @@ final class Signal {
     private final List<UserFuture> futures = new ArrayList<>();
     private int pruneAt;
     private volatile boolean isRaised;
-    private volatile boolean wasReported;
+    private volatile boolean wasReturned;
 
     /**
      * A future that notes whether the program has seen its result. {@link CompletableFuture#anyOf} reads a result
@@ -34,7 +34,7 @@ final class Signal {
      */
     private final class UserFuture extends CompletableFuture<Loss> {
         /** True after a poll or a wait, until the program takes this future again or chains a stage to it. */
-        private volatile boolean wasChecked;
+        private volatile boolean wasOnlyPolled;
 
         private volatile boolean wasRead;
 
@@ -44,7 +44,7 @@ final class Signal {
 
         boolean wasSeen() {
             // In this order, because a delivery sets wasRead and then removes the dependents.
-            return getNumberOfDependents() > 0 || wasRead || !wasChecked;
+            return getNumberOfDependents() > 0 || wasRead || !wasOnlyPolled;
         }
 
         void deliver(Loss value) {
@@ -54,11 +54,11 @@ final class Signal {
 
         @Override
         public boolean isDone() {
-            wasChecked = true;
+            wasOnlyPolled = true;
             check.getAsBoolean();
             // The pool may not have delivered it yet.
             if (isRaised) deliver(event.join());
-            return !isPending() && read(true);
+            return !isPending() && markRead(true);
         }
 
         @Override
@@ -68,20 +68,20 @@ final class Signal {
 
         @Override
         public Loss join() {
-            return read(super.join());
+            return markRead(super.join());
         }
 
         @Override
         public Loss get() throws InterruptedException, ExecutionException {
-            wasChecked = true;
-            return read(super.get());
+            wasOnlyPolled = true;
+            return markRead(super.get());
         }
 
         @Override
         public Loss get(long timeout, TimeUnit unit) throws InterruptedException, ExecutionException, TimeoutException {
-            wasChecked = true;
+            wasOnlyPolled = true;
             try {
-                return read(super.get(timeout, unit));
+                return markRead(super.get(timeout, unit));
             } catch (TimeoutException notYet) {
                 if (isDone()) return get();
                 throw notYet;
@@ -91,18 +91,18 @@ final class Signal {
         /** Every stage that is chained to this future starts here. */
         @Override
         public <U> CompletableFuture<U> newIncompleteFuture() {
-            wasChecked = false;
+            wasOnlyPolled = false;
             return super.newIncompleteFuture();
         }
 
         /** A stage that is chained to another future and to this one starts here. */
         @Override
         public CompletableFuture<Loss> toCompletableFuture() {
-            wasChecked = false;
+            wasOnlyPolled = false;
             return this;
         }
 
-        private <R> R read(R result) {
+        private <R> R markRead(R result) {
             wasRead = true;
             return result;
         }
@@ -116,7 +116,7 @@ final class Signal {
 
     boolean isLost() {
         boolean isLost = check.getAsBoolean();
-        if (isLost) wasReported = true;
+        if (isLost) wasReturned = true;
         return isLost;
     }
 
@@ -124,10 +124,10 @@ final class Signal {
     Duration await(CompletableFuture<Duration> renewal) throws InterruptedException {
         try {
             Duration remaining = Answers.await(renewal);
-            if (remaining.isZero()) wasReported = true;
+            if (remaining.isZero()) wasReturned = true;
             return remaining;
         } catch (LockLostException lost) {
-            wasReported = true;
+            wasReturned = true;
             throw lost;
         }
     }
@@ -138,19 +138,21 @@ final class Signal {
                 renewal.whenComplete(
                         (remaining, failure) -> {
                             Throwable cause = failure instanceof CompletionException ? failure.getCause() : failure;
-                            if (cause == null ? remaining.isZero() : cause instanceof LockLostException) wasReported = true;
+                            if (cause == null ? remaining.isZero() : cause instanceof LockLostException) {
+                                wasReturned = true;
+                            }
                         });
         return Answers.apart(noted, Threads.ANSWERS);
     }
 
     synchronized CompletableFuture<Loss> future() {
         if (event.isDone()) {
-            wasReported = true;
+            wasReturned = true;
             return event.copy();
         }
         UserFuture newest = futures.isEmpty() ? null : futures.get(futures.size() - 1);
         if (newest != null && newest.isPending() && newest.getNumberOfDependents() == 0) {
-            newest.wasChecked = false;
+            newest.wasOnlyPolled = false;
             return newest;
         }
         if (futures.size() > pruneAt) {
@@ -164,7 +166,7 @@ final class Signal {
 
     /** Returns whether the event has happened, and has reached the program. */
     synchronized boolean wasSeen() {
-        return wasReported || isRaised && futures.stream().anyMatch(UserFuture::wasSeen);
+        return wasReturned || isRaised && futures.stream().anyMatch(UserFuture::wasSeen);
     }
 
     private synchronized void raise(Loss value) {

@@ -38,8 +38,8 @@ record Step(Kind kind, String key, String name, String label, long seconds, Gran
     record Result(StickyGrant held, String record, Attributes attributes) {}
 
     /** Returns the step that makes a short grant what this acquire by name asks for. */
-    Step converting(Grant brief) {
-        return new Step(kind, key, name, label, seconds, brief, 0, attributes);
+    Step converting(Grant shortGrant) {
+        return new Step(kind, key, name, label, seconds, shortGrant, 0, attributes);
     }
 
     /** Returns a sticky lease in seconds, rounded up. */

@@ -15,11 +15,11 @@ final class Sticky {
     private Sticky() {}
 
     /** The acquire of the short grant. Its result is that acquire, once it is granted. */
-    private static final class Brief extends Pending<Call.Acquire> {
+    private static final class ShortAcquire extends Pending<Call.Acquire> {
         private final Backend backend;
         private final Call.Acquire call;
 
-        Brief(Backend backend, Call.AcquireRequest request) {
+        ShortAcquire(Backend backend, Call.AcquireRequest request) {
             this.backend = backend;
             call = backend.acquire(request);
             backend.holdings.warnIfBlocked(call, backend.time);
@@ -42,20 +42,20 @@ final class Sticky {
         }
         Step byName = byName(key, holder, options.label(), lease, options.limit());
         Time time = backend.time;
-        AcquireOptions brief = options.withLease(SHORT_LEASE).withRetry();
-        Call.AcquireRequest request = Call.AcquireRequest.starting(key, brief, time.now()).forName(holder);
+        AcquireOptions shortOptions = options.withLease(SHORT_LEASE).withRetry();
+        Call.AcquireRequest request = Call.AcquireRequest.starting(key, shortOptions, time.now()).forName(holder);
         for (long timeout = request.deadline() - time.now(); ; timeout = stepTimeout(request, time)) {
-            Step.Result held = reacquire(backend, byName, timeout);
+            Step.Result held = extendIfHeld(backend, byName, timeout);
             if (held != null) return held.held();
             if (time.now() >= request.deadline()) throw TicketingException.timeout(key, "");
-            held = convert(backend, request, byName);
+            held = acquireAndConvert(backend, request, byName);
             if (held != null) return held.held();
         }
     }
 
     /** {@code lease} is null for the grant's own. */
     static StickyGrant renew(Backend backend, String key, String holder, Duration lease) throws InterruptedException {
-        Step.Result held = await(backend, byName(key, holder, "", lease, 0), Backend.RELEASE_TIMEOUT);
+        Step.Result held = runStep(backend, byName(key, holder, "", lease, 0), Backend.RELEASE_TIMEOUT);
         if (held != null) return held.held();
         throw new LockLostException(TicketingException.Reason.LEASE_OVER, key, holder + " does not hold it");
     }
@@ -77,7 +77,7 @@ final class Sticky {
     }
 
     /** Does a step. Returns null if its grant is not current. */
-    static Step.Result await(Backend backend, Step step, long timeout) throws InterruptedException {
+    static Step.Result runStep(Backend backend, Step step, long timeout) throws InterruptedException {
         if (Thread.interrupted()) throw new InterruptedException();
         CompletableFuture<Step.Result> answer = backend.step(step, timeout);
         try {
@@ -93,9 +93,9 @@ final class Sticky {
     }
 
     /** Extends the name's grant if that satisfies the acquire. Returns null if the name does not hold the key. */
-    private static Step.Result reacquire(Backend backend, Step byName, long timeout) throws InterruptedException {
+    private static Step.Result extendIfHeld(Backend backend, Step byName, long timeout) throws InterruptedException {
         try {
-            return await(backend, byName, timeout);
+            return runStep(backend, byName, timeout);
         } catch (ForbiddenException forbidden) {
             throw new ForbiddenException(Cause.FORBIDDEN.description
                     + ", or would outlast the identity's maximum hold, which counts from the name's grant");
@@ -107,12 +107,12 @@ final class Sticky {
     }
 
     /** Acquires a short grant and makes it sticky. Returns null if the call must start over. */
-    private static Step.Result convert(Backend backend, Call.AcquireRequest request, Step byName)
+    private static Step.Result acquireAndConvert(Backend backend, Call.AcquireRequest request, Step byName)
             throws InterruptedException {
         Call.Acquire call = null;
         try {
-            call = Pending.await(backend, () -> new Brief(backend, request));
-            return await(backend, byName.converting(call.answer.join()), stepTimeout(request, backend.time));
+            call = Pending.await(backend, () -> new ShortAcquire(backend, request));
+            return runStep(backend, byName.converting(call.answer.join()), stepTimeout(request, backend.time));
         } catch (InterruptedException interrupted) {
             if (call != null) backend.abandon(call);
             throw interrupted;

@@ -25,9 +25,9 @@ public final class TicketSet implements AutoCloseable {
         List<Lease> leases = tickets.stream().map(ticket -> ticket.lease).toList();
         CompletableFuture<Loss> loss = new CompletableFuture<>();
         // The leases refer to the signal, so it must not refer to this set, or forgotten tickets would not be collected.
-        lost = new Signal(loss, () -> checkEach(leases));
-        loss.thenRun(() -> leases.forEach(Lease::stopRenewing));
-        for (Lease lease : leases) lease.owner = loss::complete;
+        lost = new Signal(loss, () -> isAnyLost(leases));
+        loss.thenRun(() -> leases.forEach(Lease::stopAutoRenewal));
+        for (Lease lease : leases) lease.lossListener = loss::complete;
     }
 
     /** Returns the fencing token of each key, see {@link Ticket#token}. */
@@ -63,12 +63,12 @@ public final class TicketSet implements AutoCloseable {
 
     /** Renews each lock, see {@link Ticket#renew}. */
     public Duration renew() throws InterruptedException {
-        return lost.await(startRenewal(Lease::renewByHand));
+        return lost.await(renewEach(Lease::renewByHand));
     }
 
     /** Renews the locks as {@link #renew} does, without waiting. */
     public CompletableFuture<Duration> renewAsync() {
-        return lost.async(startRenewal(Lease::renewByHand));
+        return lost.async(renewEach(Lease::renewByHand));
     }
 
     /** Releases all locks, see {@link Ticket#release}. {@code RELEASED} means that each was held until then. */
@@ -92,7 +92,7 @@ public final class TicketSet implements AutoCloseable {
         return "TicketSet" + tickets;
     }
 
-    CompletableFuture<Duration> startRenewal(Function<Lease, CompletableFuture<Duration>> renew) {
+    CompletableFuture<Duration> renewEach(Function<Lease, CompletableFuture<Duration>> renew) {
         CompletableFuture<?>[] renewals =
                 tickets.stream().map(ticket -> renew.apply(ticket.lease)).toArray(CompletableFuture[]::new);
         return CompletableFuture.allOf(renewals).thenApply(renewed -> shortestRemaining());
@@ -103,7 +103,7 @@ public final class TicketSet implements AutoCloseable {
     }
 
     /** Returns whether any is lost, and allocates nothing. */
-    private static boolean checkEach(List<Lease> leases) {
+    private static boolean isAnyLost(List<Lease> leases) {
         for (int index = 0; index < leases.size(); index++) {
             if (leases.get(index).check()) return true;
         }

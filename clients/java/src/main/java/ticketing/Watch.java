@@ -25,7 +25,7 @@ public final class Watch<T> implements AutoCloseable {
     private T delivered;
     private Throwable failure;
     private Consumer<Boolean> onContact;
-    private CompletableFuture<?> reported = CompletableFuture.completedFuture(null);
+    private CompletableFuture<?> lastReport = CompletableFuture.completedFuture(null);
 
     private final class Next extends Pending<T> {
         Next() {
@@ -42,7 +42,8 @@ public final class Watch<T> implements AutoCloseable {
 
     Watch(Backend backend, String key, Function<List<Holder>, T> convert) {
         this.backend = backend;
-        polls = new KeyWatch(backend, key, this::report, holders -> changed(convert.apply(holders)), this::end);
+        polls = new KeyWatch(
+                backend, key, this::reportContact, holders -> changed(convert.apply(holders)), this::failWith);
         synchronized (backend) {
             polls.start();
         }
@@ -70,16 +71,16 @@ public final class Watch<T> implements AutoCloseable {
     public Watch<T> onContact(Consumer<Boolean> callback) {
         synchronized (backend) {
             onContact = callback;
-            if (!polls.hasContact) report(false);
+            if (!polls.hasContact) reportContact(false);
         }
         return this;
     }
 
-    private void report(boolean hasContact) {
+    private void reportContact(boolean hasContact) {
         Consumer<Boolean> callback = onContact;
         if (callback == null) return;
         // In order, and outside the lock.
-        reported = reported.whenCompleteAsync((done, thrown) -> callback.accept(hasContact), Threads.LEASES);
+        lastReport = lastReport.whenCompleteAsync((done, thrown) -> callback.accept(hasContact), Threads.LEASES);
     }
 
     /** Ends the watch, and the calls that wait for its next state. */
@@ -88,7 +89,7 @@ public final class Watch<T> implements AutoCloseable {
         synchronized (backend) {
             polls.stop();
             newest = null;
-            end(new TicketingException(TicketingException.Reason.CLOSED, "the watch is closed", null));
+            failWith(new TicketingException(TicketingException.Reason.CLOSED, "the watch is closed", null));
         }
     }
 
@@ -97,7 +98,7 @@ public final class Watch<T> implements AutoCloseable {
         deliver();
     }
 
-    private void end(Throwable cause) {
+    private void failWith(Throwable cause) {
         failure = cause;
         deliver();
     }

@@ -249,7 +249,7 @@ public class EndingsTest {
 
     private static void stopRenewing(Ticket ticket) throws Exception {
         synchronized (field(Lease.class, "backend").get(ticket.lease)) {
-            ticket.lease.stopRenewing();
+            ticket.lease.stopAutoRenewal();
         }
     }
 

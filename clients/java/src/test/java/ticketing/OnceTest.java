@@ -21,11 +21,11 @@ public class OnceTest {
     public void testAnEarlyCallBelongsToTheNextPeriodButAtIsExact() {
         OnceOptions everySecond = OnceOptions.per(Duration.ofSeconds(1));
         for (int id : List.of(0, 1)) {
-            Check.equal(HOURLY.naming.local(Instant.ofEpochMilli(3_594_999 + id)).id(), "" + id);
-            Check.equal(everySecond.naming.local(Instant.ofEpochMilli(899 + id)).id(), "" + id);
-            Check.equal(HOURLY.withAt(Instant.ofEpochMilli(3_599_999 + id)).naming.local(Instant.now()).id(), "" + id);
+            Check.equal(HOURLY.naming.nameLocally(Instant.ofEpochMilli(3_594_999 + id)).id(), "" + id);
+            Check.equal(everySecond.naming.nameLocally(Instant.ofEpochMilli(899 + id)).id(), "" + id);
+            Check.equal(HOURLY.withAt(Instant.ofEpochMilli(3_599_999 + id)).naming.nameLocally(Instant.now()).id(), "" + id);
         }
-        Check.equal(RUN.withAt(Instant.EPOCH).naming.local(Instant.now()).id(), "v1");
+        Check.equal(RUN.withAt(Instant.EPOCH).naming.nameLocally(Instant.now()).id(), "v1");
     }
 
     public void testAnEarlyCallSleepsUntilItsPeriod() throws Exception {
@@ -43,7 +43,7 @@ public class OnceTest {
             OnceOptions options = OnceOptions.per(Duration.ofSeconds(found[1])).withMaxWait(Duration.ZERO);
             Check.that(client.once("k", options, ticket -> Instant.now().getEpochSecond()).value() >= start, "it has begun");
         }
-        Check.equal(HOURLY.withAt(Instant.ofEpochSecond(3600)).naming.local(Instant.ofEpochSecond(3599)).early(), Duration.ZERO);
+        Check.equal(HOURLY.withAt(Instant.ofEpochSecond(3600)).naming.nameLocally(Instant.ofEpochSecond(3599)).early(), Duration.ZERO);
     }
 
     /** Starts a run whose work catches an interrupt, runs {@code handler} and returns. Returns once it is working. */

@@ -36,7 +36,7 @@ public class RemedyTest {
         peer.grant(7, peer.next('a'));
         Lease lease = new Lease(asked.answer.join(), cluster.dispatcher);
         cluster.time.passMs(30_000);
-        checkFailsWith(lease.startRenewal(), "withRenew()");
+        checkFailsWith(lease.renewOnce(), "withRenew()");
     }
 
     private static Ticket hold(Cluster cluster, Peer peer) {
@@ -111,7 +111,7 @@ public class RemedyTest {
             Call.Acquire asked = cluster.ask("k", options);
             peer.grant(7, peer.next('a'));
             Lease lease = new Lease(asked.answer.join(), cluster.dispatcher);
-            lease.startRenewing(options);
+            lease.startAutoRenewal(options);
             if (isPaused) cluster.time.freezeMs(40_000);
             peer.lose();
             cluster.time.passMs(40_000);

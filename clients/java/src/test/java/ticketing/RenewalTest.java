@@ -154,7 +154,7 @@ public class RenewalTest {
         leader.say('E', "auth_failed");
         other.say('E', "auth_failed");
         cluster.time.passMs(10_000);
-        CompletableFuture<Duration> renewal = ticket.lease.startRenewal();
+        CompletableFuture<Duration> renewal = ticket.lease.renewOnce();
         cluster.time.passMs(19_999);
         Check.that(!renewal.isDone(), "it waits for another token");
         cluster.time.passMs(1);

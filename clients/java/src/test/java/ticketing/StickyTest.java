@@ -134,7 +134,7 @@ public class StickyTest {
             Ticket strict = client.acquire("k", LONG.withPermits(2));
             long token = client.acquireSticky("k", "h", HOURS, LONG.withShared()).token();
             Step convert = new Step(Step.Kind.STICK, "k", "h", "new", 60, strict.lease.grant, 0, Attributes.NONE);
-            Check.equal(Sticky.await(table, convert, 0), null);
+            Check.equal(Sticky.runStep(table, convert, 0), null);
             Check.equal(client.holders("k"), List.of(new Holder(token, "")));
         }
     }
@@ -208,8 +208,8 @@ public class StickyTest {
             client.once("k", yearly.withAt(Instant.EPOCH.plus(Step.LEASE_MAX)), Ticket::key);
             Check.that(client.holders("k@1").get(0).label().endsWith(ProcessHandle.current().pid() + " ok"), "it has a record");
         });
-        Check.equal(OnceOptions.per(Duration.ofSeconds(1)).naming.local(Instant.EPOCH).rememberSeconds(), 300L);
-        Check.equal(OnceOptions.per(HOURS).naming.local(Instant.EPOCH).rememberSeconds(), 2 * HOURS.toSeconds());
+        Check.equal(OnceOptions.per(Duration.ofSeconds(1)).naming.nameLocally(Instant.EPOCH).rememberSeconds(), 300L);
+        Check.equal(OnceOptions.per(HOURS).naming.nameLocally(Instant.EPOCH).rememberSeconds(), 2 * HOURS.toSeconds());
     }
 
     public void testBadInputRunsNothing() throws Exception {
