@@ -117,11 +117,11 @@ class Cost(unittest.IsolatedAsyncioTestCase):
                     call.cancel()
                 elif not answer.done():
                     getattr(answer, event)(KeyError)
-            if "settle" in events:
-                answer.resume()
+            if "set_result_quietly" in events:
+                answer.run_listeners()
             return type(*await asyncio.gather(call, return_exceptions=True)), answer.cancelled()
 
-        for events in itertools.product(("cancel", "settle", "set_result", "set_exception"), repeat=2):
+        for events in itertools.product(("cancel", "set_result_quietly", "set_result", "set_exception"), repeat=2):
             self.assertEqual(await end(True, events), await end(False, events), events)
 
     async def test_a_release_is_sent_after_the_ticket_has_ended_and_outlasts_its_caller(self):

@@ -890,7 +890,7 @@ class Outages:
             for _ in range(80):
                 self.assertIsNone(self.ticket.loss)
                 await self.pass_time(0.25)
-            self.assertIs(self.hold._lapse(), ticketing.Loss.EXPIRED)
+            self.assertIs(self.hold._loss_before_release(), ticketing.Loss.EXPIRED)
             self.proxy.restore()
             await self.expect(call, ticketing.LockLost, None)
 
@@ -899,10 +899,10 @@ class Outages:
             call = await self.start(returns)
             self.proxy.cut()
             await self.pass_time(22)
-            self.assertIsNone(self.hold._lapse())
+            self.assertIsNone(self.hold._loss_before_release())
             for _ in range(16):
                 await self.pass_time(0.25)
-            self.assertIs(self.hold._lapse(), ticketing.Loss.EXPIRED)
+            self.assertIs(self.hold._loss_before_release(), ticketing.Loss.EXPIRED)
             self.proxy.restore()
             await self.expect(call, ticketing.LockLost, None)
 

@@ -110,5 +110,5 @@ class Backend(Protocol):
     async def close(self) -> None:
         """Ends the calls, drains, and frees all resources."""
 
-    def abandon(self) -> None:
+    def close_without_loop(self) -> None:
         """Frees what can be freed after the event loop was closed."""

@@ -3,9 +3,9 @@
 A task takes one turn to start, one to resume after a reply, and one to report its end. A :class:`Flow` runs the
 same coroutine in the turn of the call or of the reply, so an uncontended lock takes four turns in all.
 
-Handles: code that resumes while a session is half updated. Only ``start`` and ``resume`` run anything at once, and
-their callers choose a safe moment. Errors, timeouts and cancellations arrive through the loop, as they do in a task.
-The application's code never runs in a flow, which has no ``asyncio.current_task``.
+Handles: code that resumes while a session is half updated. Only ``start`` and ``run_listeners`` run anything at
+once, and their callers choose a safe moment. Errors, timeouts and cancellations arrive through the loop, as they do in
+a task. The application's code never runs in a flow, which has no ``asyncio.current_task``.
 """
 
 from __future__ import annotations
@@ -23,27 +23,27 @@ class Future(asyncio.Future[Result]):
 
     _listeners: tuple[Callable[[Any], object], ...] = ()
 
-    #: Like ``set_result``, but the caller must then call :meth:`resume`.
-    settle = asyncio.Future.set_result
+    #: Like ``set_result``, but the caller must then call :meth:`run_listeners`.
+    set_result_quietly = asyncio.Future.set_result
 
     def set_result(self, result: Result) -> None:
-        self._resume_through_loop()
+        self._schedule_listeners()
         super().set_result(result)
 
     def set_exception(self, exception: type | BaseException) -> None:
-        self._resume_through_loop()
+        self._schedule_listeners()
         super().set_exception(exception)
 
     def cancel(self, msg: object = None) -> bool:
-        self._resume_through_loop()
+        self._schedule_listeners()
         return super().cancel(msg)
 
-    def _resume_through_loop(self) -> None:
-        # Only now, because nearly all futures end with `settle` and need no callback.
+    def _schedule_listeners(self) -> None:
+        # Only now, because nearly all futures end with `set_result_quietly` and need no callback.
         if self._listeners and not self.done():
-            self.add_done_callback(Future.resume)
+            self.add_done_callback(Future.run_listeners)
 
-    def resume(self) -> None:
+    def run_listeners(self) -> None:
         listeners, self._listeners = self._listeners, ()
         for listener in listeners:
             listener(self)
@@ -91,7 +91,7 @@ class Flow(Future[Result]):
         try:
             awaited = self._steps.throw(asyncio.CancelledError()) if must_cancel else self._steps.send(None)
         except StopIteration as end:
-            self.settle(end.value)
+            self.set_result_quietly(end.value)
         except asyncio.CancelledError:
             super().cancel()
             return
@@ -103,7 +103,7 @@ class Flow(Future[Result]):
         else:
             return self._wait_for(awaited)
         # Outside the handler, or the listeners' errors would name the StopIteration as their context.
-        self.resume()
+        self.run_listeners()
 
     def _wait_for(self, awaited: asyncio.Future[Any] | None) -> None:
         if awaited is None:
@@ -122,8 +122,8 @@ async def shield(future: asyncio.Future[Result]) -> Result:
 
     def wake(_: object) -> None:
         if not ended.done():
-            ended.settle(None)
-            ended.resume()
+            ended.set_result_quietly(None)
+            ended.run_listeners()
 
     future.start()
     if not future.done():

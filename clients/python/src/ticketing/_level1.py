@@ -32,7 +32,7 @@ class Connection(Protocol):
 
     level: int
     #: The time at which the newest answered release was sent.
-    answered: clock.Reading | None
+    served_after: clock.Reading | None
 
     def check_leader(self) -> object:
         """Sends a release of token 0, unless a release is in flight."""
@@ -45,7 +45,7 @@ class _Unclaimed(Claim):
 
     def __init__(self, call: Claim, release: Release) -> None:
         super().__init__(call.key, lambda _: None)
-        self.is_abandoned = True
+        self.is_unwanted = True
         self._call = call
         self._release = release
         call.stray_attempts += 1
@@ -86,9 +86,13 @@ class Adapter:
         op, numbers, key = reply.op, reply.numbers, reply.body
         if op not in "ABT":
             return reply
-        sent_at, answered = self._sent_at.pop(numbers[-1], None), self._connection.answered
+        sent_at, served_after = self._sent_at.pop(numbers[-1], None), self._connection.served_after
         if op == "A":
-            waited = 0 if sent_at is None or answered is None else max(0, min(a - s for a, s in zip(answered, sent_at)))
+            waited = (
+                0
+                if sent_at is None or served_after is None
+                else max(0, min(a - s for a, s in zip(served_after, sent_at)))
+            )
             return wire.Reply("g", (*numbers, int(waited * 1000)), key)
         return wire.Reply("b", (*numbers, wire.Cause.UNKNOWN), key) if op == "B" else reply
 

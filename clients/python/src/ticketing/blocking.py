@@ -457,7 +457,7 @@ class _Hold:
         does."""
         ticket = self._ticket
         # The grant ends this wait: it is renewed, or lost once half of the time that was left has passed.
-        while 0 < (left := ticket._time_left()) <= ticket._grants[0].margin:
+        while 0 < (left := ticket._peek_remaining()) <= ticket._grants[0].margin:
             if not (ticket._awaits_renewal() and may_wait()):
                 return ticket.remaining()
             # Unlike `time.sleep`, this lets the client's thread run if eventlet has patched only threads.
@@ -469,7 +469,7 @@ class _Hold:
         """Releases the lock, see :meth:`ticketing.Ticket.release`. While a block or a job runs under the ticket, this
         raises ``RuntimeError``, and the lock stays held."""
         self._ticket._check_release()
-        return self._runner.clean_up(self._ticket._end)
+        return self._runner.clean_up(self._ticket._release_unchecked)
 
     def __repr__(self) -> str:
         return repr(self._ticket)
@@ -477,9 +477,9 @@ class _Hold:
     def _finish(self) -> bool:
         self._ticket._is_in_block = False
         try:
-            return self._runner.clean_up(self._ticket._finish)
+            return self._runner.clean_up(self._ticket._release_after_work)
         except (Closed, Indeterminate):
-            return not self._ticket._lapse()
+            return not self._ticket._loss_before_release()
 
 
 class Ticket(_Hold):
@@ -514,7 +514,7 @@ class Leadership(Ticket):
     def resign(self) -> ReleaseOutcome:
         """Gives the lost signal, and then lets the next candidate lead. A block raises no error for that."""
         self._ticket._check_process("release")
-        return self._runner.clean_up(self._ticket._end)
+        return self._runner.clean_up(self._ticket._release_unchecked)
 
     def __enter__(self) -> Self:
         self._ticket._enter_block()

@@ -300,7 +300,7 @@ class _Table:
     async def close(self) -> None:
         self.end_calls()
 
-    def abandon(self) -> None:
+    def close_without_loop(self) -> None:
         self._changed = None
 
     def _check_open(self) -> None:

@@ -105,7 +105,7 @@ class Binding:
                 return backend
             if not bound_loop.is_closed():
                 raise RuntimeError("the client belongs to another event loop: create one client for each loop")
-            backend.abandon()
+            backend.close_without_loop()
         # The connections outlive this call. With its context, they would keep alive a client that is stored there.
         backend = contextvars.Context().run(self._create_backend)
         self._bound = loop, backend

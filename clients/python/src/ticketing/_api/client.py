@@ -27,7 +27,7 @@ from .._errors import Busy, Forbidden, InsufficientLease, LockTimeout, NoLeader
 from . import settings as _settings
 from .binding import Binding
 from .help import shows
-from .ticket import Holding, Leadership, Ticket, TicketSet
+from .ticket import BlockGuard, Leadership, Ticket, TicketSet
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, Unpack
@@ -468,7 +468,7 @@ def _block(start: Callable[[], Awaitable[_acquiring.AnyHold]]) -> _Block[_acquir
 
 async def _holding(start: Callable[[], Awaitable[_acquiring.AnyHold]]) -> AsyncGenerator[_acquiring.AnyHold, None]:
     ticket = await start()
-    async with Holding(ticket):
+    async with BlockGuard(ticket):
         yield ticket
 
 
@@ -485,7 +485,7 @@ async def _run_job(job: Job, run: OnceCall, work: Callable[[], Awaitable[Any]]) 
         ticket = await run.begin()
     except Recorded as record:
         return None if job.on_skip is None else job.on_skip(record.label)
-    async with Holding(ticket):
+    async with BlockGuard(ticket):
         outer, cancellation = _CURRENT_TICKET.set(ticket), Cancellation()
         try:
             value = await cancellation.watch(work())

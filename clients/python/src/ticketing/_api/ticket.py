@@ -77,7 +77,7 @@ class Hold:
         That holds even straight after a pause of the process, when the next renewal would have succeeded. A loss is
         final.
         """
-        return self._lapse(True)
+        return self._loss_before_release(True)
 
     async def lost(self) -> Loss | None:
         """Waits until the lock is lost or released, and returns :attr:`loss`. This is the lost signal.
@@ -101,17 +101,17 @@ class Hold:
         """Starts a new lease under the same token. It is tried for 5 s. :class:`LockLost` is raised if the lock is no
         longer held. After any other error the current lease still counts."""
         self._check_process("renew")
-        if self._time_left() > 0:
+        if self._peek_remaining() > 0:
             backend = self._binding.backend()
-            deadline = asyncio.get_running_loop().time() + min(RENEW_TIMEOUT, self._time_left())
+            deadline = asyncio.get_running_loop().time() + min(RENEW_TIMEOUT, self._peek_remaining())
             renewals = (backend.renew(grant, deadline) for grant in self._grants)
             for error in await asyncio.gather(*renewals, return_exceptions=True):
-                if error is not None and self._time_left() > 0:
+                if error is not None and self._peek_remaining() > 0:
                     raise error
             # Automatic renewal would defeat a holder that renews by hand as a watchdog, so a loss must not advise it.
             for grant in self._grants:
                 grant.is_renewed = True
-        if self._time_left() == 0:
+        if self._peek_remaining() == 0:
             raise LockLost(self._explain("the lock is no longer held", ": it was released"))
 
     async def release(self) -> ReleaseOutcome:
@@ -125,7 +125,7 @@ class Hold:
 
         While a block or a job runs under the ticket, this raises ``RuntimeError``, and the lock stays held."""
         self._check_release()
-        return await self._end()
+        return await self._release_unchecked()
 
     def _check_release(self) -> None:
         self._check_process("release")
@@ -135,15 +135,15 @@ class Hold:
                 "leave the block, cancel it, or use a bare acquire"
             )
 
-    async def _end(self) -> ReleaseOutcome:
+    async def _release_unchecked(self) -> ReleaseOutcome:
         has_ended = self._release is not None and _has_outcome(self._release)
         try:
             outcome = await (self._release_now() if self._release is None else asyncio.shield(self._release_all()))
         except Error:
-            if not self._lapse():
+            if not self._loss_before_release():
                 raise
         # After an answered release, a second one is in no doubt, however late it comes.
-        if self._lapse() or (has_ended and outcome is ReleaseOutcome.OVER):
+        if self._loss_before_release() or (has_ended and outcome is ReleaseOutcome.OVER):
             return ReleaseOutcome.NOT_CURRENT
         return outcome
 
@@ -157,20 +157,20 @@ class Hold:
         if os.getpid() != self._process:
             raise Closed(f"the ticket belongs to the parent process, which alone may {verb} it")
 
-    def _lapse(self, is_asked: bool = False) -> Loss | None:
+    def _loss_before_release(self, is_check: bool = False) -> Loss | None:
         """Returns the loss that came before any release."""
         if self._release is None and self._lost is None:
             for grant in self._grants:
-                if grant.remaining(is_asked) == 0:
+                if grant.remaining(is_check) == 0:
                     self._lost = grant
                     break
         return None if self._lost is None else self._lost.loss()
 
-    def _lease_left(self, is_asked: bool = False) -> float:
+    def _lease_left(self, is_check: bool = False) -> float:
         grants = self._grants
-        return grants[0].remaining(is_asked) if len(grants) == 1 else min(each.remaining(is_asked) for each in grants)
+        return grants[0].remaining(is_check) if len(grants) == 1 else min(each.remaining(is_check) for each in grants)
 
-    def _time_left(self) -> float:
+    def _peek_remaining(self) -> float:
         """Like :meth:`remaining`, but it is no check."""
         return self._lease_left() if self._release is None else 0.0
 
@@ -191,7 +191,7 @@ class Hold:
             grant.in_use.append(None)
 
     @staticmethod
-    def _needed(request: Request) -> float:
+    def _lease_needed(request: Request) -> float:
         """Returns the seconds that must be left of the lease when the grant arrives."""
         return max(request.work_budget, 0)
 
@@ -201,7 +201,7 @@ class Hold:
         return self._is_renewing and is_open and os.getpid() == self._process
 
     def _wants_renewal(self) -> bool:
-        return self._will_renew() and not self._lapse()
+        return self._will_renew() and not self._loss_before_release()
 
     def _start_renewing(self, request: Request) -> None:
         self._is_renewing = True
@@ -249,17 +249,17 @@ class Hold:
         self, release: Callable[[], asyncio.Future[ReleaseOutcome]] | None = None
     ) -> asyncio.Future[ReleaseOutcome]:
         if self._release is None:
-            is_lost = bool(self._lapse())
+            is_lost = bool(self._loss_before_release())
             self._release = (release or self._release_all)()
             if not is_lost:
-                _eager.when_done(self._release, self._released)
+                _eager.when_done(self._release, self._log_if_not_current)
             self._stop_renewing()
             self._grants[0].wake()
             for grant in self._grants:
                 grant.in_use.clear()
         return self._release
 
-    def _released(self, release: asyncio.Future[ReleaseOutcome]) -> None:
+    def _log_if_not_current(self, release: asyncio.Future[ReleaseOutcome]) -> None:
         if _has_outcome(release) and release.result() is ReleaseOutcome.NOT_CURRENT:
             _log.warning("lost %r: the server no longer had the grant when it was released", self)
 
@@ -277,19 +277,23 @@ class Hold:
         with contextlib.suppress(Error):
             self._release_once()
 
-    async def _finish(self) -> bool:
+    async def _release_after_work(self) -> bool:
         """Releases the lock. Returns whether it was held for as long as the work needed it."""
         try:
             outcome = await self._release_now()
         except Error:
             outcome = ReleaseOutcome.OVER
-        return not self._lapse() and outcome is not ReleaseOutcome.NOT_CURRENT
+        return not self._loss_before_release() and outcome is not ReleaseOutcome.NOT_CURRENT
 
     def _lock_lost(self) -> LockLost:
         return LockLost(self._explain("the lock was lost before the work was done"))
 
     def _explain(self, message: str, otherwise: str = "") -> str:
-        return f"{message}: {self._lost.explanation}" if self._lapse() and self._lost else message + otherwise
+        return (
+            f"{message}: {self._lost.explanation}"
+            if self._loss_before_release() and self._lost
+            else message + otherwise
+        )
 
 
 class Ticket(Hold):
@@ -316,7 +320,7 @@ class Ticket(Hold):
         return self._grants[0].slot
 
     def __repr__(self) -> str:
-        return f"{type(self).__name__}(key={self.key!r}, token={self.token}, remaining={self._time_left():.3f})"
+        return f"{type(self).__name__}(key={self.key!r}, token={self.token}, remaining={self._peek_remaining():.3f})"
 
 
 class TicketSet(Hold):
@@ -333,7 +337,7 @@ class TicketSet(Hold):
         return {grant.key.decode(): grant.slot for grant in self._grants if grant.slot is not None}
 
     def __repr__(self) -> str:
-        return f"TicketSet(tokens={self.tokens}, remaining={self._time_left():.3f})"
+        return f"TicketSet(tokens={self.tokens}, remaining={self._peek_remaining():.3f})"
 
 
 class Leadership(Ticket):
@@ -355,29 +359,29 @@ class Leadership(Ticket):
     async def _resign(self, caller: object) -> ReleaseOutcome:
         self._check_process("release")
         if self._is_in_block:
-            self._holding.stop_for(caller)
-        return await self._end()
+            self._guard.stop_for(caller)
+        return await self._release_unchecked()
 
     async def __aenter__(self) -> Self:
-        self._holding = Holding(self)
-        await self._holding.__aenter__()
+        self._guard = BlockGuard(self)
+        await self._guard.__aenter__()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> bool | None:
-        return await self._holding.__aexit__(kind, error, traceback)
+        return await self._guard.__aexit__(kind, error, traceback)
 
     def _release_once(
         self, release: Callable[[], asyncio.Future[ReleaseOutcome]] | None = None
     ) -> asyncio.Future[ReleaseOutcome]:
         # A leader's work may be in any thread or task, so every release gives the signal.
-        if self._release is None and not self._lapse():
+        if self._release is None and not self._loss_before_release():
             self._has_resigned = True
         return super()._release_once(release)
 
     @staticmethod
-    def _needed(request: Request) -> float:
+    def _lease_needed(request: Request) -> float:
         # A candidate retries without a limit, so it must not need more than a fresh lease has left.
         return max(request.margin, 0)
 
@@ -401,7 +405,7 @@ async def _combine(releases: list[asyncio.Future[ReleaseOutcome]]) -> ReleaseOut
     return ReleaseOutcome.OVER if ReleaseOutcome.OVER in outcomes else ReleaseOutcome.RELEASED
 
 
-class Holding:
+class BlockGuard:
     """Cancels a block when the lock is lost, and releases the lock after it, except in a child forked meanwhile.
 
     A context manager that is made of an asynchronous generator would cost several times as much."""
@@ -433,30 +437,30 @@ class Holding:
             return False
         if error is not None:
             ticket._release_in_background()
-            if self._is_cancelled and ticket._lapse():
+            if self._is_cancelled and ticket._loss_before_release():
                 if is_interrupted:
                     raise ticket._lock_lost() from None
                 return False
             if not is_interrupted:
                 if not isinstance(error, GeneratorExit):
                     # The exception may end the program, and with it a release in the background.
-                    await self._finish()
+                    await self._release_after_work()
                 return False
-        if not await self._finish():
+        if not await self._release_after_work():
             raise ticket._lock_lost() from None
         return True
 
-    async def _finish(self) -> bool:
-        """Like :meth:`Hold._finish`. The work has ended, so a cancellation must not replace its result."""
+    async def _release_after_work(self) -> bool:
+        """Like :meth:`Hold._release_after_work`. The work has ended, so a cancellation must not replace its result."""
         before = _cancellations(self._task)
         try:
-            return await self._ticket._finish()
+            return await self._ticket._release_after_work()
         except asyncio.CancelledError as error:
             # One that is older than the block has been put off once. A loop of blocks must not do that for ever.
             if (count := _cancellations(self._task)) <= self._earlier_cancellations:
                 raise
             asyncio.get_running_loop().call_soon(_cancel_again, self._task, min(before, count - 1), *error.args[:1])
-            return not self._ticket._lapse()
+            return not self._ticket._loss_before_release()
 
     def stop_for(self, caller: object) -> None:
         """Cancels the block for a resignation, unless the block itself is resigning."""

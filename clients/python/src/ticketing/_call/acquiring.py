@@ -31,13 +31,13 @@ async def acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], requ
     """Acquires the keys in their order, under one deadline."""
     while True:
         try:
-            return await _acquire(kind, binding, keys, request)
+            return await _acquire_keys(kind, binding, keys, request)
         except _HeldTooLong as error:
             if request.is_immediate or asyncio.get_running_loop().time() >= request.deadline:
                 raise timed_out(error.key) from None
 
 
-async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
+async def _acquire_keys(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
     source = binding.backend()
     grants: list[Grant] = []
     with source.acquiring():
@@ -57,7 +57,7 @@ async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], req
             hold = kind(binding, grants)
             if len(grants) > 1:
                 await _refresh(hold, request)
-            if hold.remaining() <= kind._needed(request):
+            if hold.remaining() <= kind._lease_needed(request):
                 raise InsufficientLease("too little was left of the lease when the grant came")
             hold._deliver()
             if request.renew:
@@ -75,7 +75,7 @@ async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], req
 async def _refresh(hold: Hold, request: Request) -> None:
     """Restores the time that the earlier keys have spent waiting for the last one."""
     for grant in hold._grants:
-        grant.lift_hold()
+        grant.lift_max_hold()
     # The maximum hold may have shortened their last renewal.
     is_overdue = request.max_hold < math.inf and hold.remaining() < request.lease_s * 2 / 3
     if is_overdue or hold.remaining() < request.work_budget:
@@ -85,7 +85,7 @@ async def _refresh(hold: Hold, request: Request) -> None:
 
 def _give_back(grant: Grant) -> None:
     """Ends, in the background, a grant that no caller has received."""
-    grant.claim.abandon()
+    grant.claim.withdraw_if_open()
     grant.claim.grant_unused(grant.token)
 
 

@@ -41,7 +41,7 @@ class Cancellation:
         """Awaits the work. If it returns although the caller has cancelled, this raises ``CancelledError``."""
         outer = _INSIDE.set((*_INSIDE.get(), self))
         try:
-            value = await self._drive(self._settled(work).__await__())
+            value = await self._drive(self._await_and_yield(work).__await__())
         except LazyResult:
             if not self.is_requested:
                 raise
@@ -54,7 +54,7 @@ class Cancellation:
             raise asyncio.CancelledError(self._message or _UNRECORDED) from Indeterminate(_UNRECORDED)
         return value
 
-    async def _settled(self, work: Awaitable[Any]) -> Any:
+    async def _await_and_yield(self, work: Awaitable[Any]) -> Any:
         """Awaits the work, and then receives a cancellation that came after its last wait."""
         try:
             value = await work

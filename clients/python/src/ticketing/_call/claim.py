@@ -27,7 +27,7 @@ class Claim:
         #: The same for attempts that no withdrawal reaches.
         self.stray_attempts = 0
         #: True once the call has ended without a ticket.
-        self.is_abandoned = False
+        self.is_unwanted = False
         #: True from the start of a withdrawal until its answer, which covers every grant that arrives meanwhile.
         self.is_withdrawing = False
         self._withdraw = withdraw
@@ -36,14 +36,14 @@ class Claim:
         """Notes that an attempt holds nothing, and never will."""
         self.open_attempts -= 1
 
-    def abandon(self) -> None:
+    def withdraw_if_open(self) -> None:
         """Withdraws whatever may have been granted."""
-        self.is_abandoned = True
+        self.is_unwanted = True
         if self.open_attempts and not self.is_withdrawing:
             self.is_withdrawing = True
             self._withdraw(self)
 
     def grant_unused(self, token: int) -> None:
         """Handles a grant that no caller took. While the call lasts, its next attempt or its end takes care of it."""
-        if self.is_abandoned:
-            self.abandon()
+        if self.is_unwanted:
+            self.withdraw_if_open()

@@ -41,28 +41,28 @@ class LazyResult(TypeError):
 def completed(value: Value, *, is_job: bool = False) -> Value:
     """Returns ``value`` once all its futures are done, or raises :class:`LazyResult`. A job raises their errors."""
     futures, refusal = _unfinished(value, is_job)
-    abandoned = _abandoned(value, futures) if is_job else set()
+    excused = _cancelled_by_function(value, futures) if is_job else set()
     for future in futures:
         if isinstance(future, concurrent.futures.Future):
             with contextlib.suppress(concurrent.futures.CancelledError):
                 future.exception()
         elif not future.done():
             refusal = "the function returned a future of asyncio, for which only the asyncio client can wait"
-    _conclude(futures if is_job else [], abandoned, refusal)
+    _raise_if_failed(futures if is_job else [], excused, refusal)
     return value
 
 
 async def awaited(value: Value, *, is_job: bool = False) -> Value:
     """Like :func:`completed`, in an event loop."""
     futures, refusal = _unfinished(value, is_job)
-    abandoned = _abandoned(value, futures) if is_job else set()
+    excused = _cancelled_by_function(value, futures) if is_job else set()
     if futures := [future for future in futures if future is not asyncio.current_task()]:
         await asyncio.gather(*map(asyncio.wrap_future, futures), return_exceptions=True)
-    _conclude(futures if is_job else [], abandoned, refusal)
+    _raise_if_failed(futures if is_job else [], excused, refusal)
     return value
 
 
-def _conclude(futures: list[Any], abandoned: set[Any], refusal: str | None) -> None:
+def _raise_if_failed(futures: list[Any], excused: set[Any], refusal: str | None) -> None:
     if refusal is not None:
         raise LazyResult(refusal)
     cancellation: BaseException | None = None
@@ -70,14 +70,14 @@ def _conclude(futures: list[Any], abandoned: set[Any], refusal: str | None) -> N
         try:
             future.result()
         except (asyncio.CancelledError, concurrent.futures.CancelledError) as error:
-            if future not in abandoned:
+            if future not in excused:
                 cancellation = error
     if cancellation is not None:
         # Either `CancelledError` would make the call look cancelled, because asyncio converts one into the other.
         raise RuntimeError("a future that the function returned was cancelled") from cancellation
 
 
-def _abandoned(value: object, futures: list[Any]) -> set[Any]:
+def _cancelled_by_function(value: object, futures: list[Any]) -> set[Any]:
     """Returns the members of a collection that the function has cancelled, such as the losers of a race."""
     return set(filter(_is_cancelling, futures)) if type(value) in _COLLECTIONS else set()
 

@@ -75,7 +75,7 @@ class OnceCall:
         #: The same moment on the clock that runs at the rate of the wall clock.
         self._called_monotonic = time.monotonic()
         #: True from the begin until the outcome is recorded.
-        self._is_open = False
+        self._is_unrecorded = False
         #: The finish, once the work has ended.
         self._finishing: _eager.Flow[Any] | None = None
 
@@ -99,7 +99,7 @@ class OnceCall:
             yield
         finally:
             self._binding.jobs.discard(self)
-            if self._is_open and os.getpid() == process:
+            if self._is_unrecorded and os.getpid() == process:
                 if self._job.at_most_once:
                     _log.warning("the run %r stays recorded as started; %s", self._record_key, self._how_to_repeat())
                 else:
@@ -122,13 +122,13 @@ class OnceCall:
             if label is not None:
                 raise self._skipped(label, reply)
             if self._is_too_late():
-                self._is_open = writes
+                self._is_unrecorded = writes
                 raise LockTimeout(
                     f"the call waited longer than a record lasts (remember={command.seconds}), so another caller "
                     f"may have run {self._record_key!r}: make remember longer than the wait"
                 )
-            self._is_open = True
-            if ticket._lapse():
+            self._is_unrecorded = True
+            if ticket._loss_before_release():
                 raise LockLost(ticket._explain("the lock was lost before the work began"))
             if self._binding.is_closing:
                 raise Closed("the client is closed")
@@ -140,7 +140,7 @@ class OnceCall:
             ticket._release_in_background()
             if isinstance(error, Exception):
                 # The program may end now, and with it a release in the background.
-                await ticket._finish()
+                await ticket._release_after_work()
             raise
 
     def _skipped(self, label: str, reply: wire.Attributes) -> Recorded | RunFailed:
@@ -157,7 +157,7 @@ class OnceCall:
         """Records work that ended by itself, with ``error`` or without. The record takes the place of the release."""
         # The next caller would only be refused too, after repeating whatever the work has done.
         has_raised = error is not None and not isinstance(error, LazyResult)
-        if ticket._lapse() or os.getpid() != ticket._process or (has_raised and self._binding.is_closing):
+        if ticket._loss_before_release() or os.getpid() != ticket._process or (has_raised and self._binding.is_closing):
             return
         outcome = "ok" if error is None else "failed"
         command = self._command(ticket, wire.Step.FINISH, outcome, {"outcome": outcome})
@@ -197,7 +197,7 @@ class OnceCall:
             raise NotRecorded(str(error) or "there was no answer in time after a cancellation or close") from error
         finally:
             warning.cancel()
-        self._is_open = False
+        self._is_unrecorded = False
         return ReleaseOutcome.RELEASED
 
     async def _acquire(self) -> Ticket:

@@ -122,18 +122,18 @@ class Remote:
         call.claim.has_backlog = request.retry and not (request.holder or request.is_run)
         with self.acquiring():
             try:
-                return await self._acquire(call, request)
+                return await self._make_attempts(call, request)
             except BaseException as error:
-                call.claim.abandon()
+                call.claim.withdraw_if_open()
                 explained = call.explain(error) if isinstance(error, Error) else error
                 if explained is error:
                     raise
                 raise explained from error
 
-    async def _acquire(self, call: _Call, request: Request) -> Grant:
+    async def _make_attempts(self, call: _Call, request: Request) -> Grant:
         pause = BUSY_PAUSE_FIRST
         while True:
-            session = await self._connections.route(request.deadline, is_lasting=request.retry)
+            session = await self._connections.route(request.deadline, outlasts_rotation=request.retry)
             outlasts_frame = request.deadline - self._loop.time() > wire.WAIT_SECONDS_MAX
             try:
                 answer = await session.acquire(call.claim, request)
@@ -173,7 +173,7 @@ class Remote:
     def _left(self, deadline: float) -> float:
         return deadline - self._loop.time()
 
-    async def _answer(self, answer: asyncio.Future[Result], deadline: float, missing: Result) -> Result:
+    async def _result_by(self, answer: asyncio.Future[Result], deadline: float, missing: Result) -> Result:
         """Returns the answer, or ``missing`` at the deadline. This costs less than ``asyncio.wait``."""
         if deadline == math.inf:
             return await answer
@@ -227,11 +227,11 @@ class Remote:
     ) -> ReleaseAnswer:
         """Sends one release: by the claim of ``grant``, or without one by the token alone."""
         if grant is not None:
-            reply = await self._answer(session.queries.withdraw(grant.claim, token), deadline, None)
+            reply = await self._result_by(session.queries.withdraw(grant.claim, token), deadline, None)
             if reply is None:
                 return session.unanswered_release()
             return ReleaseAnswer.RELEASED if reply.op == "d" and reply.numbers[1] else ReleaseAnswer.NOT_CURRENT
-        return await self._answer(session.release(key, token), deadline, ReleaseAnswer.UNANSWERED)
+        return await self._result_by(session.release(key, token), deadline, ReleaseAnswer.UNANSWERED)
 
     def _withdraw_in_background(self, claim: Claim) -> None:
         # The garbage collector may end a call after its loop was closed.
@@ -255,7 +255,7 @@ class Remote:
             raise refusal(reply.numbers[1])
 
     async def _send_withdrawal(self, claim: Claim, token: int, deadline: float) -> wire.Reply:
-        return await self._ask(lambda at: at.queries.withdraw(claim, token), deadline, is_cleanup=True)
+        return await self._query(lambda at: at.queries.withdraw(claim, token), deadline, is_cleanup=True)
 
     def _track(self, task: asyncio.Future[Any], claim: Claim | None, token: int, what: Callable[[], str]) -> None:
         self._cleanups.add(task)
@@ -287,7 +287,7 @@ class Remote:
         # arrived before it runs the timer, so the pause is not blamed on the cluster.
         timer = self._loop.call_later(RENEWAL_OVERDUE, note_failure)
         try:
-            await self._ask(lambda at: at.queries.renew(grant), deadline, is_lasting=True, is_renewal=True)
+            await self._query(lambda at: at.queries.renew(grant), deadline, outlasts_rotation=True, is_renewal=True)
         except Error:
             note_failure()
             raise
@@ -304,14 +304,14 @@ class Remote:
             return session.queries.poll(key, 0 if needs_answer else version, wait_s)
 
         try:
-            reply = await self._ask(send, deadline, patience, due, is_lasting=is_watch)
+            reply = await self._query(send, deadline, patience, due, outlasts_rotation=is_watch)
         except Indeterminate:
             raise self._connections.no_leader() from None
         if reply.op == "b":
             raise refusal(reply.numbers[1])
         return reply.numbers[1], [Holder(token, label) for token, label in reply.holders]
 
-    async def _ask(
+    async def _query(
         self,
         send: Callable[[Session], Answer],
         deadline: float,
@@ -329,7 +329,7 @@ class Remote:
                 if session.level1.is_needed:
                     raise _level1.unsupported()
                 overdue = min(deadline, self._loop.time() + due + patience)
-                reply = await self._answer(send(session), overdue, None)
+                reply = await self._result_by(send(session), overdue, None)
                 if reply is not None:
                     return reply
                 if self._left(overdue) <= 0:
@@ -360,7 +360,7 @@ class Remote:
         return StickyGrant(token, remaining, wire.number(reply.attributes, "slot"))
 
     async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
-        reply = await self._read(wire.look_up(key, name), deadline)
+        reply = await self._read_only_command(wire.look_up(key, name), deadline)
         if reply.op != "b":
             return reply.numbers[1]
         if reply.numbers[1] == wire.Cause.ENDED:
@@ -373,7 +373,7 @@ class Remote:
         except Indeterminate:
             # Closing first delivers the other releases, and resets the connection afterwards.
             if not self._is_closing:
-                self._connections.discard(command)
+                self._connections.reset_if_unanswered(command)
             raise
         if reply.numbers[1]:
             return ReleaseOutcome.RELEASED
@@ -381,7 +381,7 @@ class Remote:
 
     async def name_run(self, command: wire.Command, request: Request) -> wire.Attributes:
         pause = BUSY_PAUSE_FIRST
-        while (reply := await self._read(command, request.deadline)).op == "b":
+        while (reply := await self._read_only_command(command, request.deadline)).op == "b":
             error = named_refusal(reply) or refusal(reply.numbers[1])
             if not isinstance(error, Busy):
                 raise error
@@ -393,10 +393,10 @@ class Remote:
         label = reply.body.partition(b" ")[2].decode(errors="replace") if reply.numbers[1] else None
         return label, reply.attributes
 
-    async def _read(self, command: wire.Command, deadline: float) -> wire.Reply:
+    async def _read_only_command(self, command: wire.Command, deadline: float) -> wire.Reply:
         """Sends a command that changes nothing, so that its outcome is never unknown."""
         try:
-            return await self._ask(lambda at: at.queries.command(command), deadline, is_lasting=True)
+            return await self._query(lambda at: at.queries.command(command), deadline, outlasts_rotation=True)
         except Indeterminate:
             raise self._connections.no_leader() from None
 
@@ -415,7 +415,7 @@ class Remote:
 
         try:
             is_finish = command.step is wire.Step.FINISH
-            reply = await self._ask(send, deadline, is_lasting=True, is_cleanup=is_finish)
+            reply = await self._query(send, deadline, outlasts_rotation=True, is_cleanup=is_finish)
         except Error as error:
             if error.is_definitive and may_be_done():
                 raise Indeterminate(f"there was no answer, and then: {error}") from error
@@ -440,7 +440,7 @@ class Remote:
             release.start()
         # A grant may be in flight to a withdrawn call. Closing before it arrives would leave the lock held.
         started = self._loop.time()
-        while self._cleanups or self._connections.has_withdrawn() or (self._is_closing and self._acquires):
+        while self._cleanups or self._connections.awaits_late_reply() or (self._is_closing and self._acquires):
             until = started + (RELEASE_TIMEOUT if self._cleanups else LATE_ANSWER_TIMEOUT)
             if self._loop.time() >= until:
                 return
@@ -466,8 +466,8 @@ class Remote:
             await self._connections.close()
             await asyncio.gather(*self._cleanups, *cancelled, return_exceptions=True)
 
-    def abandon(self) -> None:
-        self._connections.abandon()
+    def close_without_loop(self) -> None:
+        self._connections.close_without_loop()
 
 
 def _forbidden(command: wire.Command) -> Forbidden:

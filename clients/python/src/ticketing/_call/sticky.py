@@ -65,7 +65,7 @@ async def _acquire(backend: Backend, command: wire.Command, request: Request) ->
                 return await backend.stick(convert, now() + max(short.remaining(), TRY_TIMEOUT))
             except BaseException as error:
                 if not isinstance(error, LockLost):
-                    short.claim.abandon()
+                    short.claim.withdraw_if_open()
                 raise
         deadline = max(request.deadline, now() + TRY_TIMEOUT)
 

@@ -123,10 +123,10 @@ class Connections:
             session.end_calls()
         self.notify()
 
-    def has_withdrawn(self) -> bool:
-        return any(session.has_withdrawn() for session in self._sessions)
+    def awaits_late_reply(self) -> bool:
+        return any(session.awaits_late_reply() for session in self._sessions)
 
-    def discard(self, command: wire.Command) -> None:
+    def reset_if_unanswered(self, command: wire.Command) -> None:
         """Resets each connection on which this release by name is unanswered."""
         for session in [each for each in self._sessions if command in each.queries.releases_by_name()]:
             session.end_as_silent()
@@ -146,7 +146,7 @@ class Connections:
             session.abort()
         await asyncio.sleep(0)
 
-    def abandon(self) -> None:
+    def close_without_loop(self) -> None:
         for session in self._sessions:
             if session.must_reset():
                 session.reset_on_close()
@@ -163,7 +163,7 @@ class Connections:
         search_until: float = math.inf,
         *,
         is_cleanup: bool = False,
-        is_lasting: bool = False,
+        outlasts_rotation: bool = False,
         is_renewal: bool = False,
     ) -> Session:
         """Returns the connection for the next request, with its level known. From ``search_until`` on it raises
@@ -186,12 +186,12 @@ class Connections:
                     return session
                 # Only now: a node of level 1 that does not lead would refuse the hello on every new connection.
                 session.negotiate()
-            if is_cleanup and is_lasting:
+            if is_cleanup and outlasts_rotation:
                 self._restart_cancelled()
-            lasting = self._lasting_failure()
-            may_pass = is_cleanup or (is_lasting and isinstance(lasting, (AuthRefused, TlsError)))
-            if lasting is not None and not (may_pass and self._settings.was_accepted) and not self._reread():
-                raise lasting
+            permanent = self._permanent_failure()
+            may_pass = is_cleanup or (outlasts_rotation and isinstance(permanent, (AuthRefused, TlsError)))
+            if permanent is not None and not (may_pass and self._settings.was_accepted) and not self._reread():
+                raise permanent
             if now >= deadline:
                 raise self.unserved()
             if now >= search_until:
@@ -219,21 +219,21 @@ class Connections:
     def _failures(self, kind: type[Error] | tuple[type[Error], ...]) -> list[Error]:
         return [each.failure for each in tuple(self._connectors.values()) if isinstance(each.failure, kind)]
 
-    def _lasting_failure(self) -> Error | None:
+    def _permanent_failure(self) -> Error | None:
         """Returns the reason why no address will serve: each was tried, none is connected, and at least one
         failed in a way that waiting does not fix."""
         if len(self._failures(Error)) < len(self._connectors):
             return None
-        lasting = self._failures(AuthRefused) or self._failures(ProtocolError)
-        return copy.copy(lasting[0]) if lasting else None
+        permanent = self._failures(AuthRefused) or self._failures(ProtocolError)
+        return copy.copy(permanent[0]) if permanent else None
 
     def unserved(self) -> Error:
         """Returns the error of a call that timed out before it could be sent."""
         # A node that is dialled again counts as connected until it has refused the token again.
         is_unanswered = not any(session.replies for session in tuple(self._sessions))
-        lasting = self._lasting_failure() or (copy.copy(self._auth_refusal) if is_unanswered else None)
-        if lasting is not None:
-            return lasting
+        permanent = self._permanent_failure() or (copy.copy(self._auth_refusal) if is_unanswered else None)
+        if permanent is not None:
+            return permanent
         # A refusal ends the connection, but that node was reached.
         if self._routes.is_connected() or self._failures(NoLeader):
             return self.no_leader()
@@ -345,7 +345,7 @@ class Connections:
         connector.sockets, connector.winner = [], None
         finished: list[Session] = []
 
-        async def attempt(target: sockets.Target) -> bool:
+        async def try_target(target: sockets.Target) -> bool:
             session = Session(self, index, auth_token)
             with _ending_on_error(session, address):
                 connection = await sockets.connect(target)
@@ -360,7 +360,7 @@ class Connections:
         # Carries the failure if no attempt finishes.
         unreached = Session(self, index, auth_token)
         with _ending_on_error(unreached, address):
-            await happy_eyeballs.race(await sockets.resolve(host, port), CONNECT_TIMEOUT, attempt)
+            await happy_eyeballs.race(await sockets.resolve(host, port), CONNECT_TIMEOUT, try_target)
         if connector.winner is not None or not connector.sockets:
             connector.mute_address = None
         if connector.winner is not None:
@@ -418,9 +418,9 @@ class Connections:
             self._supersede(former)
         named = self._routes.leader()
         if former is not None and named is not None and named not in (former, session):
-            self._loop.call_later(HEARSAY_TIMEOUT, self._doubt, named, named.replies, former)
+            self._loop.call_later(HEARSAY_TIMEOUT, self._check_former_leader, named, named.replies, former)
 
-    def _doubt(self, named: Session, replies: int, former: Session) -> None:
+    def _check_former_leader(self, named: Session, replies: int, former: Session) -> None:
         """An outdated announcement may name a leader that has gone silent. The true one does not announce itself
         again."""
         if self._routes.leader() is named and named.replies == replies and self._routes.announces_itself(former.index):

@@ -20,7 +20,9 @@ ADDRESSES_MAX = 64
 ATTEMPT_DELAY = 0.25
 
 
-async def race(targets: list[Target], timeout: float, attempt: Callable[[Target], Coroutine[Any, Any, bool]]) -> None:
+async def race(
+    targets: list[Target], timeout: float, try_target: Callable[[Target], Coroutine[Any, Any, bool]]
+) -> None:
     """Runs attempts until one returns True, all have failed or the time has expired. It then cancels the rest."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
@@ -30,7 +32,7 @@ async def race(targets: list[Target], timeout: float, attempt: Callable[[Target]
     try:
         while (untried or running) and loop.time() < deadline:
             if untried:
-                running.add(loop.create_task(attempt(untried.pop(0))))
+                running.add(loop.create_task(try_target(untried.pop(0))))
             pause = delay if untried else deadline - loop.time()
             done, running = await asyncio.wait(running, timeout=pause, return_when=asyncio.FIRST_COMPLETED)
             if any(task.result() for task in done):

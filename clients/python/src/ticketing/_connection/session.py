@@ -143,7 +143,7 @@ class SessionOwner(Protocol):
 
 
 @dataclasses.dataclass
-class _Acquire:
+class _Attempt:
     claim: Claim
     request: Request
     sent_at: clock.Reading
@@ -184,8 +184,8 @@ class Session(asyncio.BufferedProtocol):
         self.heartbeat = Heartbeat(self)
         self.level1 = _level1.Adapter(self, owner.release_in_background)
         #: The time at which the newest answered release was sent.
-        self.answered: clock.Reading | None = None
-        self._owner = owner
+        self.served_after: clock.Reading | None = None
+        self._connections = owner
         self._auth_token = auth_token
         self._loop = asyncio.get_running_loop()
         #: Done when the connection has ended.
@@ -200,7 +200,7 @@ class Session(asyncio.BufferedProtocol):
         self._read_buffer = memoryview(bytearray(READ_BYTES_MAX))
         self._input = bytearray()
         self._output = bytearray()
-        self._acquires: dict[int, _Acquire] = {}
+        self._acquires: dict[int, _Attempt] = {}
         self._releases: dict[tuple[int, bytes], deque[_Release]] = {}
         #: The answers in the bytes that are being read.
         self._delivered: deque[_eager.Future[Any]] = deque()
@@ -229,19 +229,19 @@ class Session(asyncio.BufferedProtocol):
         self.heartbeat.received()
         self._input += self._read_buffer[:nbytes]
         try:
-            if not self.opened.done() and not self._take_challenge():
+            if not self.opened.done() and not self._handle_challenge():
                 return
-            self._take_replies()
+            self._handle_replies()
         except wire.MalformedFrame:
             self.end(EndReason.PROTOCOL)
         finally:
             # Only now, so that a call continues with all that these bytes have changed.
             while self._delivered:
-                self._delivered.popleft().resume()
+                self._delivered.popleft().run_listeners()
 
     # The handshake.
 
-    def _take_challenge(self) -> bool:
+    def _handle_challenge(self) -> bool:
         """Answers the server's challenge. Returns whether that has happened."""
         end = self._input.find(b"\n")
         if end < 0:
@@ -254,21 +254,21 @@ class Session(asyncio.BufferedProtocol):
         if nonce is None:
             if not line.startswith(b"E"):
                 raise wire.MalformedFrame("no challenge")
-            self._take_error(line[1:])
+            self._handle_error(line[1:])
             return False
         self._round_trip = self._loop.time() - self._connected_at
         self.write(wire.proof(self._auth_token, nonce))
         if self._input.startswith(b"E"):
             # A server that stops says so without waiting for the proof.
-            self._take_replies()
+            self._handle_replies()
         if self.end_reason is None:
             self.opened.set_result(None)
-            self._owner.session_opened(self)
+            self._connections.session_opened(self)
         return self.end_reason is None
 
     # What comes from the server.
 
-    def _take_replies(self) -> None:
+    def _handle_replies(self) -> None:
         start = 0
         while self.end_reason is None and start < len(self._input):
             reply, start = wire.decode(self._input, start)
@@ -276,10 +276,10 @@ class Session(asyncio.BufferedProtocol):
                 break
             if self.level < wire.LEVEL and reply.op.islower():
                 raise wire.MalformedFrame("a frame of a level that was not offered")
-            self._take_reply(self.level1.translate(reply))
+            self._handle_reply(self.level1.translate(reply))
         del self._input[:start]
 
-    def _take_reply(self, reply: wire.Reply) -> None:
+    def _handle_reply(self, reply: wire.Reply) -> None:
         op, numbers, body = reply.op, reply.numbers, reply.body
         # A node whose lock table is stuck still answers probes, so they must not count as progress.
         self.replies += op != "H" or not self.level
@@ -294,34 +294,34 @@ class Session(asyncio.BufferedProtocol):
         elif op in "bkdhSU":
             self.queries.answered(reply)
         elif op == "R":
-            self._released(numbers[0], body, ReleaseAnswer.RELEASED)
+            self._release_answered(numbers[0], body, ReleaseAnswer.RELEASED)
         elif op == "N":
-            self._released(numbers[0], body, ReleaseAnswer.NOT_CURRENT)
+            self._release_answered(numbers[0], body, ReleaseAnswer.NOT_CURRENT)
         elif op == "H":
             return self._level_offered(numbers[0])
         elif op == "L":
             self._has_announced = True
-            if not self._owner.leader_announced(self, body.decode("utf-8", "replace")):
+            if not self._connections.leader_announced(self, body.decode("utf-8", "replace")):
                 self._may_have_led = True
             return
         elif op == "M":
-            self._owner.moved(self, body.decode("utf-8", "replace"))
-            return self._refused()
+            self._connections.moved(self, body.decode("utf-8", "replace"))
+            return self._end_as_refused()
         else:
-            return self._take_error(body)
+            return self._handle_error(body)
         if not self.has_served:
             self.has_served = True
-            self._owner.served(self)
+            self._connections.served(self)
 
     def deliver(self, answer: _eager.Future[Any], result: object) -> None:
         """Answers a call, which continues at the end of :meth:`buffer_updated`."""
-        answer.settle(result)
+        answer.set_result_quietly(result)
         self._delivered.append(answer)
 
-    def _take_error(self, reason: bytes) -> None:
+    def _handle_error(self, reason: bytes) -> None:
         if reason == b"no_leader":
-            self._owner.no_leader_known()
-            self._refused()
+            self._connections.no_leader_known()
+            self._end_as_refused()
         elif reason == b"not_active":
             self.end(EndReason.REFUSED)
         elif reason == b"auth_failed":
@@ -334,7 +334,7 @@ class Session(asyncio.BufferedProtocol):
         else:
             self.end(EndReason.UNKNOWN, reason.decode("ascii"))
 
-    def _refused(self) -> None:
+    def _end_as_refused(self) -> None:
         # Only the nodes of a cluster say this, and such a node announces itself before it serves.
         self.end(EndReason.REFUSED if self._may_have_led else EndReason.NOT_LEADING)
 
@@ -342,7 +342,7 @@ class Session(asyncio.BufferedProtocol):
         if not self._has_sent_hello:
             raise wire.MalformedFrame("an answer to no hello")
         if (0, wire.HELLO_KEY) in self._releases:
-            self._take_release(0, wire.HELLO_KEY, ReleaseAnswer.NOT_CURRENT)
+            self._resolve_release(0, wire.HELLO_KEY, ReleaseAnswer.NOT_CURRENT)
         if level >= wire.LEVEL:
             self._set_level(wire.LEVEL)
         elif self.has_served:
@@ -355,54 +355,54 @@ class Session(asyncio.BufferedProtocol):
     def _set_level(self, level: int) -> None:
         if level > self.level:
             self.level = level
-            self._owner.notify()
+            self._connections.notify()
 
     def _granted(self, reply: wire.Reply) -> None:
         (token, owner, waited_ms), key = reply.numbers, reply.body
-        call = self._acquires.get(owner)
-        if call is None or call.claim.key != key:
-            return self._owner.release_in_background(key, token)
+        attempt = self._acquires.get(owner)
+        if attempt is None or attempt.claim.key != key:
+            return self._connections.release_in_background(key, token)
         if error := self._single_server_error():
             # Here, because no other address knows this grant.
-            if call.claim.is_stored:
-                self.queries.withdraw(call.claim, token)
+            if attempt.claim.is_stored:
+                self.queries.withdraw(attempt.claim, token)
             else:
                 self.release(key, token)
             return self._not_acquired(owner, key, error)
-        self._forget(owner, call)
-        if call.is_late or call.answer.done():
-            call.claim.grant_unused(token)
-            return _fail(call.answer, Indeterminate("the grant came after the end of the wait"))
-        waited = min(waited_ms / 1000, clock.passed(call.sent_at)) if waited_ms else 0
-        grant = Grant(call.claim, token, call.request.lease_s, call.sent_at, waited)
-        if call.claim.is_stored:
+        self._remove_answered(owner, attempt)
+        if attempt.is_late or attempt.answer.done():
+            attempt.claim.grant_unused(token)
+            return _fail(attempt.answer, Indeterminate("the grant came after the end of the wait"))
+        waited = min(waited_ms / 1000, clock.passed(attempt.sent_at)) if waited_ms else 0
+        grant = Grant(attempt.claim, token, attempt.request.lease_s, attempt.sent_at, waited)
+        if attempt.claim.is_stored:
             # An exclusive request does not ask for its slot.
-            grant.slot = 0 if call.request.limit == 1 else wire.number(reply.attributes, "slot")
-        self.deliver(call.answer, grant)
+            grant.slot = 0 if attempt.request.limit == 1 else wire.number(reply.attributes, "slot")
+        self.deliver(attempt.answer, grant)
 
     def _single_server_error(self) -> Error | None:
-        return None if self._has_announced else self._owner.single_server_error(self)
+        return None if self._has_announced else self._connections.single_server_error(self)
 
     def _not_acquired(self, owner: int, key: bytes, answer: Error | Refused) -> None:
-        call = self._acquires.get(owner)
-        if call is None or call.claim.key != key:
+        attempt = self._acquires.get(owner)
+        if attempt is None or attempt.claim.key != key:
             raise wire.MalformedFrame("an answer to no request")
-        self._forget(owner, call)
+        self._remove_answered(owner, attempt)
         if isinstance(answer, Refused) or answer.is_definitive:
-            call.claim.refused()
+            attempt.claim.refused()
         if isinstance(answer, Error):
-            _fail(call.answer, answer)
-        elif not call.answer.done():
-            call.answer.set_result(answer)
+            _fail(attempt.answer, answer)
+        elif not attempt.answer.done():
+            attempt.answer.set_result(answer)
 
-    def _released(self, token: int, key: bytes, answer: ReleaseAnswer) -> None:
-        sent_at = self._take_release(token, key, answer)
-        self.answered = sent_at if self.answered is None else max(self.answered, sent_at)
+    def _release_answered(self, token: int, key: bytes, answer: ReleaseAnswer) -> None:
+        sent_at = self._resolve_release(token, key, answer)
+        self.served_after = sent_at if self.served_after is None else max(self.served_after, sent_at)
         # A leader that knows only level 1 answers the hello like any release.
         if self._was_offered_less or (token, key) == (0, wire.HELLO_KEY):
             self._set_level(1)
 
-    def _take_release(self, token: int, key: bytes, answer: ReleaseAnswer) -> clock.Reading:
+    def _resolve_release(self, token: int, key: bytes, answer: ReleaseAnswer) -> clock.Reading:
         """Answers the oldest such release. Returns when it was sent."""
         releases = self._releases.get((token, key))
         if not releases:
@@ -438,18 +438,22 @@ class Session(asyncio.BufferedProtocol):
             frame = wire.encode_claimed(wait_s, *fields, request.holder)
             if request.limit > 1:
                 frame = wire.encode_attributes(wire.DETAILS) + frame
-        call = self._acquires[owner] = _Acquire(claim, request, sent_at, now + wait_s, _eager.Future(loop=self._loop))
+        attempt = self._acquires[owner] = _Attempt(
+            claim, request, sent_at, now + wait_s, _eager.Future(loop=self._loop)
+        )
         self.heartbeat.before_acquire()
         self.write(frame)
         # After the write, so that this overlaps with the server's work.
         if claim.is_stored and left > wire.WAIT_SECONDS_MAX:
-            call.timer = self._loop.call_at(call.due - REPEAT_AHEAD, self._give_up, owner, call)
+            attempt.timer = self._loop.call_at(attempt.due - REPEAT_AHEAD, self._abandon, owner, attempt)
         else:
-            call.timer = self._timers.call_at(call.due if wait_s else request.deadline, self._wait_over, owner, call)
+            attempt.timer = self._timers.call_at(
+                attempt.due if wait_s else request.deadline, self._wait_expired, owner, attempt
+            )
         try:
-            return await call.answer
+            return await attempt.answer
         except asyncio.CancelledError:
-            self._withdraw(owner, call)
+            self._handle_cancellation(owner, attempt)
             raise
 
     def has_acquires(self) -> bool:
@@ -462,53 +466,53 @@ class Session(asyncio.BufferedProtocol):
         return not (self._acquires or self._releases or self.queries)
 
     def found_dead(self) -> None:
-        self._owner.found_dead(self)
+        self._connections.found_dead(self)
 
     def replace_if_outdated(self) -> None:
         # Only this one: the others work, and a name server may have failed with the leader.
-        if self._owner.is_outdated(self):
+        if self._connections.is_outdated(self):
             self.end(EndReason.REPLACED, "no answer in time")
 
-    def _wait_over(self, owner: int, call: _Acquire) -> None:
-        call.is_late = True
+    def _wait_expired(self, owner: int, attempt: _Attempt) -> None:
+        attempt.is_late = True
         grace = min(self._round_trip, ROUND_TRIP_MAX)
-        call.timer = self._loop.call_later(grace, self._give_up, owner, call)
+        attempt.timer = self._loop.call_later(grace, self._abandon, owner, attempt)
 
-    def _give_up(self, owner: int, call: _Acquire) -> None:
+    def _abandon(self, owner: int, attempt: _Attempt) -> None:
         """Ends the call, and closes the connection if its answer is overdue. Closing it earlier would end all other
         calls on it as unknown."""
-        _fail(call.answer, Indeterminate("there was no answer"))
-        call.stop_timer()
-        overdue = max(call.due, self._loop.time()) + LATE_ANSWER_TIMEOUT
-        call.timer = self._loop.call_at(overdue, self.end_as_silent)
+        _fail(attempt.answer, Indeterminate("there was no answer"))
+        attempt.stop_timer()
+        overdue = max(attempt.due, self._loop.time()) + LATE_ANSWER_TIMEOUT
+        attempt.timer = self._loop.call_at(overdue, self.end_as_silent)
 
-    def _withdraw(self, owner: int, call: _Acquire) -> None:
+    def _handle_cancellation(self, owner: int, attempt: _Attempt) -> None:
         if owner in self._acquires:
-            self._give_up(owner, call)
-        elif not call.answer.cancelled() and call.answer.exception() is None:
-            answer = call.answer.result()
+            self._abandon(owner, attempt)
+        elif not attempt.answer.cancelled() and attempt.answer.exception() is None:
+            answer = attempt.answer.result()
             if isinstance(answer, Grant):
-                call.claim.grant_unused(answer.token)
+                attempt.claim.grant_unused(answer.token)
 
-    def _forget(self, owner: int, call: _Acquire) -> None:
+    def _remove_answered(self, owner: int, attempt: _Attempt) -> None:
         del self._acquires[owner]
-        call.stop_timer()
-        if call.answer.done():
-            self._owner.notify()
+        attempt.stop_timer()
+        if attempt.answer.done():
+            self._connections.notify()
 
     def end_calls(self) -> None:
         """Ends all acquires, renewals and polls for their callers. Their answers are still read."""
-        for owner, call in self._acquires.items():
-            self._give_up(owner, call)
+        for owner, attempt in self._acquires.items():
+            self._abandon(owner, attempt)
         self.queries.hand_back(keep_withdrawals=True)
 
-    def has_withdrawn(self) -> bool:
+    def awaits_late_reply(self) -> bool:
         """Returns whether the server owes an answer to an acquire whose call has ended without a ticket."""
-        calls = self._acquires.values()
-        return any(call.answer.done() and call.claim.is_abandoned for call in calls)
+        attempts = self._acquires.values()
+        return any(attempt.answer.done() and attempt.claim.is_unwanted for attempt in attempts)
 
     def suspect(self, replies: int, patience: float) -> None:
-        self._owner.suspect(self)
+        self._connections.suspect(self)
         # A new connection helps if only this one is dead. It would end the acquires here as unknown, so a short lease
         # does not close it under them.
         if self.replies == replies and (not self._acquires or patience >= LATE_ANSWER_TIMEOUT):
@@ -519,7 +523,7 @@ class Session(asyncio.BufferedProtocol):
 
         def answered(answer: asyncio.Future[ReleaseAnswer]) -> None:
             if answer.result() is ReleaseAnswer.NOT_CURRENT and self.end_reason is None:
-                self._owner.found_leading(self)
+                self._connections.found_leading(self)
 
         if check := self.check_leader():
             check.add_done_callback(answered)
@@ -541,9 +545,9 @@ class Session(asyncio.BufferedProtocol):
         """Another node leads: the releases may be tried there as well. However often a token is released,
         that ends at most one grant. An acquire stays, as this node may have granted it, unless it may be retried
         under its claim."""
-        for owner, call in self._acquires.items():
-            if call.claim.is_stored and call.request.retry and not call.is_late and not call.answer.done():
-                self._give_up(owner, call)
+        for owner, attempt in self._acquires.items():
+            if attempt.claim.is_stored and attempt.request.retry and not attempt.is_late and not attempt.answer.done():
+                self._abandon(owner, attempt)
         self.queries.hand_back()
         for releases in self._releases.values():
             for release in releases:
@@ -603,10 +607,10 @@ class Session(asyncio.BufferedProtocol):
                 self._transport.close()
         self.heartbeat.stop()
         self.level1.end()
-        self._owner.session_ended(self)
-        for call in self._acquires.values():
-            call.stop_timer()
-            self._end_acquire(call, reason)
+        self._connections.session_ended(self)
+        for attempt in self._acquires.values():
+            attempt.stop_timer()
+            self._resolve_unanswered(attempt, reason)
         self._acquires.clear()
         self.queries.end()
         answer = self.unanswered_release()
@@ -625,25 +629,25 @@ class Session(asyncio.BufferedProtocol):
         is_undone = self.end_reason in (EndReason.NOT_LEADING, EndReason.AUTH)
         return ReleaseAnswer.REFUSED if is_undone else ReleaseAnswer.UNANSWERED
 
-    def _end_acquire(self, call: _Acquire, reason: EndReason) -> None:
+    def _resolve_unanswered(self, attempt: _Attempt, reason: EndReason) -> None:
         is_refused = reason.refuses_acquires
         if is_refused:
-            call.claim.refused()
-        if call.answer.done():
+            attempt.claim.refused()
+        if attempt.answer.done():
             return
         # The lock table answered a request that was sent later, so a leader had this one.
-        was_queued = self.answered is not None and self.answered > call.sent_at
+        was_queued = self.served_after is not None and self.served_after > attempt.sent_at
         if is_refused:
-            if not call.is_late:
-                call.answer.set_result(Refused(was_queued))
+            if not attempt.is_late:
+                attempt.answer.set_result(Refused(was_queued))
             elif was_queued:
-                _fail(call.answer, timed_out(call.claim.key))
+                _fail(attempt.answer, timed_out(attempt.claim.key))
             else:
-                _fail(call.answer, NoLeader("no server that leads took the request"))
+                _fail(attempt.answer, NoLeader("no server that leads took the request"))
         elif reason is EndReason.UNKNOWN:
-            _fail(call.answer, UnknownReason(self.detail, sent=True))
+            _fail(attempt.answer, UnknownReason(self.detail, sent=True))
         else:
-            _fail(call.answer, Indeterminate("the connection was lost before the answer came"))
+            _fail(attempt.answer, Indeterminate("the connection was lost before the answer came"))
 
 
 #: The reasons for which servers refuse what this client never sends.

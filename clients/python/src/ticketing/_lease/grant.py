@@ -77,7 +77,7 @@ class Grant:
         #: A moment, and the seconds that the grant lasts from then. One value, so that threads read a matching pair.
         self._term = since, waited + lease_s
         #: The caller's maximum hold, in the same form.
-        self._hold = since, math.inf
+        self._max_hold = since, math.inf
         #: The work's first budget, in the same form.
         self._first_budget = since, 0.0
         #: Seconds before the deadline at which the signal stops waiting for a renewal; None outside the margin.
@@ -86,11 +86,11 @@ class Grant:
         self._is_last_term = False
         self._loss: Loss | None = None
 
-    def remaining(self, is_asked: bool = False) -> float:
+    def remaining(self, is_check: bool = False) -> float:
         """Returns the seconds that are surely left of the lease, within the maximum hold; 0 once it is lost.
-        ``is_asked`` is for a check by the work, which waits for no renewal."""
-        left = _left(self._term) if self._hold[1] == math.inf else min(_left(self._term), _left(self._hold))
-        if left <= self.margin and self._until_signal(left, is_asked) <= 0:
+        ``is_check`` is for a check by the work, which waits for no renewal."""
+        left = _left(self._term) if self._max_hold[1] == math.inf else min(_left(self._term), _left(self._max_hold))
+        if left <= self.margin and self._until_signal(left, is_check) <= 0:
             self._lose(Loss.EXPIRED if self.is_extendable() else Loss.MAX_HOLD)
         return left if self._loss is None else 0.0
 
@@ -108,26 +108,26 @@ class Grant:
         """Returns whether the lost signal is due, and is held back for a renewal."""
         return self.will_renew is not None and 0 < self.remaining() <= self.margin and self.is_extendable()
 
-    def lift_hold(self) -> None:
+    def lift_max_hold(self) -> None:
         """Removes the caller's maximum hold. The lease still ends with its term, and a loss stays final."""
-        self._hold = clock.now(), math.inf
+        self._max_hold = clock.now(), math.inf
 
     def start_work(self, budget: float, margin: float, max_hold: float) -> None:
         """Notes that the work begins now. However it is renewed, the lease ends after ``max_hold``, unless an earlier
         one is still set. Unless the deadline comes first, a block or a maximum hold leaves it ``budget``."""
         now = clock.now()
-        if self._hold[1] == math.inf:
-            self._hold = now, max_hold
+        if self._max_hold[1] == math.inf:
+            self._max_hold = now, max_hold
         self._first_budget = now, budget
         self.margin = margin
 
     def is_extendable(self) -> bool:
         """Returns whether the lease ends before any maximum hold."""
-        return not self._is_last_term and (self._hold[1] == math.inf or _left(self._term) < _left(self._hold))
+        return not self._is_last_term and (self._max_hold[1] == math.inf or _left(self._term) < _left(self._max_hold))
 
     def next_lease_s(self) -> int:
         """Returns the lease for a renewal. The last one is shorter, so that it ends with the maximum hold."""
-        return max(1, math.ceil(min(self.lease_s, _left(self._hold))))
+        return max(1, math.ceil(min(self.lease_s, _left(self._max_hold))))
 
     def loss(self) -> Loss | None:
         return None if self.remaining() > 0 else self._loss
@@ -155,10 +155,10 @@ class Grant:
             self.in_use.pop()
             _log.warning("lost %r with token %d: %s", self.key.decode(), self.token, text)
 
-    def _until_signal(self, left: float, is_asked: bool = False) -> float:
+    def _until_signal(self, left: float, is_check: bool = False) -> float:
         """Returns the seconds until the lost signal, when ``left`` remain until the deadline, within the margin."""
         is_extendable, will_renew = self.is_extendable(), self.will_renew
-        if is_extendable and not (is_asked or self.is_unanswered) and will_renew is not None and will_renew():
+        if is_extendable and not (is_check or self.is_unanswered) and will_renew is not None and will_renew():
             try_until = self._try_until = self._try_until or max(left, 0) / 2
             return left - try_until
         # A block that fits into the budget that it chose must be able to finish. So must any work under a maximum hold.
