@@ -93,8 +93,8 @@ public class StickyTest {
             // With one permit the second call is still queued when the name gets the key. With two, both are granted.
             for (int permits : List.of(1, 2)) {
                 Ticket blocker = client.acquire("k", LONG);
-                Started<StickyGrant> one = sticky(client, LONG.withPermits(permits)).waitingIn("convert");
-                Started<StickyGrant> other = sticky(client, LONG.withPermits(permits)).waitingIn("convert");
+                Started<StickyGrant> one = sticky(client, LONG.withPermits(permits)).waitingIn("acquireAndConvert");
+                Started<StickyGrant> other = sticky(client, LONG.withPermits(permits)).waitingIn("acquireAndConvert");
                 blocker.release();
                 Check.equal(other.get().token(), one.get().token());
                 Check.equal(client.holders("k"), List.of(new Holder(one.get().token(), "")));
@@ -120,8 +120,8 @@ public class StickyTest {
     public void testAQueuedAcquireIsRefusedIfItsNameGetsALessStrictGrant() throws Exception {
         onBoth(client -> {
             Ticket blocker = client.acquire("k", LONG);
-            Started<StickyGrant> shared = sticky(client, LONG.withShared()).waitingIn("convert");
-            Started<StickyGrant> exclusive = sticky(client, LONG).waitingIn("convert");
+            Started<StickyGrant> shared = sticky(client, LONG.withShared()).waitingIn("acquireAndConvert");
+            Started<StickyGrant> exclusive = sticky(client, LONG).waitingIn("acquireAndConvert");
             blocker.release();
             checkRefused(exclusive::get);
             Check.equal(client.holders("k"), List.of(new Holder(shared.get().token(), "")));
@@ -148,7 +148,7 @@ public class StickyTest {
     public void testAnInterruptedWaitLeavesNothingHeld() throws Exception {
         onBoth(client -> {
             Ticket blocker = client.acquire("k", LONG);
-            Started<StickyGrant> waiting = sticky(client, LONG).waitingIn("convert");
+            Started<StickyGrant> waiting = sticky(client, LONG).waitingIn("acquireAndConvert");
             waiting.thread().interrupt();
             Check.thrown(InterruptedException.class, waiting::get);
             blocker.release();
@@ -185,7 +185,7 @@ public class StickyTest {
             return null;
         }));
         token.get();
-        var next = Started.of(() -> client.once(key, options.withLabel("next"), Ticket::key)).waitingIn("take");
+        var next = Started.of(() -> client.once(key, options.withLabel("next"), Ticket::key)).waitingIn("awaitUsable");
         client.release(key, token.get());
         Check.thrown(LockLostException.class, runner::get);
         return next.get();
