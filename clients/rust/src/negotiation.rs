@@ -29,7 +29,7 @@ enum Phase {
     /// The node has offered its level, and may not be the leader.
     Offered,
     Confirming(u64),
-    Settled,
+    Confirmed,
 }
 
 /// The fate of a request, given what is known of the server's level.
@@ -63,7 +63,7 @@ impl Negotiation {
             _ if self.has_level_4 || !needs_level_4 => return Placement::Send,
             Phase::Offered => self.phase = Phase::Confirming(ask(PROBE_KEY)),
             Phase::Confirming(_) => {}
-            Phase::Settled => return Placement::Unsupported,
+            Phase::Confirmed => return Placement::Unsupported,
         }
         Placement::Hold
     }
@@ -86,7 +86,7 @@ impl Negotiation {
 
     /// Takes an `N` for the [awaited](Self::awaited) release: the leader offers nothing more.
     pub(crate) fn declined(&mut self) {
-        self.phase = Phase::Settled;
+        self.phase = Phase::Confirmed;
     }
 
     pub(crate) fn has_level_4(&self) -> bool {

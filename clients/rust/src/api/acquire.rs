@@ -548,7 +548,11 @@ impl LockRequest {
         let grant = checked.grant(self.dispatcher.shared(), key).await;
         grant.map_err(|mut failure| {
             failure.is_nested = matches!(failure.error, Error::Timeout) && is_nested();
-            failure.mute_address = self.dispatcher.settings.dialer.explain(&failure.error);
+            failure.mute_address = self
+                .dispatcher
+                .settings
+                .dialer
+                .mute_address_for(&failure.error);
             failure.with_advice(key, checked.terms.retries)
         })
     }

@@ -557,7 +557,7 @@ impl Client {
     /// does not wait for it, and the connections stay open until the last such job has ended.
     pub async fn close(&self) {
         self.dispatcher().close();
-        self.dispatcher().close_ended().await;
+        self.dispatcher().until_close_completes().await;
     }
 
     pub(crate) fn dispatcher(&self) -> &Dispatcher {

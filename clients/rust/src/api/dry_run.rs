@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use wire::{CLAIM_BYTES, Claim, Envelope, Key, Owner, Request, Run, RunStep, Token};
 
 use crate::api::run::begin_attributes;
-use crate::api::sticky::ask;
+use crate::api::sticky::send_and_warn;
 use crate::call::request::RELEASE_TIMEOUT;
 use crate::{Client, Error, Once};
 
@@ -31,7 +31,7 @@ impl Client {
             Instant::now() + RELEASE_TIMEOUT,
             self.0.limits.admit_renewal()?,
         );
-        ask(&self.0, key, request, deadline, permit).await?;
+        send_and_warn(&self.0, key, request, deadline, permit).await?;
         Ok(())
     }
 }

@@ -34,7 +34,7 @@ use wire::{
 use crate::api::acquire::{check_key, invalid};
 use crate::api::once::{FINISH_TIMEOUT_MIN, label, unix_seconds};
 use crate::api::run_log::{self, UnrecordedWarning};
-use crate::api::sticky::ask;
+use crate::api::sticky::send_and_warn;
 use crate::api::ticket::CheckedRun;
 use crate::call::carrier::Carrier as _;
 use crate::call::request::{RELEASE_TIMEOUT, StickyAnswer};
@@ -173,7 +173,7 @@ impl Client {
         let job = key.map_err(invalid)?;
         // The tick or period is the one of this moment, however long the wait takes.
         let wait = once.wait;
-        let once = once.named(&self.0, &job, wait).await?;
+        let once = once.resolve_schedule(&self.0, &job, wait).await?;
         let run = once.check(job)?;
         let key = run.key.clone();
         let remember = Duration::from_secs(run.remember.seconds().expect("it is finite").into());
@@ -243,7 +243,7 @@ impl Ticket {
     /// [`Error::Busy`]: the identity has no room for another key, or `key@id` is held as a lock.
     pub async fn begin_run(&mut self, once: Once) -> Result<Option<Label>, Error> {
         let once = once
-            .named(&self.dispatcher, self.key(), Some(self.remaining()))
+            .resolve_schedule(&self.dispatcher, self.key(), Some(self.remaining()))
             .await?;
         let run = once.check(self.key().clone())?;
         sleep_if_early(&self.dispatcher, &run).await?;
@@ -295,7 +295,7 @@ impl Ticket {
     ///
     /// [`Error::NotRecorded`]. The lock is released in the background.
     pub async fn finish_run(self, outcome: &str) -> Result<(), Error> {
-        let attributes = Attributes::default().with(name::OUTCOME, ended(outcome));
+        let attributes = Attributes::default().with(name::OUTCOME, outcome_of(outcome));
         self.record_run(outcome, attributes).await
     }
 
@@ -332,7 +332,7 @@ impl Ticket {
                 return Err(self.dispatcher.limits.closed_error());
             }
         };
-        record(answer.reply)?;
+        record_label(answer.reply)?;
         self.grant.disarm();
         Ok(())
     }
@@ -454,7 +454,7 @@ impl Ticket {
         let timeout = self.remaining().max(RELEASE_TIMEOUT);
         let begun = self.step(&run, step, "started", begin_attributes(&run), timeout);
         let answer = begun.await?;
-        let (record, details) = (record(answer.reply)?, answer.attributes);
+        let (record, details) = (record_label(answer.reply)?, answer.attributes);
         run.facts.attempt = details.parse(name::ATTEMPT);
         run.facts.last_success = details.parse(name::LAST_SUCCESS);
         self.run = None;
@@ -474,7 +474,7 @@ impl Ticket {
         // A text that no label can hold, such as a long error message, must not cost the record.
         let outcome = match label("", &format!(" {outcome}")) {
             Ok(_) => outcome,
-            Err(_) => ended(outcome).as_str(),
+            Err(_) => outcome_of(outcome).as_str(),
         };
         let timeout = match attributes.get(name::RETRY) {
             Some(_) => RELEASE_TIMEOUT,
@@ -508,7 +508,7 @@ impl Ticket {
             RunStep::Finish => self.dispatcher.limits.admit_for_job()?,
             _ => self.dispatcher.limits.admit_renewal()?,
         };
-        Ok(ask(
+        Ok(send_and_warn(
             &self.dispatcher,
             self.key().clone(),
             request,
@@ -520,7 +520,7 @@ impl Ticket {
 }
 
 /// Returns the outcome of a run whose label ends with `text`.
-fn ended(text: &str) -> RunOutcome {
+fn outcome_of(text: &str) -> RunOutcome {
     match RunOutcome::of_label(text) {
         RunOutcome::Ok => RunOutcome::Ok,
         _ => RunOutcome::Failed,
@@ -579,7 +579,7 @@ pub(super) fn begin_attributes(run: &CheckedRun) -> Attributes {
 }
 
 /// Returns the label in the reply to a step, if the run has a record.
-fn record(reply: Reply) -> Result<Option<Label>, Error> {
+fn record_label(reply: Reply) -> Result<Option<Label>, Error> {
     match reply {
         Reply::Run {
             recorded, label, ..

@@ -14,7 +14,7 @@ use wire::{
 use crate::api::acquire::{IMMEDIATE_TIMEOUT, invalid};
 use crate::api::once::{RunId, moment_of, unix_seconds, wall_time};
 use crate::api::run_log;
-use crate::api::sticky::ask;
+use crate::api::sticky::send_and_warn;
 use crate::call::attempts::{BUSY_PAUSE_FIRST, BUSY_PAUSE_MAX};
 use crate::call::carrier::Carrier as _;
 use crate::clock::LONG_TIME;
@@ -27,7 +27,7 @@ const NAMING_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 impl Once {
     /// Replaces a schedule by the id and the defaults of its current run. The request for them is
     /// retried for `timeout`, if there is one.
-    pub(super) async fn named(
+    pub(super) async fn resolve_schedule(
         mut self,
         dispatcher: &Dispatcher,
         job: &Key,
@@ -102,7 +102,7 @@ async fn ask_leader(
     };
     loop {
         let permit = dispatcher.limits.admit_renewal()?;
-        let answer = ask(
+        let answer = send_and_warn(
             dispatcher,
             key.job().clone(),
             request.clone(),

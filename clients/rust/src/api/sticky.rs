@@ -281,7 +281,7 @@ async fn stick(
     // Without an attribute, a grant would come without its slot, and a refusal without its message.
     let request = Envelope::new(request, Attributes::default().with(name::DETAILS, ""));
     let permit = dispatcher.limits.admit_renewal()?;
-    let answer = ask(dispatcher, key, request, deadline, permit).await?;
+    let answer = send_and_warn(dispatcher, key, request, deadline, permit).await?;
     let Reply::Sticky { token, left_ms, .. } = answer.reply else {
         return Ok(None);
     };
@@ -296,7 +296,7 @@ async fn stick(
 }
 
 /// Sends an `s` or `u`, and warns once if the server would forget it in a restart.
-pub(super) async fn ask(
+pub(super) async fn send_and_warn(
     dispatcher: &Dispatcher,
     key: Key,
     request: Envelope<Request>,
@@ -334,7 +334,7 @@ async fn send(
     let answer = dispatcher.receive(answer, deadline).await;
     let answer = answer.map_err(|error| AcquireError {
         obstacle: dispatcher.obstacle(),
-        mute_address: dispatcher.settings.dialer.explain(&error),
+        mute_address: dispatcher.settings.dialer.mute_address_for(&error),
         ..error.into()
     })?;
     let Reply::Refused { cause, .. } = answer.reply else {

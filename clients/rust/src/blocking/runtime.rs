@@ -71,7 +71,7 @@ impl Drop for SharedRuntime {
         // of a thread-local.
         let (dispatcher, (ended, end)) = (Arc::clone(&self.dispatcher), mpsc::channel());
         runtime.handle().clone().spawn(async move {
-            dispatcher.close_ended().await;
+            dispatcher.until_close_completes().await;
             runtime.shutdown_background();
             let _ = ended.send(());
         });

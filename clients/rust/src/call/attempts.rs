@@ -92,9 +92,9 @@ impl CheckedAcquire {
         let mut grant = attempts.until_answered().await?;
         // If one of these fails, the grant is released or withdrawn.
         let remaining = grant.validity.remaining();
-        let latest = self.latest(self.deadline);
+        let latest = self.grant_deadline(self.deadline);
         check_grant(Instant::now(), latest, remaining, self.budget)?;
-        if !attempts.claim.keep() {
+        if !attempts.claim.end_with_ticket() {
             return Err(Error::Indeterminate.into());
         }
         grant.backlog.clone_from(&self.terms.backlog);
@@ -103,7 +103,7 @@ impl CheckedAcquire {
     }
 
     /// Returns the latest time at which the caller takes a grant for a wait until `deadline`.
-    fn latest(&self, deadline: Instant) -> Instant {
+    fn grant_deadline(&self, deadline: Instant) -> Instant {
         if self.await_answer || deadline < self.deadline {
             deadline + ROUNDING_MAX
         } else {
@@ -139,14 +139,14 @@ impl<C: Carrier> Attempts<'_, C> {
             };
             let step;
             (state, step) = after(state, end);
-            if matches!(step, RetryStep::Retry | RetryStep::RetryLater) && self.is_open() {
+            if matches!(step, RetryStep::Retry | RetryStep::RetryLater) && self.can_try_again() {
                 self.request.on_retry.notify(&failure);
             }
             if step == RetryStep::RetryLater {
                 self.pause().await;
             }
-            if step == RetryStep::Fail || !self.is_open() {
-                return Err(self.conclude(state, failure));
+            if step == RetryStep::Fail || !self.can_try_again() {
+                return Err(self.final_error(state, failure));
             }
             self.number = self.number.checked_add(1).ok_or(Error::Indeterminate)?;
         }
@@ -156,17 +156,17 @@ impl<C: Carrier> Attempts<'_, C> {
     fn classify(&self, error: Error, deadline: Instant) -> (AttemptEnd, AcquireError) {
         let (refusal, is_claimed) = (self.claim.take_refusal(), self.claim.was_sent(self.number));
         // A refused token that the dispatcher waited out to the deadline may pass, too.
-        let may_pass = error.is_temporary()
+        let is_transient = error.is_temporary()
             || matches!(error, Error::Auth | Error::Protocol) && Instant::now() >= deadline;
-        let is_passing = refusal.and_then(BusyCause::of).is_some();
+        let has_busy_cause = refusal.and_then(BusyCause::of).is_some();
         let end = match error {
             _ if refusal == Some(Cause::Silent) => AttemptEnd::Dropped,
             // Without a cause, busy may also mean that the key is forbidden.
-            Error::Busy if is_passing && !self.request.immediate => AttemptEnd::Busy,
+            Error::Busy if has_busy_cause && !self.request.immediate => AttemptEnd::Busy,
             Error::Busy => AttemptEnd::Failed,
             _ if error.is_unanswered() && is_claimed => AttemptEnd::Lost,
             _ if error.is_unanswered() => AttemptEnd::LostUnclaimed,
-            _ if may_pass && deadline < self.request.deadline => AttemptEnd::FrameExpired,
+            _ if is_transient && deadline < self.request.deadline => AttemptEnd::FrameExpired,
             _ => AttemptEnd::Failed,
         };
         let is_from_leader = matches!(error, Error::Timeout | Error::Busy | Error::Forbidden);
@@ -178,23 +178,25 @@ impl<C: Carrier> Attempts<'_, C> {
     }
 
     /// Returns the error of the whole call, given that of its last attempt.
-    fn conclude(&self, state: RetryState, mut failure: AcquireError) -> AcquireError {
+    fn final_error(&self, state: RetryState, mut failure: AcquireError) -> AcquireError {
         // If an earlier attempt held the key, the last one would have replaced it and not waited.
-        let is_settled = matches!(failure.error, Error::Timeout)
+        let is_definitive = matches!(failure.error, Error::Timeout)
             || failure.refusal == Some(Cause::Forbidden)
             || !self.claim.has_open_attempt();
         let is_closed = self.carrier.is_closing() && failure.error.is_temporary();
         failure.error = match state {
             RetryState::Once => return failure,
-            RetryState::Retrying if is_settled && is_closed => self.carrier.limits().closed_error(),
-            RetryState::Retrying if is_settled => return failure,
+            RetryState::Retrying if is_definitive && is_closed => {
+                self.carrier.limits().closed_error()
+            }
+            RetryState::Retrying if is_definitive => return failure,
             RetryState::Retrying | RetryState::InDoubt => Error::Indeterminate,
         };
         failure
     }
 
     /// Returns whether there is time for another attempt, and a client to send it.
-    fn is_open(&self) -> bool {
+    fn can_try_again(&self) -> bool {
         Instant::now() < self.request.deadline && !self.carrier.is_closing()
     }
 
@@ -238,7 +240,7 @@ impl<C: Carrier> Attempts<'_, C> {
             None => Arc::new(carrier.limits().admit_acquire(deadline).await?),
         };
         let owner = carrier.next_owner().ok_or(Error::Closed)?;
-        let latest = request.latest(deadline);
+        let latest = request.grant_deadline(deadline);
         // Declared first, so it is dropped after the receiver: a call that is handed on meanwhile
         // is then seen to be cancelled.
         let mut cancel = CancelOnDrop {
@@ -267,7 +269,7 @@ impl<C: Carrier> Attempts<'_, C> {
 
 impl<C> Drop for Attempts<'_, C> {
     fn drop(&mut self) {
-        self.claim.end();
+        self.claim.end_without_ticket();
     }
 }
 

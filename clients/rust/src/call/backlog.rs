@@ -34,7 +34,7 @@ pub(crate) struct EndingClaim {
 impl EndingClaim {
     /// Moves a request that has failed to the backlog. Without one, or without room in it, the
     /// lease ends the grant.
-    pub(crate) fn unanswered(&self, key: &Key, token: Option<Token>) {
+    pub(crate) fn move_to_backlog(&self, key: &Key, token: Option<Token>) {
         let Some(backlog) = &self.backlog else { return };
         let mut waiting = backlog.waiting();
         if waiting.len() < BACKLOG_MAX {
@@ -108,7 +108,7 @@ mod tests {
             secret: Claim::new([1; 16]).unwrap(),
             backlog: Some(Arc::clone(&backlog)),
         };
-        (0..=BACKLOG_MAX).for_each(|_| claim.unanswered(&key, None));
+        (0..=BACKLOG_MAX).for_each(|_| claim.move_to_backlog(&key, None));
         assert_eq!(backlog.waiting().len(), BACKLOG_MAX);
     }
 }

@@ -5,7 +5,8 @@
 //! without a ticket while an attempt is open, the claim is withdrawn in the background.
 //!
 //! A withdrawal ends whatever the claim holds, so it must never meet a ticket. One lock decides
-//! between [`CallClaim::keep`] and [`CallClaim::end`], and the first one wins.
+//! between [`CallClaim::end_with_ticket`] and [`CallClaim::end_without_ticket`], and the first one
+//! wins.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -105,7 +106,7 @@ impl CallClaim {
 
     /// Opens an attempt that is about to be written. Returns false if the call has ended: the
     /// attempt must not be written then, because nothing would withdraw it.
-    pub(crate) fn open(&self, attempt: u32) -> bool {
+    pub(crate) fn open_attempt(&self, attempt: u32) -> bool {
         let mut state = self.state();
         if state.phase != ClaimPhase::InProgress {
             return false;
@@ -116,7 +117,7 @@ impl CallClaim {
     }
 
     /// Notes that an open attempt was not granted and never will be.
-    pub(crate) fn settle(&self) {
+    pub(crate) fn close_attempt(&self) {
         self.state().open_attempts -= 1;
     }
 
@@ -145,7 +146,7 @@ impl CallClaim {
     }
 
     /// Ends the call with a ticket. Returns false if it has already ended without one.
-    pub(crate) fn keep(&self) -> bool {
+    pub(crate) fn end_with_ticket(&self) -> bool {
         let mut state = self.state();
         if state.phase == ClaimPhase::InProgress {
             state.phase = ClaimPhase::Kept;
@@ -154,7 +155,7 @@ impl CallClaim {
     }
 
     /// Ends the call without a ticket, unless it has already ended.
-    pub(crate) fn end(&self) {
+    pub(crate) fn end_without_ticket(&self) {
         let mut state = self.state();
         if state.phase == ClaimPhase::InProgress {
             state.phase = ClaimPhase::Ended;

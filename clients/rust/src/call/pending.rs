@@ -29,7 +29,7 @@ pub(crate) struct PendingAcquire {
     /// The time of its next [`AcquireEvent::Deadline`].
     deadline: Instant,
     /// The time at which the server's wait is over.
-    wait_over: Instant,
+    server_wait_end: Instant,
     pub(crate) sent: Option<SentFrame>,
     /// True once the call's deadline has passed.
     is_late: bool,
@@ -48,7 +48,7 @@ pub(crate) enum AcquireCaller {
 impl PendingAcquire {
     fn state(&self) -> AcquireState {
         match (&self.caller, self.sent) {
-            (AcquireCaller::Gone { .. }, _) => AcquireState::Cancelled,
+            (AcquireCaller::Gone { .. }, _) => AcquireState::Abandoned,
             (AcquireCaller::Waiting(_), None) => AcquireState::Unsent,
             (AcquireCaller::Waiting(_), Some(_)) if self.is_late => AcquireState::Late,
             (AcquireCaller::Waiting(_), Some(_)) if self.is_replaceable() => {
@@ -76,9 +76,9 @@ impl PendingAcquire {
     }
 
     /// Notes that the request was not granted and never will be.
-    pub(crate) fn settle(&self) {
+    pub(crate) fn mark_not_granted(&self) {
         if self.is_claimed {
-            self.claim.settle();
+            self.claim.close_attempt();
         }
     }
 
@@ -172,7 +172,7 @@ impl PendingAcquires {
             is_claimed: false,
             lease: call.lease,
             deadline: call.deadline,
-            wait_over: call.deadline,
+            server_wait_end: call.deadline,
             sent: None,
             is_late: false,
             caller: AcquireCaller::Waiting(call),
@@ -218,11 +218,11 @@ impl PendingAcquires {
                 false => AcquireEvent::Deadline,
             };
             // The end of an unsent request does not end the session.
-            let _ = self.happen(owner, event, now);
+            let _ = self.apply_event(owner, event, now);
             return;
         }
-        if is_claimed && !entry.claim.open(call.attempt) {
-            let _ = self.happen(owner, AcquireEvent::Closing, now);
+        if is_claimed && !entry.claim.open_attempt(call.attempt) {
+            let _ = self.apply_event(owner, AcquireEvent::Closing, now);
             return;
         }
         let (wait, lease, key) = (call.wait(now), entry.lease, entry.claim.key.clone());
@@ -244,10 +244,12 @@ impl PendingAcquires {
         if is_claimed {
             request.attributes = entry.claim.terms.attributes(call.attempt);
         }
-        let wait_over = now + Duration::from_secs(wait.0.into());
-        let deadline = call.await_answer.then(|| wait_over.max(call.deadline));
+        let server_wait_end = now + Duration::from_secs(wait.0.into());
+        let deadline = call
+            .await_answer
+            .then(|| server_wait_end.max(call.deadline));
         entry.sent = Some(sent);
-        entry.wait_over = wait_over;
+        entry.server_wait_end = server_wait_end;
         entry.is_claimed = is_claimed;
         self.unclaimed += usize::from(entry.is_unclaimed());
         encode_request(&request, out);
@@ -265,26 +267,27 @@ impl PendingAcquires {
             }
             // The end of the session would cost other acquires their places in the queues, and
             // releases their answers. So it waits for them, or until the server owes an answer.
-            if (self.has_callers() || has_others) && self.is_cancelled_early(owner, now) {
+            if (self.has_callers() || has_others) && self.is_abandoned_early(owner, now) {
                 self.set_deadline(owner, now + LATE_ANSWER_TIMEOUT);
             } else {
-                self.happen(owner, AcquireEvent::Deadline, now)?;
+                self.apply_event(owner, AcquireEvent::Deadline, now)?;
             }
         }
         Ok(())
     }
 
     /// Returns true for an acquire whose caller is gone and whose answer is not overdue.
-    fn is_cancelled_early(&self, owner: Owner, now: Instant) -> bool {
+    fn is_abandoned_early(&self, owner: Owner, now: Instant) -> bool {
         self.entries.get(&owner).is_some_and(|entry| {
-            entry.state() == AcquireState::Cancelled && now < entry.wait_over + LATE_ANSWER_TIMEOUT
+            entry.state() == AcquireState::Abandoned
+                && now < entry.server_wait_end + LATE_ANSWER_TIMEOUT
         })
     }
 
     /// Cancels an acquire whose caller is gone.
     pub(crate) fn cancel(&mut self, owner: Owner, now: Instant) {
         // This event does not end the session.
-        let _ = self.happen(owner, AcquireEvent::CallerDropped, now);
+        let _ = self.apply_event(owner, AcquireEvent::CallerDropped, now);
     }
 
     /// Ends the waiting of all callers, as the client is being closed.
@@ -292,10 +295,12 @@ impl PendingAcquires {
         let owners: Vec<_> = self.entries.keys().copied().collect();
         for owner in owners {
             // Nor does this one.
-            let _ = self.happen(owner, AcquireEvent::Closing, now);
+            let _ = self.apply_event(owner, AcquireEvent::Closing, now);
         }
         // No caller will retry, so the withdrawals can follow on this connection.
-        self.entries.values().for_each(|entry| entry.claim.end());
+        self.entries
+            .values()
+            .for_each(|entry| entry.claim.end_without_ticket());
     }
 
     /// Handles the news that another node leads. Returns the calls that go there.
@@ -308,7 +313,7 @@ impl PendingAcquires {
         for (owner, state) in states.collect::<Vec<_>>() {
             if react(state, AcquireEvent::LeaderChanged) != AcquireAction::Reroute {
                 // This event does not end the session.
-                let _ = self.happen(owner, AcquireEvent::LeaderChanged, now);
+                let _ = self.apply_event(owner, AcquireEvent::LeaderChanged, now);
             } else if let Some(AcquireCaller::Waiting(call)) =
                 self.remove(owner).map(|entry| entry.caller)
             {
@@ -319,7 +324,7 @@ impl PendingAcquires {
     }
 
     /// Changes an acquire after an event that is neither an answer nor the session's end.
-    fn happen(
+    fn apply_event(
         &mut self,
         owner: Owner,
         event: AcquireEvent,
@@ -335,7 +340,7 @@ impl PendingAcquires {
                 self.set_deadline(owner, now + patience);
             }
             AcquireAction::Keep => {}
-            AcquireAction::Cancel => self.release_caller(owner, now),
+            AcquireAction::Abandon => self.abandon(owner, now),
             AcquireAction::Fail(failure) => {
                 if let Some(entry) = self.remove(owner) {
                     entry.fail(failure.into());
@@ -362,7 +367,7 @@ impl PendingAcquires {
     }
 
     /// Answers the caller, if it still waits, and keeps the request for a late answer.
-    fn release_caller(&mut self, owner: Owner, now: Instant) {
+    fn abandon(&mut self, owner: Owner, now: Instant) {
         let Some(mut entry) = self.remove(owner) else {
             return;
         };
@@ -404,7 +409,7 @@ impl PendingAcquires {
         for mut entry in self.entries.into_values() {
             entry.sent = entry.sent.filter(|sent| sent.is_possible(bytes_taken));
             if entry.sent.is_none() || event != AcquireEvent::SessionLost {
-                entry.settle();
+                entry.mark_not_granted();
             }
             if let (AcquireCaller::Waiting(call), Some(sent)) = (&mut entry.caller, entry.sent) {
                 // The lock table answered a request that was sent later, so a leader had this one.

@@ -78,7 +78,7 @@ impl AcquireCall {
     pub(crate) fn answer(self, answer: Result<Grant, Error>) -> Arc<Permit> {
         if answer.is_err() && !self.claim.may_continue() {
             // Not left to the caller, which may run only after the client has been closed.
-            self.claim.end();
+            self.claim.end_without_ticket();
         }
         // If the caller is gone, the answer is dropped here, and a grant in it is released.
         let _ = self.reply.send(answer);
@@ -178,7 +178,7 @@ pub(crate) struct ReleaseCall {
 impl ReleaseCall {
     pub(crate) fn answer(self, answer: Result<ReleaseOutcome, Error>) {
         if let (Err(_), Some(claim)) = (&answer, &self.claim) {
-            claim.unanswered(&self.key, Some(self.token));
+            claim.move_to_backlog(&self.key, Some(self.token));
         }
         if let Some(caller) = self.caller {
             caller.answer(answer, self.sent);
@@ -298,7 +298,7 @@ impl RepeatableCall {
     /// Ends the call without an answer from a server.
     pub(crate) fn give_up(self, error: Error) {
         if let Repeatable::Withdraw { claim } = &self.request {
-            claim.unanswered(&self.key, None);
+            claim.move_to_backlog(&self.key, None);
         }
         let may_be_done = self.may_be_done();
         self.request.fail(match may_be_done {

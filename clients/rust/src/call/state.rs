@@ -12,7 +12,7 @@
 //!   the caller's deadline passes. So the caller waits for one round trip more
 //!   ([`AcquireState::Late`]). In this time it can only learn that it does not have the lock: a
 //!   grant that comes then is released.
-//! - A request whose caller is gone ([`AcquireState::Cancelled`]) still gets an answer. A grant is
+//! - A request whose caller is gone ([`AcquireState::Abandoned`]) still gets an answer. A grant is
 //!   released, a refusal ends the request. If neither comes in time, the session is closed, which
 //!   removes the request from the server's queue. As long as other calls wait on the session, that
 //!   is only done when the request's own wait is over and the server still says nothing.
@@ -42,7 +42,7 @@ pub(crate) enum AcquireState {
     /// A byte may have been sent. The deadline has passed, and the caller waits for a refusal.
     Late,
     /// A byte may have been sent, and no caller waits any more.
-    Cancelled,
+    Abandoned,
 }
 
 /// An event that changes an acquire.
@@ -113,7 +113,7 @@ pub(crate) enum AcquireAction {
     /// The caller waits for a refusal for one round trip more.
     AwaitRefusal,
     /// The caller, if one waits, gets `Indeterminate`. The answer is awaited a little longer.
-    Cancel,
+    Abandon,
     /// The caller gets the grant.
     Deliver,
     /// The grant is released in the background. An unsent request goes on; otherwise the caller, if
@@ -141,18 +141,18 @@ pub(crate) fn react(state: AcquireState, event: AcquireEvent) -> AcquireAction {
         (Unsent, TimedOut | Busy | Forbidden | Overtaken) => ProtocolError,
         (Unsent, LeaderChanged | SessionRefused | AuthRefused | SessionLost) => Reroute,
 
-        (Replaceable, LeaderChanged) => Cancel,
-        (MaybeSent | Late | Cancelled, LeaderChanged) => Keep,
+        (Replaceable, LeaderChanged) => Abandon,
+        (MaybeSent | Late | Abandoned, LeaderChanged) => Keep,
 
         (MaybeSent | Replaceable, Deadline) => AwaitRefusal,
         (MaybeSent | Replaceable, Granted) => Deliver,
         (MaybeSent | Replaceable, SessionRefused) | (Replaceable, AuthRefused) => Reroute,
 
-        (Late, Deadline) => Cancel,
+        (Late, Deadline) => Abandon,
         (Late, Granted) => ReleaseGrant,
         (Late, SessionRefused) => Fail(AcquireFailure::Unserved),
 
-        (MaybeSent | Replaceable | Late, CallerDropped | Closing) => Cancel,
+        (MaybeSent | Replaceable | Late, CallerDropped | Closing) => Abandon,
         (MaybeSent | Replaceable | Late, TimedOut) => Fail(AcquireFailure::Timeout),
         (MaybeSent | Replaceable | Late, Busy) => Fail(AcquireFailure::Busy),
         (MaybeSent | Replaceable | Late, Forbidden) => Fail(AcquireFailure::Forbidden),
@@ -161,12 +161,12 @@ pub(crate) fn react(state: AcquireState, event: AcquireEvent) -> AcquireAction {
         (MaybeSent | Late, AuthRefused) => Fail(AcquireFailure::Auth),
         (MaybeSent | Replaceable | Late, SessionLost) => Fail(AcquireFailure::Indeterminate),
 
-        (Cancelled, Deadline) => CloseSession,
+        (Abandoned, Deadline) => CloseSession,
         // It is cancelled already; its deadline stays.
-        (Cancelled, CallerDropped | Closing) => Cancel,
-        (Cancelled, Granted) => ReleaseGrant,
-        (Cancelled, TimedOut | Busy | Forbidden | Overtaken) => Forget,
-        (Cancelled, SessionRefused | AuthRefused | SessionLost) => Forget,
+        (Abandoned, CallerDropped | Closing) => Abandon,
+        (Abandoned, Granted) => ReleaseGrant,
+        (Abandoned, TimedOut | Busy | Forbidden | Overtaken) => Forget,
+        (Abandoned, SessionRefused | AuthRefused | SessionLost) => Forget,
     }
 }
 
@@ -194,7 +194,7 @@ mod tests {
     use super::AcquireState::*;
     use super::*;
 
-    const STATES: [AcquireState; 5] = [Unsent, MaybeSent, Replaceable, Late, Cancelled];
+    const STATES: [AcquireState; 5] = [Unsent, MaybeSent, Replaceable, Late, Abandoned];
     const EVENTS: [AcquireEvent; 12] = [
         Deadline,
         CallerDropped,
@@ -264,7 +264,7 @@ mod tests {
         for state in STATES {
             let taken = match state {
                 MaybeSent | Replaceable => Deliver,
-                Unsent | Late | Cancelled => ReleaseGrant,
+                Unsent | Late | Abandoned => ReleaseGrant,
             };
             assert_eq!(react(state, Granted), taken);
         }
@@ -273,13 +273,13 @@ mod tests {
     #[test]
     fn only_a_missing_answer_to_a_cancelled_request_closes_a_session() {
         let closing = pairs(|_, _, action| action == CloseSession);
-        assert_eq!(closing, [(Cancelled, Deadline)]);
+        assert_eq!(closing, [(Abandoned, Deadline)]);
     }
 
     #[test]
     fn a_caller_that_is_gone_is_told_nothing() {
         let told =
-            pairs(|state, _, action| state == Cancelled && matches!(action, Fail(_) | Deliver));
+            pairs(|state, _, action| state == Abandoned && matches!(action, Fail(_) | Deliver));
         assert_eq!(told, []);
     }
 

@@ -77,7 +77,7 @@ impl Contact {
 }
 
 /// Turns the poll of a user's watch into one that a leader answers at once.
-pub(super) fn ask_for_answer(call: &mut Call) {
+pub(super) fn make_poll_immediate(call: &mut Call) {
     let Call::Repeatable(RepeatableCall { request, .. }) = call else {
         return;
     };

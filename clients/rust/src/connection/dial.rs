@@ -126,7 +126,11 @@ impl Dialer {
 
     /// Returns the reason to report for a connection that was dialled in `generation`. A refusal
     /// of credentials that have been replaced since then must not fail any call.
-    pub(crate) fn review(&self, reason: &DisconnectReason, generation: u64) -> DisconnectReason {
+    pub(crate) fn reason_to_report(
+        &self,
+        reason: &DisconnectReason,
+        generation: u64,
+    ) -> DisconnectReason {
         if reason.is_about_credentials() {
             self.reload();
             if self.generation() != generation {
@@ -144,7 +148,7 @@ impl Dialer {
     }
 
     /// Returns the mute address that may explain the error of a call, and logs the hint once.
-    pub(crate) fn explain(&self, error: &Error) -> Option<String> {
+    pub(crate) fn mute_address_for(&self, error: &Error) -> Option<String> {
         let address = self.mute_address().clone();
         let address = address.filter(|_| matches!(error, Error::NotConnected))?;
         if !self.has_logged_hint.swap(true, Ordering::Relaxed) {

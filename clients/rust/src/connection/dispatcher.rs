@@ -186,8 +186,8 @@ impl Dispatcher {
                 Route::Wait(until) => until,
             };
             if now >= deadline {
-                let error = self.state().routes.unserved();
-                self.settings.dialer.explain(&error);
+                let error = self.state().routes.unserved_error();
+                self.settings.dialer.mute_address_for(&error);
                 return Err(error);
             }
             let until = until.map_or(deadline, |until| until.min(deadline));
@@ -257,11 +257,11 @@ impl Dispatcher {
         self.notify();
     }
 
-    /// See [`Routes::accepted`].
-    pub(crate) fn accepted(&self) {
+    /// See [`Routes::credentials_accepted`].
+    pub(crate) fn credentials_accepted(&self) {
         let mut state = self.state();
         state.was_accepted = true;
-        state.routes.accepted();
+        state.routes.credentials_accepted();
     }
 
     /// Returns whether refused credentials have worked before, so that a rotation is likely.
@@ -292,14 +292,14 @@ impl Dispatcher {
             let found = timeout_at(home, Instant::now() + duration, found).await;
             let routes = &self.state().routes;
             if found.is_none() && !routes.has_leader_by_alias(Instant::now()) {
-                return routes.unserved();
+                return routes.unserved_error();
             }
         }
     }
 
     /// Returns once the client needs more connections soon: it lacks the leader or a majority, and
     /// holds a grant or has a call in flight.
-    pub(crate) async fn demanded(&self) {
+    pub(crate) async fn until_dial_is_urgent(&self) {
         let mut changed = self.changed.subscribe();
         while self.state().routes.is_well_connected() {
             // The sender lives as long as `self`.
@@ -343,7 +343,7 @@ impl Dispatcher {
     }
 
     /// Returns once the client is closed and its tasks have ended, or work only for running jobs.
-    pub(crate) async fn close_ended(&self) {
+    pub(crate) async fn until_close_completes(&self) {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         let ended = async {
             self.lifecycle.reached(ClientPhase::FinishingJobs).await;
@@ -443,7 +443,7 @@ impl Dispatcher {
         let mut ended = Vec::new();
         {
             let mut state = self.state();
-            state.routes.tell_all(message);
+            state.routes.send_to_all(message);
             let mut queue = std::mem::take(&mut state.queue);
             while let Some(call) = queue.pop() {
                 match is_meant(&call) {
@@ -467,9 +467,11 @@ impl Dispatcher {
                 let refusal = state
                     .routes
                     .refusal()
-                    .filter(|reason| state.outlasts(&call, reason));
-                let error =
-                    refusal.map_or_else(|| state.routes.unserved(), |reason| reason.clone().into());
+                    .filter(|reason| state.keeps_waiting(&call, reason));
+                let error = refusal.map_or_else(
+                    || state.routes.unserved_error(),
+                    |reason| reason.clone().into(),
+                );
                 failed.push((call, error));
             }
             let route_from = state.send_queued(now, &mut failed);
@@ -582,7 +584,7 @@ impl Carrier for Dispatcher {
             let mut state = self.state();
             let queued = state.queue.remove(owner);
             if queued.is_none() {
-                state.routes.tell_all(|| SessionMessage::Cancel(owner));
+                state.routes.send_to_all(|| SessionMessage::Cancel(owner));
             }
             queued
         };
@@ -653,7 +655,7 @@ impl RoutesAndQueue {
                 None
             }
             Route::Unavailable(reason) => {
-                if !self.outlasts(&call, &reason) {
+                if !self.keeps_waiting(&call, &reason) {
                     return Some((call, reason.into()));
                 }
                 self.queue.push(call);
@@ -683,7 +685,7 @@ impl RoutesAndQueue {
     }
 
     /// Returns whether `call` waits for the next connection although all failed for `reason`.
-    fn outlasts(&self, call: &Call, reason: &DisconnectReason) -> bool {
+    fn keeps_waiting(&self, call: &Call, reason: &DisconnectReason) -> bool {
         let is_rotation = self.was_accepted && reason.is_about_credentials();
         match call {
             Call::Acquire(call) => is_rotation && call.claim.terms.retries && !call.immediate,
@@ -702,7 +704,7 @@ impl RoutesAndQueue {
     fn reject_queued(&mut self, reason: &DisconnectReason, failed: &mut Vec<(Call, Error)>) {
         let mut queue = std::mem::take(&mut self.queue);
         while let Some(call) = queue.pop() {
-            match self.outlasts(&call, reason) {
+            match self.keeps_waiting(&call, reason) {
                 true => self.queue.push(call),
                 false => failed.push((call, reason.clone().into())),
             }

@@ -74,7 +74,7 @@ impl KeyPoller {
                     return Ok(state.to_vec());
                 }
                 Err(Error::Busy) if self.ticket_permit.is_some() => return Err(Error::Busy),
-                Err(error) if may_pass(&error, dispatcher) => {
+                Err(error) if is_transient(&error, dispatcher) => {
                     dispatcher.pause_until(Instant::now() + RETRY_PAUSE).await;
                 }
                 Err(error) => return Err(error),
@@ -106,7 +106,7 @@ impl KeyPoller {
             match &state {
                 Ok(_) => contact.set(true, &self.key),
                 Err(Error::Busy | Error::ClientCapacity) => {}
-                Err(error) if may_pass(error, dispatcher) => contact.set(false, &self.key),
+                Err(error) if is_transient(error, dispatcher) => contact.set(false, &self.key),
                 Err(_) => {}
             }
             return state;
@@ -141,7 +141,7 @@ impl KeyPoller {
 }
 
 /// Returns whether a watch continues after `error`.
-fn may_pass(error: &Error, dispatcher: &Dispatcher) -> bool {
+fn is_transient(error: &Error, dispatcher: &Dispatcher) -> bool {
     error.is_temporary()
         || matches!(error, Error::Auth | Error::Protocol) && dispatcher.expects_new_credentials()
 }

@@ -75,7 +75,7 @@ pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
                 end.reason
             }
             Err(reason) => {
-                dispatcher.disconnected(index, dialer.review(&reason, generation));
+                dispatcher.disconnected(index, dialer.reason_to_report(&reason, generation));
                 reason
             }
         };
@@ -87,7 +87,7 @@ pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
             () = sleep(pause(failures, random, PAUSE_MAX)) => {}
             () = async {
                 sleep(pause(failures, random, PAUSE_IN_DEMAND_MAX)).await;
-                dispatcher.demanded().await;
+                dispatcher.until_dial_is_urgent().await;
             } => {}
         }
         if reason.is_about_credentials() {

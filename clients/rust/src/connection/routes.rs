@@ -231,7 +231,7 @@ impl Routes {
     }
 
     /// Returns the error of a call whose time is over before a session could take it.
-    pub(crate) fn unserved(&self) -> Error {
+    pub(crate) fn unserved_error(&self) -> Error {
         if self.is_connected() {
             return Error::NoLeader;
         }
@@ -257,9 +257,9 @@ impl Routes {
     }
 
     /// Sends every session the same message.
-    pub(crate) fn tell_all(&self, message: impl Fn() -> SessionMessage) {
+    pub(crate) fn send_to_all(&self, message: impl Fn() -> SessionMessage) {
         for node in &self.nodes {
-            node.tell(message());
+            node.send(message());
         }
     }
 
@@ -299,7 +299,7 @@ impl Routes {
         // A firewall that forgot one connection has probably forgotten all, unless another one has
         // brought news of a leader. Finding them dead one by one would take seconds for each.
         if is_dead && self.connected_leader().is_none() {
-            self.tell_all(|| SessionMessage::ReplaceIfIdle);
+            self.send_to_all(|| SessionMessage::ReplaceIfIdle);
         }
         self.update_leaderless(now);
     }
@@ -345,7 +345,7 @@ impl Routes {
         // Not only the former leader: a node that was tried without an announcement has calls, too.
         for (index, node) in self.nodes.iter().enumerate() {
             if index != leader {
-                node.tell(SessionMessage::Superseded);
+                node.send(SessionMessage::Superseded);
             }
         }
         self.leader = Some(leader);
@@ -371,7 +371,7 @@ impl Routes {
     }
 
     /// A node has accepted the credentials.
-    pub(crate) fn accepted(&mut self) {
+    pub(crate) fn credentials_accepted(&mut self) {
         self.refusal = None;
     }
 
@@ -573,7 +573,7 @@ impl KnownNode {
         self.is_connected() && !self.is_outdated()
     }
 
-    fn tell(&self, message: SessionMessage) {
+    fn send(&self, message: SessionMessage) {
         if let NodeConnection::Up(connected) = &self.connection {
             // A session that has ended needs no message.
             let _ = connected.session.send(message);

@@ -99,7 +99,7 @@ pub(crate) async fn run(
         accepted: false,
         served: false,
         closing: false,
-        input_ended: false,
+        is_half_closed: false,
         dispatcher,
     };
     if session.dispatcher.settings.requires_cluster {
@@ -149,7 +149,7 @@ struct Session {
     /// True once the client is being closed.
     closing: bool,
     /// True once this end has said that it sends nothing more.
-    input_ended: bool,
+    is_half_closed: bool,
 }
 
 impl Session {
@@ -262,7 +262,7 @@ impl Session {
     fn take_reply(&mut self, reply: Envelope<Reply>, now: Instant) -> Result<(), DisconnectReason> {
         if !self.accepted && reply.message != Reply::Error(Reason::AuthFailed) {
             self.accepted = true;
-            self.dispatcher.accepted();
+            self.dispatcher.credentials_accepted();
         }
         match &reply.message {
             Reply::Moved(address) => self.dispatcher.moved(self.index, address),
@@ -293,7 +293,7 @@ impl Session {
                 match message {
                     SessionMessage::Call(mut call) => {
                         if !self.served && !self.dispatcher.has_leader() {
-                            contact::ask_for_answer(&mut call);
+                            contact::make_poll_immediate(&mut call);
                         }
                         self.pending.submit(call, now);
                     }
@@ -325,7 +325,7 @@ impl Session {
     }
 
     fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), DisconnectReason> {
-        if self.input_ended {
+        if self.is_half_closed {
             // What is asked now goes to the next connection.
             return Ok(());
         }
@@ -358,18 +358,18 @@ impl Session {
                 Poll::Ready(Err(_)) => return Err(DisconnectReason::Lost),
             }
         }
-        self.end_input(cx)
+        self.half_close(cx)
     }
 
     /// Tells the server, when the client is being closed and nothing but acquires without a caller
     /// is left, that no more will come. The server then drops those that queue, and closes the
     /// connection once it has said what became of the others. So a caller that gives up knows
     /// after one round trip that no grant is left behind.
-    fn end_input(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
-        if self.closing && !self.unflushed && self.pending.has_only_cancelled() {
+    fn half_close(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
+        if self.closing && !self.unflushed && self.pending.has_only_abandoned() {
             match Pin::new(&mut self.stream).poll_shutdown(cx) {
                 Poll::Pending => {}
-                Poll::Ready(Ok(())) => self.input_ended = true,
+                Poll::Ready(Ok(())) => self.is_half_closed = true,
                 Poll::Ready(Err(_)) => return Err(DisconnectReason::Lost),
             }
         }
@@ -407,7 +407,11 @@ impl Session {
                 "connection ended"
             );
         }
-        let reported = self.dispatcher.settings.dialer.review(&reason, generation);
+        let reported = self
+            .dispatcher
+            .settings
+            .dialer
+            .reason_to_report(&reason, generation);
         self.dispatcher.disconnected(self.index, reported);
         self.messages.close();
         let refused_hello = self.pending.is_greeting()

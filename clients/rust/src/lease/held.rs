@@ -104,7 +104,7 @@ struct LeaseState {
     now: ClockReading,
     validity: LeaseValidity,
     /// The caller's maximum hold.
-    hold: Option<LeaseValidity>,
+    max_hold: Option<LeaseValidity>,
     policy: LossPolicy,
     /// One work budget, counted from when the caller got the ticket.
     budget: Option<LeaseValidity>,
@@ -137,7 +137,7 @@ impl LeaseState {
 
     fn remaining(&self) -> Duration {
         let remaining = self.left(self.validity);
-        match (self.loss, self.hold) {
+        match (self.loss, self.max_hold) {
             (Some(_), _) => Duration::ZERO,
             (None, Some(hold)) => remaining.min(self.left(hold)),
             (None, None) => remaining,
@@ -147,28 +147,32 @@ impl LeaseState {
     /// Returns the time until the lease counts as lost, unless it is renewed.
     fn until_loss(&self) -> Duration {
         match self.policy {
-            LossPolicy::DefaultNotice(_) if self.may_still_try() => self.remaining(),
+            LossPolicy::DefaultNotice(_) if self.awaits_renewal_try() => self.remaining(),
             LossPolicy::Notice(notice) | LossPolicy::DefaultNotice(notice) => {
                 let remaining = self.remaining();
                 // At a maximum hold nothing has failed, so work within its budget may finish.
-                let budget = self.budget.filter(|_| self.keeps_budget || self.is_final());
+                let budget = self
+                    .budget
+                    .filter(|_| self.keeps_budget || self.reaches_max_hold());
                 let budget_left = budget.map_or(Duration::ZERO, |budget| self.left(budget));
                 remaining
                     .saturating_sub(notice)
                     .max(budget_left.min(remaining))
             }
-            LossPolicy::UntilRefused if self.loss.is_some() || self.is_final() => self.remaining(),
-            LossPolicy::UntilRefused => self.hold.map_or(LONG_TIME, |hold| self.left(hold)),
+            LossPolicy::UntilRefused if self.loss.is_some() || self.reaches_max_hold() => {
+                self.remaining()
+            }
+            LossPolicy::UntilRefused => self.max_hold.map_or(LONG_TIME, |hold| self.left(hold)),
         }
     }
 
-    fn may_still_try(&self) -> bool {
-        self.tried_ticks < TRY_TICKS && !self.is_final()
+    fn awaits_renewal_try(&self) -> bool {
+        self.tried_ticks < TRY_TICKS && !self.reaches_max_hold()
     }
 
     fn is_in_doubt(&self) -> bool {
         matches!(self.policy, LossPolicy::DefaultNotice(notice) if self.remaining() <= notice)
-            && self.may_still_try()
+            && self.awaits_renewal_try()
     }
 
     /// Returns a time span of this `length` that begins now.
@@ -181,8 +185,11 @@ impl LeaseState {
     }
 
     /// Returns whether a renewal would add nothing.
-    fn is_final(&self) -> bool {
-        self.is_capped || self.hold.is_some_and(|hold| self.validity.outlasts(&hold))
+    fn reaches_max_hold(&self) -> bool {
+        self.is_capped
+            || self
+                .max_hold
+                .is_some_and(|hold| self.validity.outlasts(&hold))
     }
 }
 
@@ -193,7 +200,7 @@ impl HeldLease {
             state: Mutex::new(LeaseState {
                 now: grant.validity.since,
                 validity: grant.validity,
-                hold: None,
+                max_hold: None,
                 policy: LossPolicy::Notice(Duration::ZERO),
                 budget: None,
                 keeps_budget: false,
@@ -251,7 +258,7 @@ impl HeldLease {
     }
 
     pub(crate) fn hold_remaining(&self) -> Option<Duration> {
-        self.state().hold.map(|hold| hold.remaining())
+        self.state().max_hold.map(|hold| hold.remaining())
     }
 
     pub(crate) fn notice(&self) -> Duration {
@@ -328,12 +335,12 @@ impl HeldLease {
 
     /// Ends the lease after `length` from now at the latest.
     pub(crate) fn limit_hold(&self, length: Duration) {
-        self.change(|state| state.hold = Some(state.starting_now(length)));
+        self.change(|state| state.max_hold = Some(state.starting_now(length)));
     }
 
     /// Returns the lease to ask for: `full`, or less if the maximum hold ends before that.
     pub(crate) fn next_lease(&self, full: Lease) -> Lease {
-        let hold = self.state().hold;
+        let hold = self.state().max_hold;
         let seconds = hold.and_then(|hold| u8::try_from(whole_seconds(hold.remaining())?).ok());
         let shorter = seconds.and_then(|seconds| Lease::from_seconds(seconds.max(1)).ok());
         shorter.map_or(full, |shorter| shorter.min(full))
@@ -353,7 +360,7 @@ impl HeldLease {
     }
 
     /// Takes the server's refusal of a renewal.
-    pub(crate) fn refuse(&self) {
+    pub(crate) fn renewal_refused(&self) {
         self.change(|state| self.lose(state, Loss::Refused));
     }
 
@@ -366,7 +373,7 @@ impl HeldLease {
     /// Returns true when no more than `rest` is left and a renewal would help, or false when the
     /// lease is lost.
     pub(crate) async fn renewal_due(&self, rest: Duration, home: &Handle) -> bool {
-        self.wait(home, |state| match state.is_final() {
+        self.wait(home, |state| match state.reaches_max_hold() {
             true => state.until_loss(),
             false => state
                 .until_loss()
@@ -428,7 +435,7 @@ impl HeldLease {
         let mut state = self.lock();
         state.now = state.validity.clock.now();
         if state.loss.is_none() && state.until_loss().is_zero() {
-            let loss = match (state.policy, state.is_final()) {
+            let loss = match (state.policy, state.reaches_max_hold()) {
                 (LossPolicy::Notice(_) | LossPolicy::DefaultNotice(_), false) => Loss::Expired,
                 _ => Loss::MaxHold,
             };

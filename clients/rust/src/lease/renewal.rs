@@ -88,7 +88,7 @@ impl RenewableGrant {
             Ok(renewed) => held.extend(renewed, lease),
             Err(error) => {
                 if matches!(error, Error::LockLost | Error::Forbidden) {
-                    held.refuse();
+                    held.renewal_refused();
                 }
                 return Err(error);
             }

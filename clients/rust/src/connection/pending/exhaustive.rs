@@ -282,7 +282,7 @@ impl Trial {
             Step::DropCaller(index) => {
                 self.acquire(index).caller = None;
                 self.table().cancel(owner(index), now);
-                self.claims[index].end();
+                self.claims[index].end_without_ticket();
             }
             Step::Write => self.write(),
             Step::Grant(index) => self.grant(index),
@@ -474,7 +474,7 @@ impl Trial {
                 "the start of the lease"
             );
             assert_eq!(released, []);
-            assert!(self.claims[index].keep());
+            assert!(self.claims[index].end_with_ticket());
             self.kept[index] = true;
         } else {
             assert!(matches!(answer, None | Some(Err(Error::Indeterminate))));
@@ -590,7 +590,7 @@ impl Trial {
                 continue;
             };
             // The caller has no time for another attempt.
-            self.claims[index].end();
+            self.claims[index].end_without_ticket();
             if self.kept[index] || self.level == Level::One {
                 assert!(!self.is_withdrawn(index), "it would end a ticket");
             } else if call.is_at_server() || self.orphaned[index] {

@@ -87,7 +87,7 @@ pub(crate) struct PendingRequests {
     /// True if the server may have announced itself as the leader, which it does before it serves.
     may_have_led: bool,
     /// The server's address, if it must belong to a cluster and has announced no leader yet.
-    unproven: Option<String>,
+    unproven_address: Option<String>,
 }
 
 impl PendingRequests {
@@ -114,19 +114,19 @@ impl PendingRequests {
             repeatables: PendingRepeatables::default(),
             answered: None,
             may_have_led: false,
-            unproven: None,
+            unproven_address: None,
         }
     }
 
     /// Refuses the server at `address` if it turns out to be a single one.
     pub(crate) fn require_cluster(&mut self, address: String) {
-        self.unproven = Some(address);
+        self.unproven_address = Some(address);
     }
 
     /// Asks for the server's level. Otherwise the first call that needs to know it does.
     pub(crate) fn greet(&mut self, now: Instant) {
         self.negotiation
-            .greet(asker(&mut self.releases, &mut self.queue, now));
+            .greet(token_0_sender(&mut self.releases, &mut self.queue, now));
     }
 
     /// Returns whether the hello has no answer.
@@ -168,7 +168,7 @@ impl PendingRequests {
             }
             UnwrittenRequest::Release(_) | UnwrittenRequest::Repeatable(_) => true,
         };
-        let ask = asker(&mut self.releases, &mut self.queue, now);
+        let ask = token_0_sender(&mut self.releases, &mut self.queue, now);
         match self.negotiation.place(needs_level_4, ask) {
             Placement::Send => self.queue.push_back(unwritten),
             Placement::Hold => self.held.push_back(unwritten),
@@ -189,7 +189,7 @@ impl PendingRequests {
     }
 
     /// Places the held requests again, after news about the level.
-    fn negotiated(&mut self, now: Instant) {
+    fn place_held(&mut self, now: Instant) {
         for unwritten in std::mem::take(&mut self.held) {
             self.place(unwritten, now);
         }
@@ -255,7 +255,7 @@ impl PendingRequests {
     }
 
     /// Returns whether there are requests, and all of them are acquires whose caller is gone.
-    pub(crate) fn has_only_cancelled(&self) -> bool {
+    pub(crate) fn has_only_abandoned(&self) -> bool {
         self.acquires.len() > 0 && !self.acquires.has_callers() && !self.has_others()
     }
 
@@ -277,7 +277,7 @@ impl PendingRequests {
 
     /// Returns whether there is anything to write at `now`.
     pub(crate) fn has_output(&self, now: Instant) -> bool {
-        let timers = [self.next_probe(), self.next_ping()];
+        let timers = [self.next_level_1_probe(), self.next_ping()];
         !self.queue.is_empty()
             || self.liveness.is_probe_due()
             || self.keep_alive.is_due()
@@ -293,9 +293,9 @@ impl PendingRequests {
         offset: u64,
         now: Instant,
     ) {
-        if self.next_probe().is_some_and(|due| due <= now) {
+        if self.next_level_1_probe().is_some_and(|due| due <= now) {
             self.remove_leftovers();
-            asker(&mut self.releases, &mut self.queue, now)(PROBE_KEY);
+            token_0_sender(&mut self.releases, &mut self.queue, now)(PROBE_KEY);
         }
         let (at, has_level_4) = (self.clock.now(), self.negotiation.has_level_4());
         while out.len() < bytes_max {
@@ -340,7 +340,7 @@ impl PendingRequests {
     }
 
     /// Returns the time of the next probe of level 1, if one is needed.
-    fn next_probe(&self) -> Option<Instant> {
+    fn next_level_1_probe(&self) -> Option<Instant> {
         let only_waits = self.releases.len() == 0 && self.acquires.has_callers();
         // An acquire may have been sent before the level rose.
         let has_unclaimed = self.acquires.has_unclaimed() || !self.negotiation.has_level_4();
@@ -352,7 +352,7 @@ impl PendingRequests {
         let acquire = self.acquires.next_deadline();
         let release = self.releases.next_deadline();
         // If the time of these two has come, they wait for the socket.
-        let probe = self.next_probe().filter(|due| *due > now);
+        let probe = self.next_level_1_probe().filter(|due| *due > now);
         let ping = self.next_ping().filter(|due| *due > now);
         let repeatable = self.repeatables.next_deadline();
         let liveness = self.liveness.next_tick();
@@ -405,7 +405,7 @@ impl PendingRequests {
         }
         match reply {
             Reply::Granted { token, owner, key } => {
-                self.granted(token, owner, key, None, &attributes)?
+                self.handle_grant(token, owner, key, None, &attributes)?
             }
             Reply::Claimed {
                 token,
@@ -414,7 +414,7 @@ impl PendingRequests {
                 key,
             } => {
                 let waited = Duration::from_millis(waited_ms.into());
-                self.granted(token, owner, key, Some(waited), &attributes)?;
+                self.handle_grant(token, owner, key, Some(waited), &attributes)?;
             }
             Reply::Refused { owner, cause, key } if self.acquires.contains(owner) => {
                 let error = Error::of_refusal(&attributes);
@@ -432,7 +432,7 @@ impl PendingRequests {
                         return Err(DisconnectReason::Protocol);
                     }
                 };
-                self.not_acquired(owner, &key, event, Some(cause), error)?;
+                self.handle_refusal(owner, &key, event, Some(cause), error)?;
             }
             Reply::Refused { owner, key, .. } if !self.repeatables.contains(owner) => {
                 // The identity may not release. A release by token gets `N` for that.
@@ -467,14 +467,14 @@ impl PendingRequests {
                     .releases
                     .answer(Token::new(0), &hello, ReleaseOutcome::NotCurrent);
                 self.negotiation.offered(level);
-                self.negotiated(now);
+                self.place_held(now);
                 return Ok(NodeNews::Nothing);
             }
             Reply::TimedOut { owner, key } => {
-                self.not_acquired(owner, &key, AcquireEvent::TimedOut, None, None)?;
+                self.handle_refusal(owner, &key, AcquireEvent::TimedOut, None, None)?;
             }
             Reply::Busy { owner, key } => {
-                self.not_acquired(owner, &key, AcquireEvent::Busy, None, None)?
+                self.handle_refusal(owner, &key, AcquireEvent::Busy, None, None)?
             }
             Reply::Released { token, key } => {
                 self.release_answered(token, &key, ReleaseOutcome::Released)?;
@@ -484,11 +484,11 @@ impl PendingRequests {
                 let awaited = self.negotiation.awaited();
                 if awaited.is_some_and(|number| !self.releases.contains(number)) {
                     self.negotiation.declined();
-                    self.negotiated(now);
+                    self.place_held(now);
                 }
             }
             Reply::Leader(address) => {
-                self.unproven = None;
+                self.unproven_address = None;
                 return Ok(NodeNews::Leader(address));
             }
             // Only the nodes of a cluster say these, and such a node announces itself before it
@@ -510,7 +510,7 @@ impl PendingRequests {
     /// If `reply` answers an acquire and proves a single server where a cluster is required, ends
     /// that acquire and returns true.
     fn refuse_single_server(&mut self, reply: &Reply, now: Instant) -> bool {
-        let Some(address) = &self.unproven else {
+        let Some(address) = &self.unproven_address else {
             return false;
         };
         let (owner, key, token) = match reply {
@@ -533,7 +533,7 @@ impl PendingRequests {
                 .insert_local(key.clone(), token, Some(entry.permit()), now);
             self.queue.push_back(UnwrittenRequest::Release(number));
         }
-        entry.settle();
+        entry.mark_not_granted();
         entry.claim.note_refusal(Cause::Forbidden);
         entry.fail(Error::InvalidInput(format!(
             "{address} is a single server, which shares no locks with the other addresses: list \
@@ -543,7 +543,7 @@ impl PendingRequests {
     }
 
     /// Takes an `A`, or a `g` with the time that its request `waited`.
-    fn granted(
+    fn handle_grant(
         &mut self,
         token: Token,
         owner: Owner,
@@ -596,7 +596,7 @@ impl PendingRequests {
         Ok(())
     }
 
-    fn not_acquired(
+    fn handle_refusal(
         &mut self,
         owner: Owner,
         key: &Key,
@@ -610,7 +610,7 @@ impl PendingRequests {
             return Err(DisconnectReason::Protocol);
         }
         let entry = self.acquires.remove(owner).expect("it has a state");
-        entry.settle();
+        entry.mark_not_granted();
         if let AcquireAction::Fail(failure) = action {
             if let Some(cause) = cause {
                 entry.claim.note_refusal(cause);
@@ -659,7 +659,7 @@ impl PendingRequests {
 }
 
 /// Returns a function that queues a release of token 0.
-fn asker(
+fn token_0_sender(
     releases: &mut PendingReleases,
     queue: &mut VecDeque<UnwrittenRequest>,
     now: Instant,

@@ -58,8 +58,8 @@ impl Routes {
         for node in &mut self.nodes {
             if node.named() == Some(former) && !node.is_outdated() {
                 node.set_outdated(true);
-                node.tell(SessionMessage::Superseded);
-                node.tell(SessionMessage::Outdated);
+                node.send(SessionMessage::Superseded);
+                node.send(SessionMessage::Outdated);
             }
         }
         let nodes = &self.nodes;

@@ -240,11 +240,11 @@ fn a_reason_that_is_not_known_ends_no_waiting_and_is_told_in_the_end() {
     f.disconnect(0, unknown);
     f.disconnect(1, DisconnectReason::Lost);
     assert_eq!(f.choice(0), Err("wait".into()), "it may pass");
-    let error = f.routes.unserved();
+    let error = f.routes.unserved_error();
     assert!(error.is_definitive(), "nothing was sent");
     assert!(matches!(error, Error::UnknownReason { reason, .. } if reason == "not today"));
     f.connect(1);
-    assert!(matches!(f.routes.unserved(), Error::NoLeader));
+    assert!(matches!(f.routes.unserved_error(), Error::NoLeader));
 }
 
 #[test]
@@ -253,9 +253,9 @@ fn a_node_that_refused_was_reached() {
         let mut f = Fixture::new(2);
         f.disconnect(0, DisconnectReason::Lost);
         f.disconnect(1, refusal);
-        assert!(matches!(f.routes.unserved(), Error::NoLeader));
+        assert!(matches!(f.routes.unserved_error(), Error::NoLeader));
         f.disconnect(1, DisconnectReason::Lost);
-        assert!(matches!(f.routes.unserved(), Error::NotConnected));
+        assert!(matches!(f.routes.unserved_error(), Error::NotConnected));
     }
 }
 
