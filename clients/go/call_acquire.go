@@ -35,7 +35,8 @@ type claim struct {
 	wasBacklogged bool
 }
 
-// acquire runs one call. If it returns an error, any grant that the call may have got is ended in the background.
+// acquire runs one call. If it returns an error, any grant that the call may have got is ended in the background. The
+// exception is a grant at level 1 whose reply was lost: that has no claim, and stays until its lease expires.
 func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
 	claim := &claim{key: r.key, mayUseBacklog: r.retries && r.holder == "" && !r.isJob}
 	if _, err := rand.Read(claim.id[:]); err != nil {
@@ -62,9 +63,9 @@ func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
 	return grant{}, err
 }
 
-// makeAttempts makes attempts until one is granted, an error is final, or the call's deadline has passed. An attempt
-// whose node refused the session is always repeated on another. After a lost connection or a busy server, only a call
-// with Retry continues.
+// makeAttempts makes attempts until one is granted, an error is final, or the call's deadline has passed. If a node
+// refuses the session while the call has time left, the call makes another attempt, even without Retry. After a lost
+// connection or a busy server, only a call with Retry continues.
 func (c *connections) makeAttempts(ctx context.Context, r request, claim *claim) (grant, error) {
 	// wasQueued is true once an attempt has waited in a leader's queue. isLost is true if an attempt without the claim
 	// may have been granted. No later reply tells what became of such an attempt.

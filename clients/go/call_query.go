@@ -6,7 +6,8 @@ package ticketing
 //   - runQuery sends a query to the leader, and sends it again whenever its session ends or the leader changes.
 //   - The session's methods match replies to the queries that were sent. They run with the lock mu of the connections
 //     held, except for handleOverdue, which takes it.
-//   - The backend's methods, from release on, each build one kind of query and interpret its reply.
+//   - The rest of the file has the backend's calls, such as release and renew. They build queries and interpret the
+//     replies.
 //
 // Frames are identified by their op, a letter. connection_wire.go lists them.
 
@@ -36,7 +37,8 @@ type query struct {
 	token uint64
 	// claim is set for a withdrawal, and for a release by token and claim.
 	claim *claim
-	// replyOp is the op of the reply that means success.
+	// replyOp is the op of the expected reply. A refusal may come instead, or "not current" for a release by token
+	// alone.
 	replyOp byte
 	// frame appends the request to out. owner is the id that the reply will carry.
 	frame func(out []byte, owner uint64) []byte
@@ -419,7 +421,8 @@ func (c *connections) step(ctx context.Context, deadline time.Time, s step) (ste
 	} else if err != nil {
 		return stepAnswer{}, err
 	}
-	// The reply's last byte is 1 if the state is durable. For a run, the byte before it is 1 if there is a record.
+	// The last byte of the reply's header is 1 if the state is durable. For a run, the byte before it is 1 if there is
+	// a record.
 	done := stepAnswer{attributes: result.replyAttributes, isVolatile: byte(result.detail) == 0 && s.kind != stepNameRun}
 	done.StickyGrant = StickyGrant{result.second, Forever, result.replyAttributes.slot(s.limit)}
 	_, done.label, _ = strings.Cut(result.body, " ")

@@ -1,7 +1,8 @@
 package ticketing
 
 // This file has a client's settings. It reads them from the environment and from files, and checks them for New.
-// input.go parses the text of those variables and files. The auth token is kept out of everything that prints a Config.
+// input.go parses the text of those variables and files. Printing a Config hides its auth token, with one exception:
+// see Secret.
 
 import (
 	"crypto/tls"

@@ -26,7 +26,7 @@ const (
 // attributes are those of one request or reply, as they are sent: "+name value\n" for each.
 type attributes string
 
-// attribute encodes one attribute. Join several with +.
+// attribute encodes one attribute. Concatenate the results to send several.
 func attribute(name string, value any) attributes {
 	return attributes(fmt.Sprintf("+%s %v\n", name, value))
 }

@@ -285,7 +285,7 @@ func reset(conn net.Conn) {
 }
 
 // isTLSFault reports whether err means that the other end does not speak TLS, or that its certificate is not accepted.
-// A network error may pass, so it does not count.
+// A network error may be temporary, so it does not count.
 func isTLSFault(err error) bool {
 	var network net.Error
 	// Nor does a closed connection count: a full or stopping server closes it, and so does a proxy without a backend.

@@ -15,7 +15,7 @@ package ticketing
 //     server keeps its connection. Silence is counted in ticks, so a pause of this process counts as only one.
 //
 // An idle session is checked when it becomes outdated, which means that it still names a leader that another node has
-// stopped naming:
+// stopped naming. That applies only if the old or the new leader's address is not configured (see routes):
 //
 //   - Its machine may have rebooted, and the dead connection would never announce that its node now leads. So the
 //     session writes one keep-alive, which such a machine answers with a reset. It waits one tick first, because a
@@ -106,7 +106,7 @@ func (s *session) isIdle() bool {
 }
 
 // beforeAcquire starts the heartbeat for an attempt. It sends the first ping ahead of the request, because the server
-// watches only a session that has pinged.
+// drops the waiters of a silent session only if that session has pinged.
 func (s *session) beforeAcquire() {
 	if !s.isPinging {
 		s.isPinging = true

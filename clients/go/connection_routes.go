@@ -82,7 +82,8 @@ type node struct {
 	// named is the address in the last announcement on this connection. A refusal that names the leader sets
 	// announcement and leader, but not named.
 	named string
-	// isOutdated is true if the connection still names a leader that another connection has stopped naming.
+	// isOutdated is true if the connection still names a leader that another connection has stopped naming. A change of
+	// leader between two configured addresses outdates nothing.
 	isOutdated bool
 }
 
@@ -197,7 +198,8 @@ func (r *routes) disconnected(index int, refused bool, now time.Time) {
 	r.updateLeaderless(now)
 }
 
-// hurry lets choose try the connected nodes at once, because an overdue renewal cannot wait for leaderTimeout.
+// hurry lets choose try the connected nodes at once, because an overdue renewal cannot wait for leaderTimeout. Outdated
+// connections still wait.
 func (r *routes) hurry() {
 	for i := range r.nodes {
 		r.nodes[i].isDue = true
@@ -284,7 +286,7 @@ func (r *routes) moved(source int, address string, now time.Time) int {
 }
 
 // markServed notes that the node's lock table has replied. The search for a leader ends, and this node gets the next
-// requests unless a connected node counts as the leader.
+// requests, unless its connection is outdated or a connected node counts as the leader.
 func (r *routes) markServed(index int) {
 	r.nodes[index].refused = false
 	for i := range r.nodes {
@@ -325,8 +327,8 @@ func (r *routes) choose(now time.Time) (*session, time.Time) {
 			}
 			continue
 		}
-		// It is this node's turn, so its announcement counts again. A leader that can still be true is a better guess
-		// than the node itself.
+		// It is this node's turn, so its announcement counts again. If a usable announcement names a leader, try that
+		// leader in place of this node.
 		n.isOutdated = false
 		if leader := r.announcedLeader(); leader != none {
 			r.leader, r.leaderlessSince = leader, time.Time{}

@@ -4,8 +4,8 @@ package ticketing
 // each get the same key from a different one.
 //
 // The leader of a cluster announces itself before it serves. So a grant or a timeout on a connection without any
-// announcement proves a single server. The default list is exempt, because its first address is also that of `ticketing
-// serve`.
+// announcement proves a single server. The default list is exempt, because its first address is also that of
+// `ticketing serve`.
 
 import (
 	"sort"

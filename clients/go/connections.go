@@ -7,7 +7,8 @@ package ticketing
 // each change. The rest of the file closes the client, explains why no session was found, and passes the nodes'
 // announcements of a leader to the routes.
 //
-// Methods that do not take mu themselves need it to be held.
+// Call route, use and the methods of the interface backend without mu, because they take it. The other methods in this
+// file need it to be held.
 
 import (
 	"context"
@@ -429,7 +430,8 @@ func (c *connections) leaderAnnounced(source int, address string) {
 	if address != c.referredTo {
 		c.referredTo = ""
 	}
-	// Sessions that still name the former leader may be dead, so their requests move and the heartbeat checks them.
+	// A session that this announcement makes outdated (see routes) may be dead, so its requests move and the heartbeat
+	// checks it.
 	for _, outdated := range c.routes.compareAnnouncement(source, address, time.Now()) {
 		outdated.moveRequests()
 		outdated.scheduleKeepAlive()

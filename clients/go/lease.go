@@ -107,7 +107,7 @@ func hold(c *Client, g grant) *holding {
 	defer t.mu.Unlock()
 	now := readClocks()
 	c.ownKeys.add(g, now)
-	// Only the backend of a MemoryClient calls this function, as when a test calls Expire.
+	// Only the backend of a MemoryClient uses this callback, as when a test calls Expire.
 	t.endBackendHold = c.backend.hold(g, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()

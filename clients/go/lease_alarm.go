@@ -3,8 +3,8 @@ package ticketing
 // This file has the timer that wakes a ticket for its renewals and its lost signal.
 //
 // Go's timers stop while the machine sleeps, but the lease keeps running on the server. So once a second, one sweep for
-// the whole process reads the clocks of lease_clock.go, which count sleep, and corrects the timers that are due. A
-// ticket itself then needs no timer event and no system call between its renewals.
+// the whole process reads the clocks of lease_clock.go, which count sleep on Linux, and corrects the timers that are
+// due. A ticket itself then needs no timer event and no system call between its renewals.
 
 import (
 	"sync"

@@ -139,7 +139,7 @@ func (t *holding) watchIfDue() time.Duration {
 	return Forever
 }
 
-// stopRenewing stops automatic renewal and the watch. The ticket stays valid for the rest of its lease.
+// stopRenewing stops automatic renewal and the watch. The ticket stays valid until its lost signal is due.
 func (t *holding) stopRenewing() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -155,8 +155,8 @@ func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options 
 	}
 }
 
-// stepDeadline returns the deadline for a step of this call. A step gets at least tryTimeout, because a grant may
-// arrive at the very end of the wait.
+// stepDeadline returns the deadline for a step that follows the wait for a short grant. Such a step gets at least
+// tryTimeout, because a grant may arrive at the very end of the wait.
 func (r request) stepDeadline() time.Time {
 	if least := time.Now().Add(tryTimeout); least.After(r.deadline) {
 		return least
