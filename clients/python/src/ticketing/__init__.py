@@ -11,6 +11,17 @@ For programs that use asyncio::
 An outcome is never guessed: :attr:`Error.is_definitive` says whether it is certain that nothing is held.
 """
 
+# The design is shared by all five libraries, and docs/internals/LIBRARIES.md describes it. In Python:
+#
+# - Calls, sessions and renewals all run in one event loop, so their state needs no mutex. The asyncio client uses the
+#   application's loop. The blocking client runs the same code in a thread of its own (_runner.py).
+# - One standby thread for each process renews the leases of asyncio clients whose loop is blocked (_lease/standby.py).
+#   It has its own connections.
+# - Threads share grants and tickets without a mutex. A lease's term is replaced in one assignment, so either of two
+#   racing renewals leaves a safe deadline (_lease/grant.py).
+# - A forked child drops its parent's threads and connections, and makes its own (_forks.py).
+# - The blocking client's calls and awaited releases run without asyncio tasks, to save turns of the loop (_eager.py).
+
 from ._api.client import Client, current_ticket
 from ._api.ticket import Leadership, Ticket, TicketSet
 from ._backend import Holder, ReleaseOutcome, StickyGrant

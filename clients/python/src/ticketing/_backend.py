@@ -1,4 +1,8 @@
-"""The interface between a client and the source of its locks: real servers, or a table in memory."""
+"""The interface between a client and the source of its locks, which is called its *backend*.
+
+``_call/remote.py`` implements it for real servers, and ``testing.py`` with a table in memory. Tickets, renewals and
+jobs use only this interface, so they work alike with both. Every ``deadline`` is a time on the event loop's clock.
+"""
 
 from __future__ import annotations
 
@@ -58,42 +62,48 @@ class Backend(Protocol):
     spare_watches: int
 
     def acquiring(self) -> contextlib.AbstractContextManager[None]:
-        """Returns a context whose end :meth:`close` waits for, because grants may be given back until then."""
+        """Returns a context manager that surrounds an acquire. :meth:`close` waits for its end, because the acquire may
+        still have grants to give back."""
 
     async def acquire(self, key: bytes, request: Request) -> Grant:
         """Acquires a lock. If the call is cancelled, a grant that arrives later is released."""
 
     async def renew(self, grant: Grant, deadline: float) -> None:
-        """Extends or ends the grant, according to the answer. Without an answer it raises."""
+        """Sends one renewal. Extends the grant if the server agrees, and marks it as lost if the server refuses. It
+        raises if no reply arrives by the deadline."""
 
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
-        """Returns the holders once their version differs from ``version``, or after ``wait_s``. It raises
-        :class:`NoLeader` if no leader has had the poll for ``patience`` seconds, or the answer is that late."""
+        """Returns the holders once their version differs from ``version``, or after ``wait_s`` seconds. It raises
+        :class:`NoLeader` if it cannot reach a leader for ``patience`` seconds, or the reply is that much overdue."""
 
     def release(
         self, key: bytes, token: int, grant: Grant | None = None, *, is_awaited: bool = False
     ) -> asyncio.Future[ReleaseOutcome]:
-        """Starts a release, which continues whether or not it is awaited. Do not cancel the future. With ``grant`` it
-        ends that grant only, even if another one has the same token. With ``is_awaited`` the caller must pass the
-        future to ``_eager.shield`` before it waits for anything else, and only that may start it."""
+        """Starts a release, which continues whether or not it is awaited. Do not cancel the future.
+
+        With ``grant`` it ends only that grant, even if another one has the same token. ``is_awaited`` saves turns of
+        the loop: the release may then not start until the future is passed to ``_eager.shield``, which the caller must
+        do before it waits for anything else."""
 
     async def stick(self, command: Command, deadline: float) -> StickyGrant:
-        """Extends the name's grant, or converts a short one. It raises :class:`LockLost` if there is neither, and
-        :class:`HeldByName` if the command is an acquire that is stricter than the name's grant."""
+        """Extends the sticky grant of a holder name, or converts a short grant into one. It raises :class:`LockLost` if
+        neither exists, and :class:`HeldByName` if the command is an acquire that is stricter than the name's grant."""
 
     async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
         """Returns the token of the name's grant, if it has one. It raises :class:`HeldByName` if another identity
         holds the key under that name. Every error is definitive."""
 
     async def unstick(self, command: Command, deadline: float) -> ReleaseOutcome:
-        """Releases the name's grant."""
+        """Releases the sticky grant of a holder name."""
 
     async def name_run(self, command: Command, request: Request) -> Attributes:
-        """Asks for the run that a schedule names, within the wait of ``request``. Every error is definitive."""
+        """Asks the server which run of a schedule a call belongs to, within the wait of ``request``. Every error is
+        definitive."""
 
     async def step(self, command: Command, deadline: float) -> tuple[str | None, Attributes]:
-        """Takes a step of a run. Returns the label of its record if that precludes the work, and the reply's
-        attributes. It raises :class:`LockLost` if the job's grant has ended."""
+        """Begins or finishes a run. Returns the label of the run's record, and the reply's attributes. After a begin,
+        the label is None unless a record precludes the work. It raises :class:`LockLost` if the job's grant has
+        ended."""
 
     async def wait_ready(self, timeout: float) -> None:
         """Returns once requests are served."""
@@ -102,7 +112,7 @@ class Backend(Protocol):
         """Returns whether closing would end a call, a release or the renewal of a lock."""
 
     async def drain(self) -> None:
-        """Waits, for a limited time, until no lock without a holder is left to release."""
+        """Waits, for a limited time, for the releases and withdrawals in flight, and for grants to be given back."""
 
     def end_calls(self) -> None:
         """Ends all calls but renewals, releases and the finishes of runs, and refuses new ones."""
@@ -111,4 +121,4 @@ class Backend(Protocol):
         """Ends the calls, drains, and frees all resources."""
 
     def close_without_loop(self) -> None:
-        """Frees what can be freed after the event loop was closed."""
+        """Frees what can still be freed after the event loop was closed."""

@@ -1,7 +1,8 @@
 """Makes a forked child forget its parent's threads and connections.
 
-``os.fork`` runs a hook for that. uWSGI forks from C, and by default runs no hooks. So each call, each close and the
-exit handler first compare the process id.
+Each module with such state registers a reset with :func:`on_fork`. ``os.fork`` runs a hook that calls them all. But
+uWSGI forks from C, and by default runs no hooks. So each call, each close and the exit handler first call
+:func:`check`, which compares the process id.
 """
 
 from __future__ import annotations
@@ -12,9 +13,11 @@ from collections.abc import Callable
 
 _RESETS: list[Callable[[], None]] = []
 
-#: One for each process id, because an inherited mutex may be held by a thread that no longer exists.
+#: The mutex for the resets. Each process id has its own, because an inherited mutex may be held by a thread that no
+#: longer exists.
 _MUTEXES: dict[int, RLock] = {}
 
+#: The process to which the library's state belongs.
 _process = os.getpid()
 
 
@@ -24,7 +27,7 @@ def on_fork(reset: Callable[[], None]) -> None:
 
 
 def check() -> None:
-    """Handles a fork that ran no hooks."""
+    """Runs the resets if this process comes from a fork that ran no hooks."""
     if _process != os.getpid():
         # Several threads may make their first calls at once.
         with _MUTEXES.setdefault(os.getpid(), RLock()):
@@ -41,7 +44,7 @@ def _reset() -> None:
     global _process
     for reset in _RESETS:
         reset()
-    # Last, because other threads then skip the mutex.
+    # Set this last, because other threads skip the mutex as soon as they see it.
     _process = os.getpid()
 
 

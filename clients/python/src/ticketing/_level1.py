@@ -1,11 +1,15 @@
-"""The adapter for protocol level 1, which serves any node below level 4. The rest of the client is written for claims.
+"""Lets the client take plain locks from an older server. Any server below protocol level 4 is treated as level 1.
 
-It sends an acquire as ``A``, and translates the replies ``A`` and ``B`` to ``g`` and ``b``. Such a server stores no
-claim, so a grant is given back and released by its token alone, and nothing can be renewed, shared or watched.
+The rest of the client is written for claims. Each session has an :class:`Adapter`, which encodes an attempt in the old
+form, and translates the old grant and busy replies into their new forms. Such a server stores no claim, so a grant is
+released by its token alone, and nothing can be renewed, shared or watched.
 
-An ``A`` does not report how long its request waited. But servers answer in the order in which they decide, so a release
-that is answered before the grant was also sent before the grant. While an acquire waits, a probe is sent each second: a
-release of token 0, which changes nothing. The lease counts from the newest one that was answered.
+An old grant does not report how long its request waited, which the client needs in order to count the lease. So while
+an acquire waits, the adapter sends a *probe* each second: a release of token 0, which changes nothing. Servers reply in
+the order in which they decide. So if a probe is answered before the grant, the lease began after that probe was sent.
+
+For example, an acquire is sent at 0 s and granted at 7.4 s. The last probe before that was sent at 7 s, so the client
+counts the lease from 7 s.
 """
 
 from __future__ import annotations
@@ -39,12 +43,14 @@ class Connection(Protocol):
 
 
 class _Unclaimed(Claim):
-    """Stands in for the claim of ``call`` during one attempt."""
+    """Stands in for the claim ``call`` during one attempt at level 1. The attempt cannot be withdrawn, so it counts as
+    a stray one of the real claim, and an unused grant is released by its token."""
 
     is_stored = False
 
     def __init__(self, call: Claim, release: Release) -> None:
         super().__init__(call.key, lambda _: None)
+        # No later attempt can replace this one's grant, so closing must wait for its reply as soon as no caller does.
         self.is_unwanted = True
         self._call = call
         self._release = release
@@ -63,7 +69,7 @@ class Adapter:
     def __init__(self, connection: Connection, release: Release) -> None:
         self._connection = connection
         self._release = release
-        #: The time at which each unanswered ``A`` was sent, by its owner.
+        #: The time at which each unanswered acquire was sent, by its owner id.
         self._sent_at: dict[int, clock.Reading] = {}
         self._timer: asyncio.TimerHandle | None = None
 
@@ -74,7 +80,8 @@ class Adapter:
     def acquire(
         self, claim: Claim, request: Request, wait_s: int, owner: int, now: clock.Reading
     ) -> tuple[Claim, bytes]:
-        """Returns the claim and the frame for an attempt. Its label is dropped."""
+        """Returns the stand-in claim and the frame for an attempt, and starts the probes. The label is dropped."""
+        # Explicit renewal, shared locks, permits and sticky locks all need a newer server.
         if (request.renew and request.plain_budget is None) or request.limit > 1 or request.holder:
             raise unsupported()
         self._sent_at[owner] = now
@@ -84,10 +91,13 @@ class Adapter:
     def translate(self, reply: wire.Reply) -> wire.Reply:
         """Returns the reply in its form of level 4."""
         op, numbers, key = reply.op, reply.numbers, reply.body
+        # Only the replies to an acquire concern the adapter: a grant, "busy" and a timeout.
         if op not in "ABT":
             return reply
         sent_at, served_after = self._sent_at.pop(numbers[-1], None), self._connection.served_after
         if op == "A":
+            # The request waited at least until the newest answered probe was sent. Of the two clocks in a reading, the
+            # one with the shorter wait is the safe one.
             waited = (
                 0
                 if sent_at is None or served_after is None
@@ -97,6 +107,7 @@ class Adapter:
         return wire.Reply("b", (*numbers, wire.Cause.UNKNOWN), key) if op == "B" else reply
 
     def end(self) -> None:
+        """Stops the probes, because the session has ended."""
         self._sent_at.clear()
 
     def _probe(self) -> None:

@@ -1,13 +1,15 @@
-"""The event loop of the client's own thread, and how other threads hand it a call.
+"""The event loop of the client's own thread, with a cheap way for other threads to hand it a callback.
 
-``call_soon_threadsafe`` costs three system calls, an exception and two handles. On Linux, the selector runs a submitted
-callback itself after one write to an eventfd. Elsewhere, under gevent and before Python 3.10, asyncio's way is used.
+The blocking client hands over every call, and asyncio's ``call_soon_threadsafe`` costs three system calls, an exception
+and two handles. So on Linux, ``submit`` queues the callback and writes once to an eventfd, and the loop's selector runs
+the callback itself. Elsewhere, under gevent and before Python 3.10, ``submit`` is ``call_soon_threadsafe``.
 
 Handles:
 
 - A lost wake-up. Each callback is queued before its own write, and each write wakes an edge-triggered epoll.
 - A call that overtakes what an earlier one has scheduled. A callback runs at once only if the loop has nothing ready.
-- A write that races with closing, and could reach a file that reuses the descriptor. The last user closes it.
+- A write that races with closing, and could reach a file that reuses the descriptor. The eventfd is closed only when no
+  thread refers to it any more.
 """
 
 from __future__ import annotations
@@ -27,7 +29,8 @@ from . import _threads
 
 
 class Loop(asyncio.SelectorEventLoop):
-    """Ignores the program's loop policy, because uvloop does not survive a fork."""
+    """A selector loop with :attr:`submit`. It ignores the program's loop policy, because uvloop does not survive a
+    fork."""
 
     #: Has the loop run a callback in the caller's context. Any thread may call this until the loop is closed.
     submit: Callable[[Callable[[], object]], object]
@@ -42,6 +45,7 @@ class Loop(asyncio.SelectorEventLoop):
             self.submit = self.call_soon_threadsafe
 
     def _timer_handle_cancelled(self, handle: Any) -> None:
+        """Extends the private method that asyncio calls when a timer is cancelled."""
         super()._timer_handle_cancelled(handle)  # type: ignore[misc]
         # An idle loop still refers to the last timer that it has discarded. The timer's context would keep alive a
         # client that is stored there, as in Flask's `g`.
@@ -49,11 +53,12 @@ class Loop(asyncio.SelectorEventLoop):
 
 
 class _Wakeup:
-    """An eventfd. It is never read, because its 64-bit counter cannot fill up."""
+    """An eventfd that is closed with the last reference to it. It is never read, because its 64-bit counter cannot fill
+    up."""
 
     def __init__(self) -> None:
         self.fd = os.eventfd(0)
-        # The exit handler that sends the last releases still needs it.
+        # Do not close it at exit, because the exit handler that sends the last releases still needs it.
         weakref.finalize(self, os.close, self.fd).atexit = False
 
 
@@ -68,6 +73,8 @@ class _Selector(selectors.BaseSelector):
         self._epoll.register(self._wakeup.fd, select.EPOLLIN | select.EPOLLET)
 
     def submit(self, callback: Callable[[], object]) -> None:
+        """Queues a callback with the caller's context, and wakes the loop. Any thread may call this."""
+        # The local reference keeps the descriptor open, even if the loop is closed before the write.
         wakeup = self._wakeup
         if wakeup is None:
             raise RuntimeError("the event loop is closed")
@@ -75,16 +82,18 @@ class _Selector(selectors.BaseSelector):
         os.eventfd_write(wakeup.fd, 1)
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        """Waits for events, runs the submitted callbacks, and returns the descriptors that are ready."""
         ready = []
         for fd, flags in self._epoll.poll(timeout, len(self._keys) + 1):
             if key := self._keys.get(fd):
-                # An error or a hang-up counts as both.
+                # An error or a hang-up counts as both readable and writable.
                 readable = selectors.EVENT_READ if flags != select.EPOLLOUT else 0
                 writable = selectors.EVENT_WRITE if flags != select.EPOLLIN else 0
                 ready.append((key, (readable | writable) & key.events))
-        # Those that arrive meanwhile wait for the next turn, so that busy callers cannot hold up a renewal.
+        # Callbacks that arrive meanwhile wait for the next turn, so that busy callers cannot hold up a renewal.
         for _ in range(len(self._submitted)):
             callback, context = self._submitted.popleft()
+            # asyncio passes a timeout of 0 when it has work ready, which this callback must not overtake.
             if timeout == 0:
                 asyncio.get_running_loop().call_soon(callback, context=context)
                 continue

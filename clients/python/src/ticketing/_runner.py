@@ -1,18 +1,23 @@
 """A thread with an event loop. The blocking client runs in one, and so do the asyncio client's standby renewals.
 
-Faults handled:
+A :class:`Runner` owns the thread. A :class:`Call` carries one coroutine to it, and blocks the caller until the result
+is ready. Handles:
 
 - A forked child has no copy of the thread. So the thread starts at the first call of each process.
-- A caller can be interrupted at any moment, also when its result is ready. So a call can be undone afterwards.
-- A call that races with ``stop`` must end. It is either submitted before the loop is told to stop, and then
-  completes or is cancelled, or it is refused.
-- The thread is a daemon, so the program could exit before a release is sent. An exit handler waits for it, and
-  first for interrupted calls, which withdraw their requests only when the cancellation reaches them.
-- A finalizer can call the client where no answer can come. Daemon threads have stopped once the interpreter shuts down,
-  so calls are refused then. The garbage collector also runs in the thread itself, which must never wait: a release or
-  a close continues in the background, and other calls are refused. And it runs in a caller that holds a lock which the
-  thread needs, such as a log handler's, so the wait for a release or a close has a limit.
+- A caller can be interrupted at any moment, even when its grant is ready. So a call can be *undone*: it is cancelled,
+  or its result is given back.
+- A call that races with ``stop`` must end. It is either submitted before the loop is told to stop, and then completes
+  or is cancelled, or it is refused.
+- The thread is a daemon, so the program could exit before a release is sent. An exit handler waits for the releases. It
+  first waits for interrupted calls, which withdraw their requests only when the cancellation reaches them.
 - The thread can fail. It then ends the calls that wait for it, and later ones are refused.
+
+A finalizer can call the client in three places where waiting would hang:
+
+- During the interpreter's shutdown, when daemon threads have stopped. Calls are refused then.
+- In the runner's own thread. A release or a close continues in the background, and other calls are refused.
+- In a thread that holds a lock which the runner needs, such as a log handler's. So the wait for a release or a close
+  has a time limit.
 """
 
 from __future__ import annotations
@@ -43,8 +48,8 @@ UNDO_TIMEOUT = 5.0
 #: Seconds for which a caller waits for a release or a close. The longest, a release by name, is tried for 10 s.
 CLEANUP_TIMEOUT = 15.0
 
-#: The threads of all runners, because two of them could otherwise wait for each other. A thread-local would not do:
-#: if eventlet patches after this import, all green threads share it.
+#: The ids of all runners' threads. None of them may wait for a call, or two could wait for each other. A thread-local
+#: would not do: if eventlet patches after this import, all green threads share it.
 _RUNNER_THREADS: set[int] = set()
 
 _CLOSED = "the client is closed"
@@ -57,36 +62,41 @@ class Runner:
     """Runs coroutines for any thread."""
 
     def __init__(self) -> None:
-        #: Runs when the program exits. The thread keeps it alive, so it must not refer to the client.
+        #: Waits for the last releases when the program exits. The thread keeps it alive, so it must not refer to the
+        #: client.
         self.drain: Callable[[], Coroutine[Any, Any, None]] | None = None
         #: The reason why calls are refused; empty until they are.
         self._refusal = ""
-        # A signal handler may call the client while its thread holds this. gevent does not patch this class.
+        # Guards the start and the end of the thread. It is reentrant, because a signal handler may call the client
+        # while its thread holds the mutex. gevent does not patch this class.
         self._mutex = RLock()
-        #: The loop, and a function that waits for its thread.
+        #: The loop, and a function that waits for the end of its thread; None until the thread is started.
         self._running: tuple[Loop, Callable[[], object]] | None = None
         #: The calls in progress. Only the thread uses this.
         self._flows: set[asyncio.Future[Any]] = set()
-        #: Those that were cancelled and are not undone yet.
+        #: The calls that were cancelled, and have not ended yet.
         self._undoing: set[asyncio.Future[Any]] = set()
-        #: The calls whose callers have not been woken. Whoever removes one wakes its caller.
+        #: For each call whose caller has not been woken, the function that wakes it. Whoever removes an entry calls it.
         self._waiting: dict[Call[Any], Callable[[], object]] = {}
         _RUNNERS.add(self)
 
     def submit(self, callback: Callable[[], object]) -> None:
-        """Has the thread call ``callback``."""
-        # Before the mutex, which a stopped thread may hold.
+        """Has the thread call ``callback``, and starts the thread if necessary. It raises :class:`Closed` once the
+        runner has ended."""
+        # Check this before taking the mutex, which a daemon thread may have held when it was stopped.
         if sys.is_finalizing():
             raise Closed("the interpreter is shutting down, which stops the client: locks end with their leases")
         with self._mutex:
             if self._refusal:
                 raise Closed(self._refusal)
-            # The loop would keep the caller's context alive, and with it a client that is stored there.
+            # Start the thread in an empty context. The loop would keep the caller's alive, and with it a client that is
+            # stored there.
             loop = contextvars.Context().run(self._start) if self._running is None else self._running[0]
             loop.submit(callback)
 
     def post(self, callback: Callable[[], object]) -> bool:
-        """Like :meth:`submit`, for a finalizer: it takes no lock and starts no thread. Returns False without one."""
+        """Like :meth:`submit`, for a finalizer: it takes no lock and starts no thread. Returns False if no thread
+        runs."""
         running = self._running
         if running is None or self._refusal:
             return False
@@ -97,8 +107,10 @@ class Runner:
         return True
 
     def _start(self) -> Loop:
+        """Creates the loop, and starts its thread. The caller holds the mutex."""
         loop = Loop()
-        # First, because eventlet runs other green threads during the start, and the mutex takes them all for one.
+        # Set this before the thread starts. eventlet runs other green threads meanwhile, and the mutex lets them in
+        # because they share one real thread. They must not start a second loop.
         self._running = loop, lambda: None
         try:
             self._running = loop, _threads.start("ticketing", lambda: self._serve(loop))
@@ -131,13 +143,15 @@ class Runner:
         raise Indeterminate(f"{cause}, so this call continues in the background")
 
     def stop(self, close: Callable[[], Coroutine[Any, Any, bool]]) -> None:
-        """Runs ``close`` if the thread was started, and ends the thread unless that returns False."""
+        """Runs ``close`` if the thread was started, and then ends the thread. If ``close`` returns False, a job is
+        still running, and the thread stays."""
         if sys.is_finalizing():
             # The exit handler has sent the last releases, and the system closes the connections.
             return
         _forks.check()
         if _is_runner():
-            # Not through `threading`, whose locks the code that the collector has interrupted may hold.
+            # A runner's thread must not wait, so a new thread does the stopping. It is not started through `threading`,
+            # because the code that the garbage collector has interrupted may hold that module's locks.
             _threads.original("_thread", "start_new_thread")(self.stop, (close,))
             return
         with self._mutex:
@@ -167,6 +181,7 @@ class Runner:
                 loop.submit(loop.stop)
 
     def _serve(self, loop: Loop) -> None:
+        """The thread's main function: runs the loop until it is stopped, and then cancels what is left."""
         thread = _threads.ident()
         _RUNNER_THREADS.add(thread)
         try:
@@ -174,7 +189,7 @@ class Runner:
             loop.run_until_complete(_cancel_other_tasks(self._flows))
             loop.close()
         except BaseException as error:
-            # First, so that a new call is either refused or woken below.
+            # Set the refusal first, so that a new call is either refused or woken below.
             self._refusal = f"the client's thread has failed: {error!r}"
             for call in list(self._waiting):
                 self._wake(call)
@@ -187,6 +202,7 @@ class Runner:
             wake()
 
     async def _before_exit(self) -> None:
+        """Waits for the interrupted calls to be undone, and then for the releases."""
         if self._undoing:
             await asyncio.wait(self._undoing, timeout=UNDO_TIMEOUT)
         if self.drain is not None:
@@ -196,6 +212,7 @@ class Runner:
 class Call(Generic[Result]):
     """One coroutine, from the caller's thread to the runner's and back."""
 
+    #: Set once the runner's thread has begun the call.
     _flow: _eager.Flow[Result]
 
     def __init__(self, runner: Runner, start: Callable[[], Coroutine[Any, Any, Result]]) -> None:
@@ -204,6 +221,7 @@ class Call(Generic[Result]):
         self._start = start
 
     def run(self) -> Result:
+        """Starts the call, blocks until it has ended, and returns its result."""
         if _is_runner():
             raise RuntimeError(f"{_CANNOT_WAIT}: only a release or a close is possible here")
         self.submit()()
@@ -220,7 +238,9 @@ class Call(Generic[Result]):
         return wait
 
     def result(self) -> Result:
+        """Returns the result or raises the error, once the caller was woken."""
         if not hasattr(self, "_flow") or not self._flow.done() or self._flow.cancelled():
+            # The thread has stopped or failed before the call could complete.
             raise Closed(self._runner._refusal or _CLOSED)
         try:
             return self._flow.result()
@@ -231,12 +251,14 @@ class Call(Generic[Result]):
             raise error.with_traceback(None)
 
     def _begin(self) -> None:
+        """Starts the coroutine, in the runner's thread."""
         flow = self._flow = _eager.Flow(self._start(), asyncio.get_running_loop())
         self._runner._flows.add(flow)
         _eager.when_done(flow, self._end)
         flow.start()
 
     def _end(self, flow: asyncio.Future[Result]) -> None:
+        """Wakes the caller, because the coroutine has ended."""
         self._runner._wake(self)
         self._runner._flows.remove(flow)
 
@@ -249,6 +271,7 @@ class Call(Generic[Result]):
                 give_back(task.result())
 
         def cancel() -> None:
+            # Callbacks run in order, so the call has not begun only if it was never submitted, or failed to start.
             if not hasattr(self, "_flow"):
                 return
             if self._flow.cancel():
@@ -267,6 +290,7 @@ def may_wait() -> bool:
 
 
 def _is_runner() -> bool:
+    """Returns whether the current thread belongs to any runner."""
     return _threads.ident() in _RUNNER_THREADS
 
 
@@ -279,6 +303,7 @@ async def _cancel_other_tasks(flows: set[asyncio.Future[Any]]) -> None:
 
 @atexit.register
 def _drain_at_exit() -> None:
+    """Lets each blocking client send its last releases before the program exits."""
     _forks.check()
     for runner in list(_RUNNERS):
         if runner._running is not None and runner.drain is not None:
@@ -287,6 +312,7 @@ def _drain_at_exit() -> None:
 
 
 def _forget_threads_in_child() -> None:
+    """Resets each runner in a forked child, so that its next call starts a new thread."""
     _RUNNER_THREADS.clear()
     for runner in _RUNNERS:
         INHERITED.append((runner._running, runner._flows, runner._waiting))

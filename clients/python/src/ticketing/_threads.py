@@ -1,10 +1,11 @@
-"""Threads of the operating system, also in a program that gevent has patched.
+"""Starts real threads, and waits for them, even in a program that gevent has patched.
 
 gevent turns threads into greenlets. An event loop in a greenlet runs only when the application yields, and asyncio
-reports it as running in all other greenlets. Django then refuses queries, and no second loop can start.
+reports it as running in all other greenlets. Django then refuses queries, and no second loop can start. So the client
+uses the original functions that gevent has replaced.
 
 Under eventlet the client's thread is a green one, like the program's own, because eventlet's locks do not work between
-real threads. Either library may patch after this module is imported, so nothing that they replace is kept here.
+real threads. Either library may patch after this module is imported, so whatever they replace is looked up at each use.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ _PATCHED_MODULES = ("threading", "selectors", "select", "socket")
 
 
 def is_patched() -> bool:
+    """Returns whether gevent has patched a module that affects the client's thread or its event loop."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and any(map(monkey.is_module_patched, _PATCHED_MODULES))
 
@@ -38,7 +40,7 @@ def original(module: str, name: str) -> Any:
 
 
 def start(name: str, run: Callable[[], object]) -> Callable[[], object]:
-    """Starts a daemon thread. Returns a function that waits for its end, unless gevent is in use."""
+    """Starts a daemon thread. Returns a function that waits for its end, or under gevent one that does nothing."""
     if is_patched():
         original("_thread", "start_new_thread")(run, ())
         return lambda: None
@@ -53,9 +55,12 @@ def ident() -> int:
 
 
 def latch() -> tuple[Callable[..., bool], Callable[[], object]]:
-    """Returns a function that blocks this thread or greenlet, and one with which any thread unblocks it, once. The
-    first takes an optional ``timeout`` in seconds, and returns False if that has expired."""
-    # A thread without a hub has no other greenlets to run. A new hub would keep two descriptors after its thread ends.
+    """Returns a pair of functions for a single wake-up: ``wait`` and ``wake``.
+
+    ``wait`` blocks this thread or greenlet until any thread calls ``wake``. It takes an optional ``timeout`` in
+    seconds, and returns False if that has expired."""
+    # A gevent *hub* schedules the greenlets of one thread. A thread without one has no other greenlets to run, so it
+    # can block on a real lock. A new hub would keep two descriptors open after its thread ends.
     hub = sys.modules["gevent._hub_local"].get_hub_if_exists() if is_patched() else None
     if hub is None:
         lock = original("_thread", "allocate_lock")()

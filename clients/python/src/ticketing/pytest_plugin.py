@@ -71,6 +71,7 @@ def ticketing_client(ticketing_server: Server) -> Iterator[blocking.Client]:
 
 
 def _has_started(process: subprocess.Popen[bytes], server: Server) -> bool:
+    """Waits until the server answers a request. Returns False if it exits first, or takes too long."""
     for _ in range(START_TIMEOUT):
         if process.poll() is not None:
             break

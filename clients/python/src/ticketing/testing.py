@@ -94,29 +94,39 @@ class BlockingMemoryClient(blocking.Client):
 
 
 class _Entry(NamedTuple):
-    #: The lease as the holder counts it, and as the table does.
+    """One holder of a key in the table."""
+
+    #: The lease as the holder counts it. This is the object in its ticket.
     grant: Grant
+    #: The lease as the table counts it. The two can differ, as a client's and a server's do.
     lease: Grant
     request: Request
-    #: The holder of a sticky grant.
+    #: The holder name of a sticky grant; empty for any other.
     name: bytes = b""
 
 
 class _Table:
-    """The backend. The first waiter of a key waits for its holders, the others for their turn."""
+    """The backend of the in-memory clients. ``Backend`` describes its methods, and it follows a server's rules.
 
-    #: The latest token of any table, because the clock may be coarse, or frozen by a test.
+    It has no timers: a lease has expired once ``_holders`` leaves it out. Each waiting call checks its key again
+    whenever the table changes or a lease runs out. The first waiter of a key waits for its holders, the others for
+    their turn."""
+
+    #: The latest token of any table. A new table starts no lower, because the clock may be coarse, or frozen by a test.
     _latest_token = 0
 
     def __init__(self) -> None:
-        # The table stands in for the watches of tickets.
+        # Tickets need no watch here, because `_notice_release` tells them directly.
         self.spare_watches = 0
+        #: The errors that ``fail_next`` has queued.
         self.failures: deque[Error] = deque()
         self._held: dict[bytes, list[_Entry]] = {}
+        #: The waiters of each key in their order, each as a placeholder object.
         self._queues: dict[bytes, deque[object]] = {}
         self._changed: asyncio.Future[None] | None = None
-        #: For each job, the id and the attempts of its latest run if that has no record, and its last success.
+        #: For each job whose latest run has no record: that run's id, and its number of attempts.
         self._attempts: dict[bytes, tuple[bytes, int]] = {}
+        #: For each job, the attribute that names its last successful run.
         self._successes: dict[bytes, Attributes] = {}
         self._token = max(time.time_ns() // 1000, _Table._latest_token)
         self._is_closing = False
@@ -127,6 +137,7 @@ class _Table:
     async def acquire(self, key: bytes, request: Request) -> Grant:
         while self.failures:
             failure = self.failures.popleft()
+            # A call that retries would make another attempt. An immediate try does not retry a busy server, though.
             if not request.retry or (request.is_immediate and failure.is_definitive):
                 raise failure
         loop = asyncio.get_running_loop()
@@ -138,6 +149,7 @@ class _Table:
                 holders = self._holders(key)
                 if request.holder and any(holder.name == request.holder for holder in holders):
                     raise HeldByName
+                # The strictest limit of this request and of all holders applies.
                 limit = min(each.limit for each in (request, *(holder.request for holder in holders)))
                 if len(holders) < limit and queue[0] is place:
                     return self._grant(key, request)
@@ -149,6 +161,8 @@ class _Table:
             self._notify()
 
     def _grant(self, key: bytes, request: Request) -> Grant:
+        """Adds a holder with the next token and the lowest free slot. Withdrawing its claim frees it, unless it has
+        become sticky."""
         self._token += 1
         _Table._latest_token = max(self._token, _Table._latest_token)
         token, now = self._token, clock.now()
@@ -172,6 +186,7 @@ class _Table:
         while True:
             self._check_open()
             holders = [Holder(grant.token, request.label.decode()) for grant, _, request, _ in self._holders(key)]
+            # The hash of the holders serves as their version, which is never 0.
             current = hash(tuple(holders)) or 1
             if current != version:
                 return current, holders
@@ -183,6 +198,7 @@ class _Table:
         holders = [holder for holder in self._holders(key) if holder.grant.token == token]
         self._free(key, token)
         if holders and grant is None:
+            # This is a release by key and token, of which the holder's ticket knows nothing.
             _notice_release(holders[0])
         outcome: asyncio.Future[ReleaseOutcome] = asyncio.get_running_loop().create_future()
         result = ReleaseOutcome.RELEASED if holders else ReleaseOutcome.NOT_CURRENT
@@ -195,12 +211,15 @@ class _Table:
         return self._stick(command)
 
     def _stick(self, command: Command) -> StickyGrant:
+        """Extends the name's grant (``named``), or else makes the short grant with the command's token sticky."""
         key = command.key
         named = self._find(key, command.name)
         short = self._find(key, b"", command.token) if command.token else None
+        # An acquire by name carries its limit in the claim's field. It fails if that is stricter than the name's grant.
         if named and command.token == BY_NAME_TOKEN and int.from_bytes(command.claim, "big") < named.request.limit:
             raise HeldByName
         if named and short:
+            # The name has got a grant during this call's wait, so the short one is not needed.
             self._free(key, command.token)
             # Another call has given the name a grant that is not strict enough for this one.
             if short.request.limit < named.request.limit:
@@ -209,6 +228,7 @@ class _Table:
         if old is None:
             raise LockLost("the lock is no longer held")
         lease, seconds, left = old.lease, command.seconds or old.lease.lease_s, old.lease.remaining()
+        # The new lease never ends before the old one would have.
         if old is short or seconds > left:
             lease = Grant(lease.claim, lease.token, seconds, clock.now(), max(0, left - seconds))
         request = old.request if command.label is None else old.request._replace(label=command.label)
@@ -225,6 +245,7 @@ class _Table:
         return await self.release(command.key, named.grant.token if named else 0)
 
     async def name_run(self, command: Command, request: Request) -> Attributes:
+        """Checks the form of the schedule, and names the run as if it had a tick every minute."""
         fields = command.attributes["schedule"].lower().split()
         if len(fields) != 5 and " ".join(fields) not in _MACROS:
             expected = f"five fields (minute, hour, day, month, weekday), or one of {', '.join(_MACROS)}"
@@ -236,6 +257,7 @@ class _Table:
         return {"id": run, **{name: str(seconds) for name, seconds in times.items()}}
 
     async def step(self, command: Command, deadline: float) -> tuple[str | None, Attributes]:
+        """Begins or finishes a run. As at a server, its record is a sticky grant on ``key@id``."""
         if command.step != Step.FINISH:
             self._check_open()
         key = command.key + b"@" + command.name
@@ -243,6 +265,7 @@ class _Table:
         if job is None:
             raise LockLost("the lock is no longer held")
         if record is None and self._holders(key):
+            # An ordinary lock occupies the record's key.
             raise refusal(Cause.LIMIT)
         if record and command.step != Step.FINISH:
             label = record.request.label.decode()
@@ -256,6 +279,7 @@ class _Table:
             attempt += made if latest == command.name else 0
             self._attempts[command.key] = command.name, attempt
         elif "retry" not in command.attributes:
+            # A finish, or a begin with `at_most_once`, writes the record or updates it.
             self._attempts.pop(command.key, None)
             token = 0 if record else self._grant(key, job.request._replace(lease_s=command.seconds)).token
             self._stick(command._replace(key=key, name=_RECORD_HOLDER, token=token))
@@ -274,6 +298,7 @@ class _Table:
         self._notify()
 
     def end(self, key: bytes, loss: Loss) -> bool:
+        """Removes all holders of a key, for ``expire`` or ``force_release``. Returns whether there were any."""
         holders = self._holders(key)
         for holder in holders:
             self._free(key, holder.grant.token)
@@ -308,6 +333,7 @@ class _Table:
             raise Closed("the client is closed")
 
     def _holders(self, key: bytes) -> list[_Entry]:
+        """Returns the holders of a key whose leases have not expired."""
         return [holder for holder in self._held.get(key, []) if holder.lease.remaining() > 0]
 
     async def _wait_for_change(self, key: bytes, deadline: float) -> None:
@@ -325,6 +351,6 @@ class _Table:
 
 
 def _notice_release(holder: _Entry) -> None:
-    """Ends a ticket that would watch its key at a server."""
+    """Tells a ticket that its lock was taken away, if with a real server it would watch its key and notice."""
     if holder.request.renew and holder.request.limit == 1:
         holder.grant.end(Loss.REFUSED)

@@ -1,9 +1,12 @@
-"""Ties a client and its tickets to one event loop at a time, and to one process.
+"""The state that a client shares with its tickets. It ties them to one event loop at a time, and to one process.
 
-Handles: a client that is dropped without ``close``, whose thread and connections would stay for ever. Only the client
-and its tickets refer to their binding, and a renewal keeps its ticket alive. So once the binding is collected, nobody
-can make another call, and no lock is being renewed. The connections then close as soon as the releases that continue in
-the background have ended.
+A :class:`Binding` creates the backend at the first call, and again in a new event loop or a forked child. It also
+closes the client.
+
+A client that is dropped without ``close`` would keep its thread and connections for ever, so the binding has a
+finalizer. Only the client and its tickets refer to their binding, and a renewal keeps its ticket alive. So once the
+binding is collected, nobody can make another call, and no lock is being renewed. The connections then close as soon as
+the releases in the background have ended.
 """
 
 from __future__ import annotations
@@ -42,7 +45,7 @@ class JobCall(Protocol):
     has_begun: bool
 
     def limit_finish(self) -> None:
-        """Notes that the client closes."""
+        """Puts a time limit on a finish in flight, because the client is closing."""
 
 
 class Binding:
@@ -50,9 +53,11 @@ class Binding:
 
     def __init__(self, create_backend: Callable[[], Backend]) -> None:
         self._create_backend = create_backend
+        #: The event loop in use, and its backend; None before the first call.
         self._bound: tuple[asyncio.AbstractEventLoop, Backend] | None = None
         #: None if the event loop is the client's own, which the application cannot block.
         self.standby: Standby | None = Standby(create_backend)
+        #: The thread of a blocking client; None for an asyncio client.
         self._runner: Runner | None = None
         self.holdings = Holdings()
         self._timers: Timers | None = None
@@ -62,11 +67,13 @@ class Binding:
         self.jobs: set[JobCall] = set()
         #: True from the first call of :meth:`close`. Only the jobs that have begun continue.
         self.is_closing = False
+        #: True once the closing is complete.
         self.is_closed = False
         _BINDINGS.add(self)
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        # This runs in any thread, which may hold any lock. So it only hands the closing to the event loop.
+        # A finalizer runs in any thread, which may hold any lock. So this only hands the closing to the event loop.
+        # `is_finalizing` is a default argument because the module's globals may be gone at shutdown.
         if is_finalizing() or self.is_closing or _forks.is_pending():
             return
         bound, runner = self._bound, self._runner
@@ -80,21 +87,23 @@ class Binding:
             if not runner.post(close_later):
                 return
         elif bound is not None:
-            # The sockets of a closed loop are garbage too.
+            # This fails if the loop is closed. Its sockets are then garbage too, and close themselves.
             with contextlib.suppress(RuntimeError):
                 bound[0].call_soon_threadsafe(close_later)
         else:
+            # The client was never used, so there is nothing to close or to warn about.
             return
         advice = "share one client across the program, or close each one"
         warnings.warn(f"a Ticketing client was dropped without close(): {advice}", ResourceWarning, stacklevel=2)
 
     def use_own_thread(self) -> Runner:
-        """Returns the runner in whose event loop all calls must then be made."""
+        """Makes this the binding of a blocking client. Returns the runner in whose event loop all calls must then be
+        made."""
         self.standby, self._runner = None, Runner()
         return self._runner
 
     def backend(self) -> Backend:
-        """Returns the backend of the running event loop."""
+        """Returns the backend of the running event loop, and creates it if necessary."""
         if self.is_closed:
             raise Closed("the client is closed")
         _forks.check()
@@ -105,8 +114,10 @@ class Binding:
                 return backend
             if not bound_loop.is_closed():
                 raise RuntimeError("the client belongs to another event loop: create one client for each loop")
+            # The earlier loop is closed, as after one `asyncio.run`, so the client moves to this one.
             backend.close_without_loop()
-        # The connections outlive this call. With its context, they would keep alive a client that is stored there.
+        # Create the backend in an empty context. Its connections outlive this call, and with the caller's context they
+        # would keep alive a client that is stored there.
         backend = contextvars.Context().run(self._create_backend)
         self._bound = loop, backend
         if self._runner is not None:
@@ -126,9 +137,10 @@ class Binding:
         return timers.call_at(loop.time() + delay, callback)
 
     async def close(self) -> bool:
-        """Returns False if the connections stay open for a job. Each job calls this again when it has ended."""
+        """Closes the client. Returns False if the connections stay open for a running job. Each such job calls this
+        again when it has ended."""
         _forks.check()
-        # First, so that a job that ends meanwhile is either gone below, or sees this.
+        # Set this first, so that a job that ends meanwhile in another thread is either gone below, or sees the flag.
         self.is_closing = True
         if running := [job for job in tuple(self.jobs) if job.has_begun]:
             self.backend().end_calls()
@@ -147,6 +159,7 @@ class Binding:
 
 
 async def _close_when_idle(backend: Backend | None, runner: Runner | None) -> None:
+    """Closes what a dropped client has left behind, once its last releases have ended."""
     if backend is not None:
         while backend.is_in_demand():
             await asyncio.sleep(IDLE_CHECK_PAUSE)
@@ -156,6 +169,8 @@ async def _close_when_idle(backend: Backend | None, runner: Runner | None) -> No
 
 
 def _unbind_in_child() -> None:
+    """Resets each binding in a forked child, so that its next call makes new connections. The parent's jobs do not
+    continue here, so a client that was closing is closed."""
     for binding in _BINDINGS:
         INHERITED.append((binding._bound, binding.standby))
         binding._bound, binding.jobs, binding.is_closed = None, set(), binding.is_closing

@@ -1,4 +1,9 @@
-"""The client for programs that use asyncio: it checks arguments and turns grants into tickets."""
+"""The client for programs that use asyncio. The blocking client wraps it.
+
+Each method checks its arguments, and passes the work on: acquires to ``_call/acquiring.py``, jobs to ``_call/once.py``,
+sticky locks to ``_call/sticky.py``, and the rest to the backend. The helpers at the end run a *block*, which is the
+body of ``async with client.lock(...)``, or a job under its ticket.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +42,7 @@ if TYPE_CHECKING:
 #: Seconds before a watch is retried at a server that has too many.
 WATCH_RETRY_PAUSE = 1.0
 
-#: Seconds without a leader, or by which its answer is late, after which a watch has lost contact.
+#: A watch has lost contact after this many seconds without a leader, or when its reply is this late.
 CONTACT_TIMEOUT = 2.0
 
 ENTERED_TWICE = "the result of lock() or lock_all() can be entered only once: call it again in each with statement"
@@ -171,6 +176,7 @@ class Client:
         work_budget: float | None,
         options: Options,
     ) -> _acquiring.AnyHold:
+        """Acquires the keys with the defaults of a block, which renews. Returns a ticket of the class ``kind``."""
         names = _request.check_keys(keys)
         request = _request.check_block(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
         return await _acquiring.acquire(kind, self._binding, names, request)
@@ -256,10 +262,12 @@ class Client:
                     with run.in_progress():
                         return await _run_job(job, run, work)
                 except GeneratorExit:
+                    # The coroutine is being closed, as by the garbage collector, and may not await anything more.
                     can_wait = False
                     raise
                 finally:
                     if run.must_close and can_wait:
+                        # `close` was called during the job, and has left the connections open for it.
                         await self._binding.close()
 
             return run_once
@@ -356,7 +364,7 @@ class Client:
         options = Options(label=label, renew=True, retry=True)
         request = _request.check(asyncio.get_running_loop().time(), None, lease, work_budget, options)
         while True:
-            # The process may have been paused as the grant arrived.
+            # If the process was paused as the grant arrived, the grant has been given back. Stand again.
             with contextlib.suppress(InsufficientLease):
                 return await _acquiring.acquire(Leadership, self._binding, [name], request)
 
@@ -384,14 +392,16 @@ class Client:
                 on_contact(event)
 
     async def _watch(self, key: str) -> AsyncGenerator[list[Holder] | bool, None]:
-        """Yields each new list of holders, and each change of contact."""
+        """Yields each new list of holders. It also yields False when contact is lost, and True when it is back."""
         name, known, has_contact, patience = _request.check_key(key), 0, True, CONTACT_TIMEOUT
         while True:
             try:
-                # No state has version 0, so a leader replies to that at once.
+                # `known` is the version that was last yielded. No state has version 0, so a leader replies to that at
+                # once, which shows that contact is back.
                 asked = known if has_contact else 0
                 state = await self._binding.backend().poll(name, asked, WATCH_WAIT, math.inf, patience)
             except Forbidden:
+                # `Forbidden` is a kind of `Busy`, but a retry does not help.
                 raise
             except (Busy, NoLeader) as error:
                 if has_contact:
@@ -399,7 +409,7 @@ class Client:
                     has_contact = False
                     yield False
                 await asyncio.sleep(WATCH_RETRY_PAUSE if isinstance(error, Busy) else 0)
-                # On a slow link, a long list would otherwise be late every time.
+                # Allow more time for the next poll. On a slow link, a long list would otherwise be late every time.
                 patience = min(2 * patience, WATCH_WAIT)
                 continue
             patience = CONTACT_TIMEOUT
@@ -440,7 +450,8 @@ class Client:
 
 
 class _Block(contextlib._AsyncGeneratorContextManager[_acquiring.AnyHold]):
-    """What ``asynccontextmanager`` returns. That is a decorator too, so it checks as :meth:`Client.locked` does."""
+    """The result of :meth:`Client.lock`. It extends what ``asynccontextmanager`` returns in two ways: a second entry
+    gets a clear error, and as a decorator it checks the function's result, as :meth:`Client.locked` does."""
 
     _is_entered = False
 
@@ -451,6 +462,8 @@ class _Block(contextlib._AsyncGeneratorContextManager[_acquiring.AnyHold]):
         return super().__aenter__()
 
     def __call__(self, function: AsyncFunction) -> AsyncFunction:
+        """Decorates a function, so that each of its calls runs in a new block."""
+
         @functools.wraps(function)
         async def run_locked(*args: Any, **kwargs: Any) -> Any:
             async with _block(start):
@@ -467,6 +480,7 @@ def _block(start: Callable[[], Awaitable[_acquiring.AnyHold]]) -> _Block[_acquir
 
 
 async def _holding(start: Callable[[], Awaitable[_acquiring.AnyHold]]) -> AsyncGenerator[_acquiring.AnyHold, None]:
+    """The generator behind a block: acquires with ``start``, and runs the block under a :class:`BlockGuard`."""
     ticket = await start()
     async with BlockGuard(ticket):
         yield ticket
@@ -481,6 +495,7 @@ def current_ticket() -> Ticket:
 
 
 async def _run_job(job: Job, run: OnceCall, work: Callable[[], Awaitable[Any]]) -> Any:
+    """Begins the run, awaits ``work`` under its lock, and records the outcome. It skips a run that has a record."""
     try:
         ticket = await run.begin()
     except Recorded as record:
@@ -490,6 +505,7 @@ async def _run_job(job: Job, run: OnceCall, work: Callable[[], Awaitable[Any]]) 
         try:
             value = await cancellation.watch(work())
         except Exception as error:
+            # The error of a cancelled job is not recorded, so that the next caller runs the job again.
             if not cancellation.is_requested:
                 await run.finish(ticket, error)
             raise

@@ -1,7 +1,8 @@
-"""Reads files and variables by the rules of the command line, see docs/reference/INPUT.md. No I/O.
+"""Parses token files and environment variables by the rules of the command line, see docs/reference/INPUT.md. No I/O.
 
-Handles: a token that is not what its file shows, because of a comment, a byte order mark, UTF-16, quotes or a trailing
-space. The command line accepts all of these, so an operator's check would not reveal them.
+A file that looks right may contain more than its token: a comment, a byte order mark, UTF-16, quotes or a trailing
+space. The command line accepts all of these, so an operator who tests the file with it would notice nothing. The
+library must therefore read the same token. ``settings.py`` is the only user of this module.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ _BLANKS += "\u1680\u2028\u2029\u202f\u205f\u2060\u3000\ufeff"
 #: Word processors make the last two pairs.
 _QUOTES = ('""', "''", "\u201c\u201d", "\u2018\u2019")
 
-#: These show UTF-16 without a byte order mark, UTF-32, colour codes and raw bytes.
+#: Control characters in a file indicate UTF-16 without a byte order mark, UTF-32, colour codes or raw bytes.
 _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 
 #: A line that may be a token, or else a comment or the fence of a code block.
@@ -26,7 +27,7 @@ _SWITCHES = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("fa
 
 
 def switch(value: str) -> bool | None:
-    """Returns None unless the value is one of the keywords."""
+    """Parses a boolean, such as "yes" or "0". Returns None unless the value is one of the keywords."""
     return _SWITCHES.get(_clean(value).lower())
 
 
@@ -37,8 +38,8 @@ def entries(value: str) -> list[str]:
 
 
 def token(value: bytes) -> bytes:
-    """Returns the token in a variable. Bytes that are no text stay as they are, and so does a value that
-    would become empty, which means no authentication."""
+    """Returns the token in a variable, without blanks and quotes. A value that is not UTF-8 stays as it is. So does one
+    that would become empty, because an empty token means no authentication."""
     try:
         return _clean(value.decode()).encode() or value
     except UnicodeDecodeError:
@@ -85,4 +86,6 @@ def _is_quoted(text: str) -> bool:
 
 
 def _is_comment(line: str) -> bool:
+    """Returns whether a line is surely a comment. A token may begin with ``#``, ``;`` or ``//`` too, so the line must
+    also contain a space, or have no letter or digit."""
     return line.startswith(("#", ";", "//")) and (any(map(str.isspace, line)) or not any(map(str.isalnum, line)))

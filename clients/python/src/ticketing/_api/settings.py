@@ -1,4 +1,8 @@
-"""The settings of a client: their checks, and the environment variables of the command line."""
+"""The settings of a client: its addresses and credentials, from arguments or from the command line's variables.
+
+They are checked when the client is created. A token file or a CA file is read again after a node has refused the
+credentials, so that they can be rotated without a restart.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +52,8 @@ class Settings:
         ca_file: File = None,
     ) -> None:
         self.addresses = _check_addresses(addresses)
-        #: True if only a cluster will do: single servers share no locks. The default list also serves for one.
+        #: True if a single server among the addresses is an error, because it shares no locks with the others. The
+        #: default list is exempt, because it is also used to reach one single server.
         self.needs_cluster = len(self.addresses) > 1 and set(self.addresses) != set(DEV_ADDRESSES.split(","))
         if not isinstance(auth_token, (str, bytes, bytearray)):
             raise TypeError(f"auth_token must be str or bytes, not {type(auth_token).__name__}")
@@ -58,6 +63,7 @@ class Settings:
             raise ValueError("token_file excludes auth_token, and ca_file excludes tls")
         # The program may change its directory before a file is read again.
         self._token_file, self._ca_file = (path and os.path.abspath(path) for path in (token_file, ca_file))
+        #: The content of the CA file when it was last read again. A new TLS context is built only if that changes.
         self._ca_bytes = b""
         secret = auth_token.encode() if isinstance(auth_token, str) else bytes(auth_token)
         if token_file:
@@ -65,6 +71,8 @@ class Settings:
         if ca_file:
             tls = _read("ca_file", ca_file, _authorities_in)
         self.credentials = Credentials(secret, tls or None)
+        # By default, follow a leader only if TLS verifies it. Otherwise an attacker could decide where the client
+        # connects.
         is_verified = tls.check_hostname if isinstance(tls, ssl.SSLContext) else bool(tls)
         self.follows_leader = is_verified if follow_leader is None else follow_leader
         #: True once a node has accepted the credentials. From then on a refusal may be part of a rotation.
@@ -105,6 +113,7 @@ def split(address: str) -> tuple[str, int]:
 
 
 def is_address(address: str) -> bool:
+    """Returns whether the text has the form ``host:port``."""
     host, _, port = address.rpartition(":")
     is_port = port.isdecimal() and 0 < int(port) < 65536
     return is_port and bool(host) and "/" not in host and len(address) < wire.FRAME_BYTES_MAX
@@ -130,12 +139,14 @@ def from_environment(environ: Mapping[str, str] | None) -> dict[str, Any]:
     ):
         if path := environ.get(variable):
             content = _read(variable, path, read)
-            # A pipe can be read only once.
+            # Pass a regular file by its path, so that it can be read again. A pipe can be read only once, so pass its
+            # content.
             arguments.update({file: path} if os.path.isfile(path) else {value: content})
     return arguments
 
 
 def _read(name: str, path: str | os.PathLike[str], read: Callable[[str], Any]) -> Any:
+    """Returns ``read(path)``. A failure becomes a ``ValueError`` that names the setting ``name``."""
     try:
         return read(os.fspath(path))
     except (OSError, ValueError) as error:
@@ -147,16 +158,21 @@ def _token_in(path: str) -> bytes:
 
 
 def _authorities_in(path: str) -> ssl.SSLContext:
-    """Trusts what the other clients trust, in every version of Python. By default, versions before 3.13 refuse an
-    intermediate without its root, and later ones a CA without a key usage, as ``openssl req -x509`` makes it."""
+    """Returns a TLS context that trusts the certificates in a file, as the other clients do, in every version of
+    Python.
+
+    By default, versions before 3.13 refuse an intermediate without its root. Later ones refuse a CA without a key
+    usage, which is what ``openssl req -x509`` makes."""
     context = _default_context(path)
     context.verify_flags = (context.verify_flags | _PARTIAL_CHAIN) & ~ssl.VERIFY_X509_STRICT.value
     return context
 
 
 def _default_context(path: str) -> ssl.SSLContext:
-    """Leaves the file to OpenSSL unless its encoding needs converting: from a file, OpenSSL reads more kinds of PEM
-    than from text. A pipe can be read only once, so it is never converted."""
+    """Loads a CA file into a default TLS context.
+
+    OpenSSL reads more kinds of PEM from a file than from text. So it gets the path, unless the encoding needs
+    converting, as UTF-16 does. A pipe can be read only once, so it is never converted."""
     content = Path(path).read_bytes() if os.path.isfile(path) else b""
     text = inputs.decode(content) or ""
     pem = text.encode("ascii", errors="ignore").decode()

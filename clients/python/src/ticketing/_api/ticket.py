@@ -1,4 +1,15 @@
-"""Locks that are held, and the block that runs under them."""
+"""Tickets, and the guard that runs a block under one.
+
+A :class:`Hold` is the grants behind one ticket, from their delivery to their release or loss. ``_call/acquiring.py``
+creates it as a :class:`Ticket`, a :class:`TicketSet` or a :class:`Leadership`. Each grant counts its own lease. The
+hold starts their renewals, and releases them together.
+
+Whichever comes first, the loss or the release, decides what the caller is told. A lease that expires after the release
+has begun is no loss, because the work had already ended.
+
+A *block* is the body of ``async with``. Its :class:`BlockGuard` cancels it at a loss, and releases the lock after it.
+The blocking client wraps the same tickets, and reads their state from its callers' threads.
+"""
 
 from __future__ import annotations
 
@@ -38,17 +49,20 @@ class Hold:
 
     #: True while a block or a job runs under it.
     _is_in_block = False
+    #: True from :meth:`_start_renewing` until :meth:`_stop_renewing`.
     _is_renewing = False
-    #: Starts the renewals of a block that did not ask for them.
+    #: The timer that schedules the renewals of a block that renews by default. See :meth:`_start_renewing`.
     _renewal_delay: Timer | None = None
-    #: True for the ticket of a running job.
+    #: True for the ticket of a running job, which is still renewed while the client closes.
     _outlasts_closing = False
 
     def __init__(self, binding: Binding, grants: list[Grant]) -> None:
         self._binding = binding
         self._grants = grants
         self._renewals: list[Renewal] = []
+        #: The process that acquired the lock. A forked child must neither renew nor release it.
         self._process = os.getpid()
+        #: True once the ticket is handed to its caller.
         self._is_delivered = False
         #: The first release, which decides whether the lock was held until the end of the work.
         self._release: asyncio.Future[ReleaseOutcome] | None = None
@@ -56,6 +70,8 @@ class Hold:
         self._lost: Grant | None = None
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # Logs a ticket that was dropped without a release. `is_finalizing` is a default argument because the module's
+        # globals may be gone at shutdown.
         if self._release is not None:
             return
         if is_finalizing() or not self._is_delivered or self._binding.is_closed or os.getpid() != self._process:
@@ -106,9 +122,11 @@ class Hold:
             deadline = asyncio.get_running_loop().time() + min(RENEW_TIMEOUT, self._peek_remaining())
             renewals = (backend.renew(grant, deadline) for grant in self._grants)
             for error in await asyncio.gather(*renewals, return_exceptions=True):
+                # If the lock was lost meanwhile, `LockLost` below takes the place of this error.
                 if error is not None and self._peek_remaining() > 0:
                     raise error
-            # Automatic renewal would defeat a holder that renews by hand as a watchdog, so a loss must not advise it.
+            # A holder that renews by hand may want to lose the lock when it stalls. So the message of a loss must not
+            # advise automatic renewal.
             for grant in self._grants:
                 grant.is_renewed = True
         if self._peek_remaining() == 0:
@@ -128,6 +146,7 @@ class Hold:
         return await self._release_unchecked()
 
     def _check_release(self) -> None:
+        """Raises if the caller may not release: in a forked child, or while a block or a job owns the lock."""
         self._check_process("release")
         if self._is_in_block:
             raise RuntimeError(
@@ -136,29 +155,34 @@ class Hold:
             )
 
     async def _release_unchecked(self) -> ReleaseOutcome:
+        """Does the work of :meth:`release`, without its checks. A repeated call sends the release again."""
         has_ended = self._release is not None and _has_outcome(self._release)
         try:
             outcome = await (self._release_now() if self._release is None else asyncio.shield(self._release_all()))
         except Error:
+            # If the lock was already lost, the outcome is known even without a reply.
             if not self._loss_before_release():
                 raise
-        # After an answered release, a second one is in no doubt, however late it comes.
+        # `has_ended` means that an earlier release was answered. This one then surely ended nothing, however late it
+        # is.
         if self._loss_before_release() or (has_ended and outcome is ReleaseOutcome.OVER):
             return ReleaseOutcome.NOT_CURRENT
         return outcome
 
     def _enter_block(self) -> None:
+        """Notes that a block or a job now owns the lock."""
         self._is_in_block = True
         for grant in self._grants:
             grant.has_block = True
 
     def _check_process(self, verb: str) -> None:
-        # A server's workers inherit their master's tickets, and its exit handlers.
+        # The forked workers of a web server inherit their master's tickets, and its exit handlers that release them.
         if os.getpid() != self._process:
             raise Closed(f"the ticket belongs to the parent process, which alone may {verb} it")
 
     def _loss_before_release(self, is_check: bool = False) -> Loss | None:
-        """Returns the loss that came before any release."""
+        """Returns the reason if a grant was lost before any release began, and otherwise None. For ``is_check``, see
+        :meth:`Grant.remaining`."""
         if self._release is None and self._lost is None:
             for grant in self._grants:
                 if grant.remaining(is_check) == 0:
@@ -167,17 +191,21 @@ class Hold:
         return None if self._lost is None else self._lost.loss()
 
     def _lease_left(self, is_check: bool = False) -> float:
+        """Returns the seconds that are left of the shortest lease, whether or not a release has begun."""
         grants = self._grants
         return grants[0].remaining(is_check) if len(grants) == 1 else min(each.remaining(is_check) for each in grants)
 
     def _peek_remaining(self) -> float:
-        """Like :meth:`remaining`, but it is no check."""
+        """Like :meth:`remaining`, but it does not count as a check by the work. So a lost signal that is held back for
+        a renewal stays held back."""
         return self._lease_left() if self._release is None else 0.0
 
     def _awaits_renewal(self) -> bool:
+        """Returns whether the lost signal of any grant is due, but held back for a renewal."""
         return any(map(Grant.awaits_renewal, self._grants))
 
     def _until_lost(self) -> float:
+        """Returns the seconds until the first lost signal, if no renewal succeeds."""
         grants = self._grants
         return grants[0].until_lost() if len(grants) == 1 else min(map(Grant.until_lost, grants))
 
@@ -185,7 +213,7 @@ class Hold:
         return self._until_lost() if self._release is None else 0.0
 
     def _deliver(self) -> None:
-        """From now on a loss is logged."""
+        """Notes that the caller gets the ticket. From now on a loss is logged."""
         self._is_delivered = True
         for grant in self._grants:
             grant.in_use.append(None)
@@ -196,14 +224,16 @@ class Hold:
         return max(request.work_budget, 0)
 
     def _will_renew(self) -> bool:
-        """Any thread may call this."""
+        """Returns whether renewal is on, and possible in this process. Any thread may call this."""
         is_open = self._outlasts_closing or not self._binding.is_closing
         return self._is_renewing and is_open and os.getpid() == self._process
 
     def _wants_renewal(self) -> bool:
+        """Like :meth:`_will_renew`, but False after a loss."""
         return self._will_renew() and not self._loss_before_release()
 
     def _start_renewing(self, request: Request) -> None:
+        """Sets the margin and the maximum hold of each grant, and turns on its renewal and the standby's."""
         self._is_renewing = True
         margin = request.margin
         for grant in self._grants:
@@ -215,10 +245,12 @@ class Hold:
         if request.plain_budget is None or is_due_soon:
             self._schedule_renewals(watch_after=WATCH_AFTER)
         else:
-            # Most blocks end within this delay, and then need no timer of the loop.
+            # Most blocks end within a second, so their renewals are set up only after that. A short block then needs no
+            # timer of the loop.
             self._renewal_delay = self._binding.call_later(WATCH_AFTER, self._schedule_renewals)
 
     def _schedule_renewals(self, watch_after: float = 0) -> None:
+        """Creates the renewal of each grant. An exclusive lock is also watched, from ``watch_after`` seconds on."""
         if not self._wants_renewal():
             return
         backend = self._binding.backend()
@@ -232,7 +264,7 @@ class Hold:
             return
         self._is_renewing = False
         for grant in self._grants:
-            # It would tie the ticket into a cycle.
+            # This bound method would tie the ticket and its grant into a reference cycle.
             grant.will_renew = None
             if self._binding.standby is not None:
                 self._binding.standby.discard(grant)
@@ -242,13 +274,20 @@ class Hold:
             self._renewals.pop().stop()
 
     def _release_now(self) -> Awaitable[ReleaseOutcome]:
-        # The frame is sent only once the ticket counts as released, because other threads read that.
+        """Starts the first release unless it has begun, and returns an awaitable for it. Cancelling that does not stop
+        the release."""
+        # `shield` starts the release after `_release_once` has marked the ticket as released. So no other thread sees
+        # the lock as held once the request has left.
         return _eager.shield(self._release_once(lambda: self._release_all(is_awaited=True)))
 
     def _release_once(
         self, release: Callable[[], asyncio.Future[ReleaseOutcome]] | None = None
     ) -> asyncio.Future[ReleaseOutcome]:
+        """Returns the hold's first release. If there is none yet, this starts it, stops the renewals, and wakes
+        whatever waits for the lost signal. A job passes ``release`` to have its finish take the place of the
+        release."""
         if self._release is None:
+            # Check for a loss now, because none is recorded once `_release` is set.
             is_lost = bool(self._loss_before_release())
             self._release = (release or self._release_all)()
             if not is_lost:
@@ -260,16 +299,20 @@ class Hold:
         return self._release
 
     def _log_if_not_current(self, release: asyncio.Future[ReleaseOutcome]) -> None:
+        """Logs a loss that only the reply to the release has revealed."""
         if _has_outcome(release) and release.result() is ReleaseOutcome.NOT_CURRENT:
             _log.warning("lost %r: the server no longer had the grant when it was released", self)
 
     def _release_all(self, *, is_awaited: bool = False) -> asyncio.Future[ReleaseOutcome]:
+        """Starts a release of every grant, and returns their combined outcome. For ``is_awaited``, see
+        :meth:`Backend.release`."""
         backend, first = self._binding.backend(), self._grants[0]
         if len(self._grants) == 1:
             return backend.release(first.key, first.token, first, is_awaited=is_awaited)
         releases = [backend.release(grant.key, grant.token, grant) for grant in self._grants]
         combined = asyncio.ensure_future(_combine(releases))
-        # Each failure is logged, so none needs to be awaited.
+        # The backend logs each failure. Fetch the exception, so that asyncio does not log it again if nobody awaits
+        # this.
         combined.add_done_callback(lambda task: task.cancelled() or task.exception())
         return combined
 
@@ -278,7 +321,8 @@ class Hold:
             self._release_once()
 
     async def _release_after_work(self) -> bool:
-        """Releases the lock. Returns whether it was held for as long as the work needed it."""
+        """Releases the lock at the end of a block. Returns whether it was held for as long as the work needed it. A
+        release that fails is no loss."""
         try:
             outcome = await self._release_now()
         except Error:
@@ -289,6 +333,7 @@ class Hold:
         return LockLost(self._explain("the lock was lost before the work was done"))
 
     def _explain(self, message: str, otherwise: str = "") -> str:
+        """Returns ``message`` with the cause of the loss, or followed by ``otherwise`` if there was no loss."""
         return (
             f"{message}: {self._lost.explanation}"
             if self._loss_before_release() and self._lost
@@ -357,6 +402,7 @@ class Leadership(Ticket):
         return self._resign(_current_task())
 
     async def _resign(self, caller: object) -> ReleaseOutcome:
+        """Stops a running block, and releases the lock. ``caller`` is the task that has called :meth:`resign`."""
         self._check_process("release")
         if self._is_in_block:
             self._guard.stop_for(caller)
@@ -382,20 +428,24 @@ class Leadership(Ticket):
 
     @staticmethod
     def _lease_needed(request: Request) -> float:
-        # A candidate retries without a limit, so it must not need more than a fresh lease has left.
+        # The margin is at most half the lease, but the work budget can be all of it. A candidate retries without a
+        # limit, so it must not need more than a fresh lease has left.
         return max(request.margin, 0)
 
     def _start_renewing(self, request: Request) -> None:
         super()._start_renewing(request)
+        # The standby thread would keep a leader whose loop hangs in office for ever.
         if self._binding.standby is not None:
             self._binding.standby.start(Watchdog(self._grants[0], self._wants_renewal, self._binding.loop))
 
 
 def _has_outcome(release: asyncio.Future[ReleaseOutcome]) -> bool:
+    """Returns whether a release has ended with a result, and not with an error or a cancellation."""
     return release.done() and not release.cancelled() and not release.exception()
 
 
 async def _combine(releases: list[asyncio.Future[ReleaseOutcome]]) -> ReleaseOutcome:
+    """Waits for all releases, and returns the worst outcome: a lost grant, then an error, then ``OVER``."""
     outcomes = await asyncio.gather(*releases, return_exceptions=True)
     if ReleaseOutcome.NOT_CURRENT in outcomes:
         return ReleaseOutcome.NOT_CURRENT
@@ -408,15 +458,22 @@ async def _combine(releases: list[asyncio.Future[ReleaseOutcome]]) -> ReleaseOut
 class BlockGuard:
     """Cancels a block when the lock is lost, and releases the lock after it, except in a child forked meanwhile.
 
-    A context manager that is made of an asynchronous generator would cost several times as much."""
+    It turns its own cancellation into :class:`LockLost`, and lets any other cancellation pass. From Python 3.11 on, it
+    tells them apart by the task's count of pending cancellations.
+
+    It is a class because a context manager that is made of an asynchronous generator would cost several times as
+    much."""
 
     def __init__(self, ticket: Hold) -> None:
         task = asyncio.current_task()
         assert task is not None
         self._ticket, self._task = ticket, task
+        #: True once this guard has cancelled the block, for a loss or a resignation.
         self._is_cancelled = False
+        #: The number of cancellations that were pending before the block began.
         self._earlier_cancellations = _cancellations(task)
-        # An enclosing `once` tells its work's own cancellations from the caller's by their context.
+        # The guard cancels from the block's own context. An enclosing `once` then knows that the cancellation came from
+        # inside its work, and not from its caller (see _call/cancellation.py).
         self._context = contextvars.copy_context()
 
     async def __aenter__(self) -> None:
@@ -425,25 +482,30 @@ class BlockGuard:
         self._alarm = Alarm(ticket._binding.call_later, ticket._grants, ticket._until_lost_or_released, self._cancel)
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
-        """Returns True if the block has ended well, or by the cancellation that came with a resignation."""
+        """Releases the lock, and raises :class:`LockLost` if it was lost, unless the block raised an error of its own.
+        Returns True, which swallows the exception, if there was none or it was the cancellation for a resignation."""
         ticket = self._ticket
         ticket._is_in_block = False
         self._alarm.cancel()
-        # It refers to this object.
+        # The alarm refers to this object, which would be a reference cycle.
         del self._alarm
+        # Withdraw the guard's own cancellation. If that leaves no new one, nobody else has cancelled the block.
         is_only_ours = self._is_cancelled and _uncancel(self._task) <= self._earlier_cancellations
         is_interrupted = is_only_ours and isinstance(error, asyncio.CancelledError)
         if os.getpid() != ticket._process:
             return False
         if error is not None:
             ticket._release_in_background()
+            # The lock was lost, so do not wait for the release: the cluster may be unreachable.
             if self._is_cancelled and ticket._loss_before_release():
                 if is_interrupted:
                     raise ticket._lock_lost() from None
                 return False
             if not is_interrupted:
+                # The block's own exception passes. A coroutine that is being closed may not await anything.
                 if not isinstance(error, GeneratorExit):
-                    # The exception may end the program, and with it a release in the background.
+                    # The exception may end the program, and with it a release in the background. So wait for the
+                    # release.
                     await self._release_after_work()
                 return False
         if not await self._release_after_work():
@@ -451,12 +513,14 @@ class BlockGuard:
         return True
 
     async def _release_after_work(self) -> bool:
-        """Like :meth:`Hold._release_after_work`. The work has ended, so a cancellation must not replace its result."""
+        """Like :meth:`Hold._release_after_work`, but it postpones a cancellation that arrives during the release until
+        the caller's next ``await``. The work has ended, so the cancellation must not replace its result."""
         before = _cancellations(self._task)
         try:
             return await self._ticket._release_after_work()
         except asyncio.CancelledError as error:
-            # One that is older than the block has been put off once. A loop of blocks must not do that for ever.
+            # A cancellation that is older than the block has already been postponed once, and a loop of blocks must not
+            # do that for ever. Before Python 3.11 the count is always 0, so every cancellation is raised at once.
             if (count := _cancellations(self._task)) <= self._earlier_cancellations:
                 raise
             asyncio.get_running_loop().call_soon(_cancel_again, self._task, min(before, count - 1), *error.args[:1])
@@ -468,6 +532,7 @@ class BlockGuard:
             self._cancel()
 
     def _cancel(self) -> None:
+        """Cancels the block once. The alarm also fires at a release, which must not cancel it."""
         if self._ticket._release is None and not self._is_cancelled:
             self._is_cancelled = True
             self._context.run(self._task.cancel)
@@ -482,7 +547,8 @@ def _current_task() -> asyncio.Task[Any] | None:
 
 
 def _would_merge_cancellations(task: Any) -> bool:
-    """Returns whether a cancellation is on its way that ours would hide. From Python 3.11 on, tasks count them."""
+    """Returns whether the task has a pending cancellation that a second one would merge with. The guard would then
+    swallow both. From Python 3.11 on this cannot happen, because tasks count their cancellations."""
     if hasattr(task, "uncancel"):
         return False
     return bool(task._must_cancel or (task._fut_waiter is not None and task._fut_waiter.cancelled()))
@@ -494,8 +560,10 @@ def _cancellations(task: Any) -> int:
 
 
 def _cancel_again(task: asyncio.Task[Any], older: int, message: object = None) -> None:
-    """Repeats a cancellation, unless only ``older`` ones are left: a timeout withdraws its own when it ends."""
+    """Delivers a postponed cancellation, if the task still counts more than ``older`` pending ones. It may not, because
+    a timeout withdraws its own cancellation when it ends."""
     if _cancellations(task) > older and task.cancel(message):
+        # This cancellation was counted when it first came, and must not count twice.
         _uncancel(task)
 
 

@@ -1,7 +1,14 @@
 """Turns the grants for one or more keys into a ticket, or gives all of them back.
 
-The caller's maximum hold bounds the wait for a later key, and then begins anew for the work. So a long wait neither
-blocks the earlier keys for good nor takes time from the work.
+The client calls :func:`acquire` once it has checked the arguments. The backend acquires each single key, with all its
+retries. This module checks that enough of the lease is left, builds the ticket (a ``Hold``), and starts its renewals.
+
+Several keys are acquired one after another, and the earlier ones are renewed during the wait for the next. The caller's
+maximum hold applies twice: to that wait, and then again to the work. Suppose that ``max_hold`` is 60 s, the call has
+key A, and key B is taken:
+
+- If B is granted after 20 s, the work still gets its whole 60 s.
+- If A reaches its maximum hold first, the call gives A back and starts over. So it cannot block A for ever.
 """
 
 from __future__ import annotations
@@ -28,22 +35,25 @@ class _HeldTooLong(Exception):
 
 
 async def acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
-    """Acquires the keys in their order, under one deadline."""
+    """Acquires the keys in their order, under one deadline. Returns a ticket of the class ``kind``."""
     while True:
         try:
             return await _acquire_keys(kind, binding, keys, request)
         except _HeldTooLong as error:
+            # The earlier keys have been given back. Start over, unless the wait has expired.
             if request.is_immediate or asyncio.get_running_loop().time() >= request.deadline:
                 raise timed_out(error.key) from None
 
 
 async def _acquire_keys(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
+    """Makes one pass over the keys. If it fails or is cancelled, it gives back every grant that it has received."""
     source = binding.backend()
     grants: list[Grant] = []
     with source.acquiring():
         try:
             for key in keys:
-                # The earlier keys need a leader that can renew them.
+                # Every key but the last must be renewed while the call waits for the next. Asking for renewal makes the
+                # acquire fail at once on a server that is too old for that.
                 each = request if key == keys[-1] else request._replace(renew=True, plain_budget=None)
                 with binding.holdings.waiting(key, request):
                     call = _acquire_next(binding, grants, key, each) if grants else source.acquire(key, each)
@@ -51,12 +61,14 @@ async def _acquire_keys(kind: type[AnyHold], binding: Binding, keys: list[bytes]
                 grant.limit = request.limit
                 grants.append(grant)
             if request.plain_budget is not None and not grants[-1].claim.is_stored:
-                # A server of level 1 cannot renew.
+                # The grant is from a server of level 1, which cannot renew. The caller did not ask for renewal
+                # explicitly, so its block runs under this one lease.
                 request = request._replace(renew=False, work_budget=request.plain_budget)
                 grants[-1].start_work(budget=0, margin=0, max_hold=request.max_hold)
             hold = kind(binding, grants)
             if len(grants) > 1:
                 await _refresh(hold, request)
+            # The grant may have been delayed, or the process paused. The work could then not finish in time.
             if hold.remaining() <= kind._lease_needed(request):
                 raise InsufficientLease("too little was left of the lease when the grant came")
             hold._deliver()
@@ -73,34 +85,40 @@ async def _acquire_keys(kind: type[AnyHold], binding: Binding, keys: list[bytes]
 
 
 async def _refresh(hold: Hold, request: Request) -> None:
-    """Restores the time that the earlier keys have spent waiting for the last one."""
+    """Prepares several grants for the work: removes the maximum hold of the wait, and renews leases that are short."""
     for grant in hold._grants:
         grant.lift_max_hold()
-    # The maximum hold may have shortened their last renewal.
+    # A renewal is shortened so that it ends with the maximum hold, so the lease may be short now. With less than two
+    # thirds of it left, the next renewal is already due.
     is_overdue = request.max_hold < math.inf and hold.remaining() < request.lease_s * 2 / 3
     if is_overdue or hold.remaining() < request.work_budget:
+        # If this fails, the caller's check of the remaining lease decides.
         with contextlib.suppress(Error):
             await hold.renew()
 
 
 def _give_back(grant: Grant) -> None:
     """Ends, in the background, a grant that no caller has received."""
+    # The withdrawal ends a grant that has a claim. A server of level 1 stores no claim, so there `grant_unused`
+    # releases the grant by its token.
     grant.claim.withdraw_if_open()
     grant.claim.grant_unused(grant.token)
 
 
 def _give_back_result(acquiring: asyncio.Future[Grant]) -> None:
-    """An acquire that runs in a task of its own may succeed although it is cancelled."""
+    """Gives back the grant of an acquire whose task succeeded before its cancellation could take effect."""
     if not acquiring.cancelled() and acquiring.exception() is None:
         _give_back(acquiring.result())
 
 
 async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, request: Request) -> Grant:
-    """Acquires one more key while it renews the earlier ones. It gives up as soon as one of those is lost."""
+    """Acquires one more key, and renews the earlier ``grants`` meanwhile. It fails as soon as one of those is lost."""
     now = asyncio.get_running_loop().time()
     if now >= request.deadline:
-        # The last grant came in the second by which its wait was rounded up.
+        # The server rounds a wait up to whole seconds, so the previous grant can arrive after the deadline. This key
+        # still gets one immediate try.
         request = request._replace(is_immediate=True, deadline=now + TRY_TIMEOUT)
+    # A temporary hold renews the earlier keys and reports their loss. No work runs yet, so it needs no work budget.
     earlier = Hold(binding, grants.copy())
     earlier._start_renewing(request._replace(work_budget=0, plain_budget=None))
     acquiring = asyncio.ensure_future(binding.backend().acquire(key, request))
@@ -108,6 +126,7 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
     try:
         await asyncio.wait([acquiring, lost], return_when=asyncio.FIRST_COMPLETED)
         loss = earlier.loss
+        # Without a `max_hold` from the caller, the limit was the identity's. That counts as an ordinary loss.
         if loss is Loss.MAX_HOLD and request.max_hold < math.inf:
             raise _HeldTooLong(key)
         if loss is not None:

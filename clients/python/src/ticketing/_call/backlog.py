@@ -1,11 +1,11 @@
-"""The releases and withdrawals of calls with ``retry`` that got no answer in their 5 s.
+"""Keeps retrying the releases and withdrawals that got no reply in their first 5 s, for calls with ``retry``.
 
-Handles: a key that stays locked for the rest of its lease, because its holder finished during an outage. The request is
-repeated until a leader answers. It names the call's claim, so however late it arrives, it cannot end another call's
-grant.
+Suppose that a holder finishes during an outage. Its release fails, and the key would stay locked for the rest of its
+lease. So ``remote.py`` adds the release to this *backlog*, which repeats it until a leader replies. The request names
+the call's claim, so however late it arrives, it cannot end another call's grant.
 
-Sticky locks and runs stay out: a late release could overtake a finish, and cost the record. Neither closing nor the
-program's exit waits for the backlog. A forked child starts with an empty one.
+Sticky locks and runs never enter the backlog: a late release could overtake the finish of a run, which would then have
+no record. Neither closing nor the program's exit waits for the backlog. A forked child starts with an empty one.
 """
 
 from __future__ import annotations
@@ -18,20 +18,23 @@ from collections.abc import Awaitable, Callable
 from .._errors import Error
 from .claim import Claim
 
-#: Seconds for which a request continues. Well above the longest lease, which does not count the time without a leader.
+#: Seconds for which a request is retried. This is well above the longest lease, because a lease does not run while
+#: there is no leader.
 BACKLOG_TIMEOUT = 600.0
 
 #: The maximum number of waiting requests: as many as the locks that a cluster can hold.
 BACKLOG_MAX = 65_536
 
-#: The maximum number in flight. Renewals share the server's 512 places with them.
+#: The maximum number of requests in flight. A server handles 512 releases and renewals at a time, and the backlog must
+#: leave room for the renewals.
 IN_FLIGHT_MAX = 64
 
 _log = logging.getLogger("ticketing")
 
 
 class Backlog:
-    """``send`` gets a claim, a token and a deadline, and repeats that request until it is answered."""
+    """A queue, and the tasks that empty it. ``send`` gets a claim, a token and a deadline, and repeats that request
+    until it has a reply."""
 
     def __init__(self, send: Callable[[Claim, int, float], Awaitable[object]]) -> None:
         self._send = send
@@ -41,7 +44,7 @@ class Backlog:
         self._is_closed = False
 
     def add(self, claim: Claim, token: int) -> bool:
-        """Takes a release that has failed, or with token 0 a withdrawal. Returns whether it continues."""
+        """Queues a release that has failed, or with token 0 a withdrawal. Returns False if it will not be retried."""
         if not claim.has_backlog or self._is_closed or len(self._waiting) >= BACKLOG_MAX:
             return False
         self._waiting.append((claim, token, self._loop.time() + BACKLOG_TIMEOUT))
@@ -55,6 +58,7 @@ class Backlog:
         return bool(self._waiting)
 
     async def _drain(self) -> None:
+        """Runs in each sender task: sends one request at a time, until the queue is empty."""
         while self._waiting:
             claim, token, deadline = self._waiting.popleft()
             try:

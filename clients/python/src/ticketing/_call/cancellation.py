@@ -1,11 +1,18 @@
 """Notices that the caller of a job has cancelled its task, even if the work swallows the ``CancelledError``.
 
-The work's own timeouts and task groups cancel the same task, and must not count. ``Task.cancelling`` cannot tell them
-apart: it is missing before Python 3.11, and a task group whose child fails leaves it raised before 3.13. Running the
-work in a task of its own would separate it from the caller's context variables and task-scoped database sessions.
+A cancelled job must not be recorded, because its work may be incomplete. But an ``asyncio.timeout`` or a task group
+inside the work cancels the same task, and that must not count.
 
-``Task.cancel`` calls ``cancel`` on the future that the task waits for, in the context of whoever cancels. The timers,
-callbacks and tasks that the work starts inherit its context, so a cancellation from any other context is the caller's.
+The two cases differ in the context (of ``contextvars``) from which the cancellation comes:
+
+1. ``watch`` marks the work's context. The timers, callbacks and tasks that the work starts inherit the mark.
+2. ``Task.cancel`` calls ``cancel`` on the future that the task waits for, in the context of whoever cancels. So the
+   task is given a *stand-in* for each future, which reports that call.
+3. A cancellation from a context without the mark is the caller's.
+
+Two simpler ways do not work. ``Task.cancelling`` is missing before Python 3.11, and before 3.13 a task group whose
+child fails leaves it raised. Running the work in a task of its own would separate it from the caller's context
+variables and task-scoped database sessions.
 """
 
 from __future__ import annotations
@@ -23,7 +30,7 @@ from .deferred import LazyResult
 
 _UNRECORDED = "the job was cancelled, so it has no record: its work may be complete, and may run again"
 
-#: Has an item for each piece of work that the running code belongs to.
+#: The mark: the watchers of all the jobs that the running code belongs to. Jobs can be nested.
 _INSIDE: contextvars.ContextVar[tuple[Cancellation, ...]] = contextvars.ContextVar("ticketing.inside", default=())
 
 
@@ -35,6 +42,7 @@ class Cancellation:
         self._loop = asyncio.get_running_loop()
         #: Set once the caller has cancelled.
         self.is_requested = False
+        #: The message that the caller passed to ``Task.cancel``.
         self._message: object = None
 
     async def watch(self, work: Awaitable[Any]) -> Any:
@@ -43,19 +51,22 @@ class Cancellation:
         try:
             value = await self._drive(self._await_and_yield(work).__await__())
         except LazyResult:
+            # The work has returned a lazy value. If the caller has cancelled too, the cancellation wins.
             if not self.is_requested:
                 raise
         finally:
-            # The garbage collector ends abandoned work in another context. That must not look like a failed run.
+            # The garbage collector closes a dropped coroutine in another context, where `reset` raises. That error must
+            # not look like a failed run.
             with contextlib.suppress(ValueError):
                 _INSIDE.reset(outer)
         if self.is_requested:
-            # No subclass, and the caller's own message: timeouts and cancel scopes know their cancellations by these.
+            # Timeouts and cancel scopes recognise their cancellations by the exact class and the message, so keep both.
             raise asyncio.CancelledError(self._message or _UNRECORDED) from Indeterminate(_UNRECORDED)
         return value
 
     async def _await_and_yield(self, work: Awaitable[Any]) -> Any:
-        """Awaits the work, and then receives a cancellation that came after its last wait."""
+        """Awaits the work, and then yields to the loop once. A cancellation that was requested after the work's last
+        wait is still pending, and would otherwise go unnoticed."""
         try:
             value = await work
         except Exception:
@@ -64,6 +75,7 @@ class Cancellation:
         try:
             await asyncio.sleep(0)
         except asyncio.CancelledError:
+            # For the caller's cancellation, `watch` raises an error of its own.
             if not self.is_requested:
                 raise
         return value
@@ -78,7 +90,7 @@ class Cancellation:
             except StopIteration as done:
                 return done.value
             if awaited is None:
-                # `sleep(0)` has no future. One that is done also takes one turn of the loop.
+                # `sleep(0)` yields no future to wrap. A future that is already done also takes one turn of the loop.
                 awaited = self._loop.create_future()
                 awaited.set_result(None)
             try:
@@ -88,7 +100,9 @@ class Cancellation:
                 resume = functools.partial(steps.throw, error)
 
     def _notice(self, message: object) -> None:
-        # The task itself passes on a cancellation that came while it was running, as one from a signal handler can.
+        """Handles a ``cancel`` on a stand-in, and records it if it came from the caller."""
+        # The second case is a cancellation that came while the task was running, as one from a signal handler can. The
+        # task then calls `cancel` itself at its next wait, in the work's context.
         if self not in _INSIDE.get() or asyncio.current_task(self._loop) is self._task:
             self.is_requested, self._message = True, message
 

@@ -1,4 +1,9 @@
-"""The claim that ties the attempts of one acquire together."""
+"""The claim of an acquire: a random secret that all its attempts share, and the count of those that may hold the key.
+
+The server stores the claim with the grant. So a later attempt replaces a grant that the client never received, and a
+withdrawal ends that grant without knowing its token. ``remote.py`` creates one claim for each call, and the session
+updates its counters as it sends attempts and reads their replies.
+"""
 
 from __future__ import annotations
 
@@ -9,41 +14,45 @@ from .._connection import wire
 
 
 class Claim:
-    """Identifies one acquire across its attempts, so that a leader can replace or withdraw what it granted."""
+    """Identifies one acquire across its attempts. The callback ``withdraw`` starts a withdrawal in the background."""
 
-    #: True if the server stores the claim, and so replaces, renews and releases by it.
+    #: True if the server stores the claim, and so can replace, renew and release by it. A server of level 1 does not.
     is_stored = True
 
-    #: True if a release or withdrawal that gets no answer continues in the backlog.
+    #: True if a release or withdrawal that gets no reply continues in the backlog.
     has_backlog = False
 
     def __init__(self, key: bytes, withdraw: Callable[[Claim], None]) -> None:
         self.key = key
-        #: From the system, so a forked child never repeats a claim of its parent. It must not be logged.
+        #: The bytes come from the operating system, so a forked child never repeats a claim of its parent. Do not log
+        #: them.
         self.secret = os.urandom(wire.CLAIM_BYTES)
+        #: The number of the latest attempt, from 1.
         self.attempt = 0
-        #: The number of attempts that were sent and not refused.
+        #: The number of attempts that may hold the key: they were sent, and no reply has refused them.
         self.open_attempts = 0
-        #: The same for attempts that no withdrawal reaches.
+        #: The number of such attempts at servers of level 1, where they cannot be withdrawn.
         self.stray_attempts = 0
         #: True once the call has ended without a ticket.
         self.is_unwanted = False
-        #: True from the start of a withdrawal until its answer, which covers every grant that arrives meanwhile.
+        #: True from the start of a withdrawal until its reply. That withdrawal also ends any grant that arrives
+        #: meanwhile.
         self.is_withdrawing = False
         self._withdraw = withdraw
 
     def refused(self) -> None:
-        """Notes that an attempt holds nothing, and never will."""
+        """Notes that one attempt was refused, so it holds nothing and never will."""
         self.open_attempts -= 1
 
     def withdraw_if_open(self) -> None:
-        """Withdraws whatever may have been granted."""
+        """Notes that the call has ended without a ticket, and withdraws the claim if an attempt may hold the key."""
         self.is_unwanted = True
         if self.open_attempts and not self.is_withdrawing:
             self.is_withdrawing = True
             self._withdraw(self)
 
     def grant_unused(self, token: int) -> None:
-        """Handles a grant that no caller took. While the call lasts, its next attempt or its end takes care of it."""
+        """Handles a grant that no caller received. If the call has ended, the claim is withdrawn. Otherwise the call's
+        next attempt replaces the grant, or the call withdraws it when it fails."""
         if self.is_unwanted:
             self.withdraw_if_open()

@@ -1,9 +1,14 @@
-"""Finds work that a decorated function has put off until after its lock is released.
+"""Checks the result of a decorated function for work that would run after its lock is released.
 
-Calling a coroutine function or a generator function runs none of its body. Another decorator can hide what kind of
-function it is, and may or may not run the body, so only the result shows it. A function that returns futures has only
-started its work, so it keeps its lock until they are done. Their errors are left to the caller, except that they fail
-a job, whose record must not claim a success.
+The decorators ``locked`` and ``once`` pass each result through :func:`completed` or :func:`awaited`. Those look for two
+things, in the result itself or among the items of a plain collection:
+
+- A *future* is work that has only started. The lock is kept until it is done. Its error is left to the caller, except
+  that it fails a job, whose record must not claim a success.
+- A *lazy value*, such as a coroutine or a generator, runs only when it is consumed. It is refused.
+
+Checking the function itself is not enough. Another decorator can hide what kind of function it is, and may or may not
+run its body.
 
 Only types that are known to run code later count as lazy. Files, cursors and the results of an ORM are iterable or
 awaitable too, and are neither refused nor touched.
@@ -39,12 +44,14 @@ class LazyResult(TypeError):
 
 
 def completed(value: Value, *, is_job: bool = False) -> Value:
-    """Returns ``value`` once all its futures are done, or raises :class:`LazyResult`. A job raises their errors."""
+    """Blocks until all futures in ``value`` are done, and returns ``value``. It raises :class:`LazyResult` for a lazy
+    value. With ``is_job`` it also raises the first error of a future."""
     futures, refusal = _unfinished(value, is_job)
     excused = _cancelled_by_function(value, futures) if is_job else set()
     for future in futures:
         if isinstance(future, concurrent.futures.Future):
             with contextlib.suppress(concurrent.futures.CancelledError):
+                # This only waits. It returns the future's error instead of raising it.
                 future.exception()
         elif not future.done():
             refusal = "the function returned a future of asyncio, for which only the asyncio client can wait"
@@ -56,6 +63,7 @@ async def awaited(value: Value, *, is_job: bool = False) -> Value:
     """Like :func:`completed`, in an event loop."""
     futures, refusal = _unfinished(value, is_job)
     excused = _cancelled_by_function(value, futures) if is_job else set()
+    # A function may return its own task, which cannot wait for itself.
     if futures := [future for future in futures if future is not asyncio.current_task()]:
         await asyncio.gather(*map(asyncio.wrap_future, futures), return_exceptions=True)
     _raise_if_failed(futures if is_job else [], excused, refusal)
@@ -63,6 +71,8 @@ async def awaited(value: Value, *, is_job: bool = False) -> Value:
 
 
 def _raise_if_failed(futures: list[Any], excused: set[Any], refusal: str | None) -> None:
+    """Raises the refusal if there is one, or else the first error of the finished ``futures``. A cancelled future is an
+    error too, unless it is in ``excused``."""
     if refusal is not None:
         raise LazyResult(refusal)
     cancellation: BaseException | None = None
@@ -73,7 +83,8 @@ def _raise_if_failed(futures: list[Any], excused: set[Any], refusal: str | None)
             if future not in excused:
                 cancellation = error
     if cancellation is not None:
-        # Either `CancelledError` would make the call look cancelled, because asyncio converts one into the other.
+        # Raising either kind of `CancelledError` would make the call itself look cancelled, because asyncio converts
+        # one into the other.
         raise RuntimeError("a future that the function returned was cancelled") from cancellation
 
 
@@ -84,14 +95,14 @@ def _cancelled_by_function(value: object, futures: list[Any]) -> set[Any]:
 
 def _is_cancelling(future: Any) -> bool:
     """Returns whether a future is cancelled, or its cancellation has been requested."""
-    # The future of `gather` has only this flag.
+    # The future of `gather` shows a requested cancellation only in this private flag.
     if future.cancelled() or getattr(future, "_cancel_requested", False):
         return True
     if hasattr(future, "cancelling"):
         return bool(future.cancelling())
     # Before Python 3.11, a request shows only until the task receives it: as a flag, or in the future that it awaits.
     waiter = getattr(future, "_fut_waiter", None)
-    # A task that runs a job awaits a `_StandIn`.
+    # A task that runs a job awaits a `_StandIn` of cancellation.py, which wraps the real future.
     waiter = getattr(waiter, "_future", waiter)
     return getattr(future, "_must_cancel", False) or (waiter is not None and _is_cancelling(waiter))
 
@@ -101,21 +112,26 @@ def _unfinished(value: Any, is_job: bool) -> tuple[list[Any], str | None]:
     items: Iterable[Any] = (value,)
     if type(value) in _COLLECTIONS:
         items = (*value, *value.values()) if type(value) is dict else value
+    # If the program has not imported this module, the result cannot come from one of its pools.
     pool = sys.modules.get("multiprocessing.pool")
     lazy = _LAZY if pool is None else (*_LAZY, pool.IMapIterator, pool.ApplyResult)
-    # By type, because a result may have millions of items, and `isinstance` would evaluate a lazy proxy.
+    # Check each distinct type once, because a result may have millions of items. `isinstance` would also evaluate a
+    # lazy proxy.
     if not any(issubclass(kind, lazy + _FUTURES) for kind in set(map(type, items))):
         return [], None
-    # A future that ends in another thread may remove itself from the collection.
+    # Work on a copy, because a future that ends in another thread may remove itself from the collection.
     items = tuple(items)
     refusals = [_refusal(item, is_job) for item in items if issubclass(type(item), lazy)]
     return [item for item in items if issubclass(type(item), _FUTURES)], next(filter(None, refusals), None)
 
 
 def _refusal(value: Any, is_job: bool) -> str | None:
+    """Returns the message with which a value of a lazy type is refused, or None if it is acceptable. For example, a
+    coroutine or a generator that has already started is accepted."""
     if inspect.iscoroutine(value):
         if inspect.getcoroutinestate(value) != inspect.CORO_CREATED:
             return None
+        # Closing it prevents Python's own warning that it was never awaited.
         value.close()
         advice = "use the asyncio client, and have the function and every decorator in between await it"
         return f"the coroutine {value.__name__}() was not awaited under the lock: {advice}"

@@ -1,4 +1,12 @@
-"""The options of ``once``, their defaults, and the run that a call belongs to."""
+"""The options of ``once``, their defaults, and the run that a call belongs to.
+
+A :class:`Job` holds the checked options of one decorator. For each call it makes a :class:`Plan`, which ``once.py``
+carries out. The plan's main part is the run's id, on which all callers must agree:
+
+- With ``id``, the caller supplies it.
+- With ``per``, it is the number of the period since 1970.
+- With ``schedule``, the server *names* the run, because the library has no cron parser. That takes one more request.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +25,13 @@ from .._connection import wire
 from .._errors import ProtocolError
 from . import request as _request
 
-#: Seconds for which a run is remembered at least, unless set.
+#: The minimum default of ``remember``, in seconds.
 REMEMBER_PERIOD_MIN = 300
 
 #: Seconds by which a timer may fire before its period begins, but at most a tenth of the period.
 EARLY_MAX = 5
 
-#: Seconds for which a call without ``wait`` tries to have its run named by its schedule.
+#: Seconds for which a call with a schedule and without ``wait`` tries to have its run named by the server.
 NAMING_WAIT = 300
 
 #: The maximum size of a schedule, and of its zone. Both fit into the attributes of one request.
@@ -121,15 +129,18 @@ class OnceOptions(TypedDict, total=False):
 class Plan(NamedTuple):
     """The run that one call belongs to."""
 
-    #: What all its steps share. The label names the runner.
+    #: The fields that the begin and the finish share: the key, the run's id, the record's lifetime, and a label that
+    #: names the runner.
     command: wire.Command
     #: Seconds from the start of the call, or the end of its sleep, until the end of its wait.
     wait: float
     #: :attr:`Run.due`, in Unix seconds.
     due: int | None = None
-    #: The attributes by which the cluster orders the run, with the ``due`` that follows from its tick.
+    #: The attributes by which the cluster orders the job's runs: this run's tick, the next tick, and the due time that
+    #: follows from them. None for a run with an ``id``.
     ticks: wire.Attributes | None = None
-    #: With a schedule, the request that names the run. The rest is provisional until then.
+    #: With a schedule, the request that names the run. Until :meth:`Job.named` has its reply, the id and the wait are
+    #: placeholders.
     naming: wire.Command | None = None
     #: The Unix time at which a call with a schedule began.
     called_at: float = 0
@@ -166,7 +177,7 @@ class Job:
                 "job and the longest backlog, and each run keeps a place on the cluster for that long. "
                 "A call for the latest run needs no at"
             )
-        # With a schedule, the server's value replaces this.
+        # With a schedule, the server's default replaces this one.
         default = min(max(2 * (per or 0), REMEMBER_PERIOD_MIN), wire.STICKY_SECONDS_MAX)
         self._remember = options.get("remember", default)
         if not 0 < _request.check_seconds("remember", self._remember) <= wire.STICKY_SECONDS_MAX:
@@ -177,17 +188,19 @@ class Job:
         held = _request.Options(label=options.get("label", ""), renew=True, retry=True)
         held["max_hold"] = options.get("max_hold")
         wait = options.get("wait", NAMING_WAIT if schedule else per)
-        #: Its deadline counts from 0.
+        #: The acquire of the job's key. It was checked as if at time 0, so its ``deadline`` is the length of the wait.
         self.request = _request.check(0, wait, lease, budget, held)._replace(is_run=True)
         self._key, self._options = key, options
         self.on_skip = options.get("on_skip")
 
     def check_parameters(self, function: Callable[..., object]) -> None:
-        """Refuses a function whose arguments cannot affect which run a call belongs to."""
+        """Refuses a function that has parameters, if they cannot affect which run a call belongs to. For example,
+        ``report("alice")`` and ``report("bob")`` would be one run under a fixed key, and the second would be
+        skipped."""
         if callable(self._key) or callable(self._options.get("id")):
             return
         names = _named_parameters(function)
-        # A time tells apart the calls that differ in one parameter, which is that time, and no others.
+        # If `at` is a function, one parameter is allowed, because it can be the time of the run.
         is_timed = callable(self._options.get("at")) and self._options.get("id") is None
         if len(names) > (1 if is_timed else 0):
             calls = f"for the same time that differ in {' or '.join(names)}"
@@ -210,12 +223,14 @@ class Job:
             return Plan(_with_id(command, resolve(self._options["id"])), wait)
         now, at = time.time(), _check_time(resolve(self._options.get("at")))
         if per:
+            # A timer that fires slightly early belongs to the period that is about to begin.
             current = int((now + min(EARLY_MAX, per / 10)) // per)
-            # A run may begin at any time in its period.
+            # The next run may begin at any time in its period, so it is due at the end of that period.
             due = (current + 2) * int(per)
             own = current if at is None else int(at // per)
             early = max(0, current * per - now) if at is None else 0
             return Plan(_with_id(command, str(own)), wait, due, _period_ticks(own, int(per)), early=early)
+        # The server names the run of a schedule. Until then, "-" stands in for its id.
         attributes = {**self._schedule, "now": str(int(now))}
         if at is not None:
             attributes["at"] = str(int(at))
@@ -225,19 +240,22 @@ class Job:
     def named(self, plan: Plan, reply: wire.Attributes) -> Plan:
         """Completes a plan with the reply to its request ``naming``."""
         run, remember, due = reply.get("id"), wire.number(reply, "remember"), wire.number(reply, "due")
-        # Without `late`, the leader gives no warning for a late call. A service makes one at each start.
+        # The reply's `late` is not passed on. It would make the leader warn about a late call, and a service makes one
+        # at each start.
         ticks = {name: reply[name] for name in ("tick", "next") if name in reply}
         has_ticks = "tick" in ticks and "next" in ticks
         if not (run and remember and due and has_ticks) or remember > wire.STICKY_SECONDS_MAX or due > wire.TIME_MAX:
             raise ProtocolError(f"the server did not name the run: {reply}")
         command = _with_id(plan.command, run)._replace(seconds=math.ceil(self._options.get("remember", remember)))
+        # A call that came just before its tick sleeps until it. By default it then waits until the next tick.
         start = max(plan.called_at, wire.number(reply, "not_before") or 0)
         wait = plan.wait if "wait" in self._options else due - int(start)
         return Plan(command, wait, due, {"due": ticks["next"], **ticks}, early=start - plan.called_at)
 
 
 def _named_parameters(function: Callable[..., object]) -> list[str]:
-    """Leaves out ``self``, ``cls``, ``*args``, ``**kwargs``, and what ``functools.partial`` has bound."""
+    """Returns the names of a function's parameters, without ``self``, ``cls``, ``*args``, ``**kwargs``, and what
+    ``functools.partial`` has bound."""
     try:
         parameters = inspect.signature(function).parameters.values()
     except ValueError:
@@ -249,11 +267,13 @@ def _named_parameters(function: Callable[..., object]) -> list[str]:
 
 
 def _period_ticks(number: int, per: int) -> wire.Attributes:
+    """Returns :attr:`Plan.ticks` for a period: its start, the start of the next one, and the end of that."""
     tick, following, due = (str(min((number + later) * per, wire.TIME_MAX)) for later in range(3))
     return {"due": due, "tick": tick, "next": following}
 
 
 def _check_schedule(schedule: object, tz: object) -> wire.Attributes:
+    """Returns the schedule and its zone as attributes, which are empty without a schedule."""
     if (schedule is None) != (tz is None):
         raise ValueError('schedule and tz need each other, so that all hosts name the same run: for example tz="UTC"')
     attributes = {}
@@ -267,6 +287,8 @@ def _check_schedule(schedule: object, tz: object) -> wire.Attributes:
 
 
 def _with_id(command: wire.Command, run: object) -> wire.Command:
+    """Checks the id ``run``, and returns the command with it. The record's key is ``key@id``, which must be a valid key
+    too."""
     if not isinstance(run, str):
         raise TypeError(f"an id is a str, not {type(run).__name__}")
     if not 0 < len(run.encode()) < wire.KEY_BYTES_MAX - len(command.key) or set(run) & set(" \r\n@"):
@@ -276,6 +298,7 @@ def _with_id(command: wire.Command, run: object) -> wire.Command:
 
 
 def _check_time(at: object) -> float | None:
+    """Returns the option ``at`` in Unix seconds."""
     if at is None:
         return None
     if isinstance(at, datetime):
@@ -290,5 +313,6 @@ def _check_time(at: object) -> float | None:
 
 
 def cut_label(who: bytes, outcome: bytes) -> bytes:
-    """Returns a label of the first characters of ``who`` and all of ``outcome``."""
+    """Returns ``who`` followed by ``outcome``. If that is too long for a label, ``who`` is cut at a character
+    boundary."""
     return who[: wire.LABEL_BYTES_MAX - len(outcome)].decode(errors="ignore").encode() + outcome

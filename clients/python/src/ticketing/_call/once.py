@@ -1,11 +1,15 @@
-"""One call of a job that one of its callers runs, and whose record makes the others skip it.
+"""One call of a job: it either runs the work and records that, or finds a record and skips it.
 
-The runner holds the job's key under a renewed lease, so the next caller takes over if it dies. The record is written
-in the step that releases the key, so no caller finds the key free and a finished run unrecorded.
+Both clients use :class:`OnceCall` around the caller's function:
 
-Work that has ended runs again unless it is recorded, so its finish is sent through an outage, even past the lease.
-That is safe, because a leader refuses a finish whose grant has ended. For the same reason, a run outlasts ``close``.
-A shutdown must end all the same, so closing and cancelling each put a limit on the finish.
+1. ``begin`` acquires the job's key, and asks the server whether the run has a record. If so, the call skips the work.
+2. The work runs under a renewed lease, so the next caller takes over if this *runner* dies.
+3. ``finish`` writes the record and releases the key in one step, so no caller finds the key free and a finished run
+   unrecorded.
+
+Finished work runs again unless it is recorded. So the finish is retried through an outage, even past the lease, and a
+run outlasts ``close``. A late finish is safe, because a leader refuses it if its grant has ended. A shutdown must still
+end, so closing and cancelling each put a time limit on the finish.
 
 Work that fails while its client is closing has probably failed because of that, so it is left to the next caller.
 
@@ -70,9 +74,11 @@ class OnceCall:
 
     def __init__(self, binding: Binding, job: Job, plan: Plan) -> None:
         self._binding, self._job, self._plan = binding, job, plan
+        #: True once :meth:`begin` has let the work start.
         self.has_begun = False
+        #: The start of the call, on the clock for leases.
         self._called_at = clock.now()
-        #: The same moment on the clock that runs at the rate of the wall clock.
+        #: The same moment on the clock that runs at the rate of the wall clock, for the sleep until a tick.
         self._called_monotonic = time.monotonic()
         #: True from the begin until the outcome is recorded.
         self._is_unrecorded = False
@@ -81,12 +87,14 @@ class OnceCall:
 
     @property
     def _record_key(self) -> str:
+        """The run's name in messages: ``key@id``, or only the key until the server has named the run."""
         command = self._plan.command
         return (command.key if self._plan.naming else command.key + b"@" + command.name).decode()
 
     @property
     def must_close(self) -> bool:
-        """True if the client was closed under this run, and left the rest of the closing to it."""
+        """True if ``close`` was called during this run. It has left the connections open, so this call must close the
+        client again when it ends."""
         return self.has_begun and self._binding.is_closing
 
     @contextlib.contextmanager
@@ -99,6 +107,7 @@ class OnceCall:
             yield
         finally:
             self._binding.jobs.discard(self)
+            # A child that the work has forked leaves the run, and the warning, to its parent.
             if self._is_unrecorded and os.getpid() == process:
                 if self._job.at_most_once:
                     _log.warning("the run %r stays recorded as started; %s", self._record_key, self._how_to_repeat())
@@ -109,11 +118,12 @@ class OnceCall:
         """Returns the ticket under which the work is to run, or raises :class:`Recorded`."""
         ticket = await self._acquire()
         try:
-            # A call that is too late will not work, so it must not write that it has started.
+            # After a wait that is longer than a record lasts, a missing record proves nothing. Such a call will not do
+            # the work, so it only *peeks*: it asks for the record, and begins no run.
             is_peek = self._is_too_late()
             writes = self._job.at_most_once and not is_peek
             step, outcome = (wire.Step.BEGIN_AT_MOST_ONCE, "started") if writes else (wire.Step.BEGIN, None)
-            # Its due time is outdated too, and would replace that of a later run.
+            # A peek sends no due time, because that is outdated too, and would replace that of a later run.
             command = self._command(ticket, step, outcome, {"peek": ""} if is_peek else self._time_attributes())
             label, reply = await _step(ticket, command, ticket._lease_left())
             if "warning" in reply and self._record_key not in self._binding.warned_runs:
@@ -121,6 +131,7 @@ class OnceCall:
                 _log.warning("the run %r is probably not what was meant: %s", self._record_key, reply["warning"])
             if label is not None:
                 raise self._skipped(label, reply)
+            # Check again, because the step itself may have taken long.
             if self._is_too_late():
                 self._is_unrecorded = writes
                 raise LockTimeout(
@@ -139,11 +150,13 @@ class OnceCall:
         except BaseException as error:
             ticket._release_in_background()
             if isinstance(error, Exception):
-                # The program may end now, and with it a release in the background.
+                # The exception may end the program, and with it a release in the background. So wait for the release.
                 await ticket._release_after_work()
             raise
 
     def _skipped(self, label: str, reply: wire.Attributes) -> Recorded | RunFailed:
+        """Returns the exception for a run that already has a record. That is :class:`RunFailed` if the run did not
+        succeed and the caller has no ``on_skip``."""
         is_ok = reply.get("outcome") == "ok"
         message = f"skipped {self._record_key!r}, recorded as {label!r}; {self._how_to_repeat()}"
         if is_ok or self._job.on_skip is not None:
@@ -155,8 +168,10 @@ class OnceCall:
 
     async def finish(self, ticket: Ticket, error: Exception | None = None) -> None:
         """Records work that ended by itself, with ``error`` or without. The record takes the place of the release."""
-        # The next caller would only be refused too, after repeating whatever the work has done.
+        # A lazy result is always recorded as a failure. The next caller would only be refused too, after repeating
+        # whatever the work has done.
         has_raised = error is not None and not isinstance(error, LazyResult)
+        # Nothing is recorded after a loss, by a forked child, or for work that failed while the client was closing.
         if ticket._loss_before_release() or os.getpid() != ticket._process or (has_raised and self._binding.is_closing):
             return
         outcome = "ok" if error is None else "failed"
@@ -166,7 +181,8 @@ class OnceCall:
             return
         loop = asyncio.get_running_loop()
         timeout = FINISH_TIMEOUT if self._binding.is_closing else max(FINISH_TIMEOUT, self._plan.wait)
-        # Flows, so that the frame has left before a cancellation can arrive, and cancelling all tasks spares them.
+        # These are flows and not tasks for two reasons: the request is written before a cancellation can arrive, and a
+        # shutdown that cancels all tasks spares them.
         step = self._finishing = _eager.Flow(_step(ticket, command, timeout), loop)
         recording = _eager.Flow(self._record(ticket, step), loop)
         ticket._release_once(lambda: recording)
@@ -180,13 +196,17 @@ class OnceCall:
             raise
 
     def limit_finish(self) -> None:
+        """Limits a finish in flight to another ten minutes, because the client is closing."""
         self._give_up_after(FINISH_TIMEOUT)
 
     def _give_up_after(self, seconds: float) -> None:
+        """Cancels the finish after ``seconds``, if one is in flight."""
         if self._finishing is not None and not self._finishing.done():
             asyncio.get_running_loop().call_later(seconds, self._finishing.cancel)
 
     async def _record(self, ticket: Ticket, step: asyncio.Future[Any]) -> ReleaseOutcome:
+        """Waits for the finish ``step``, as the ticket's release. If the step fails, this releases the key in the
+        ordinary way, and raises :class:`NotRecorded`."""
         text = "the run %r has ended, and is still waiting for a leader to record it"
         warning = asyncio.get_running_loop().call_later(LEADER_CHECK_TIMEOUT, _log.warning, text, self._record_key)
         try:
@@ -201,6 +221,7 @@ class OnceCall:
         return ReleaseOutcome.RELEASED
 
     async def _acquire(self) -> Ticket:
+        """Has the server name the run if it has a schedule, sleeps if the call is early, and acquires the job's key."""
         now, backend = asyncio.get_running_loop().time, self._binding.backend()
         started, keys = now(), [self._plan.command.key]
         checking = asyncio.ensure_future(self._warn_without_leader(backend, started))
@@ -209,7 +230,8 @@ class OnceCall:
                 reply = await backend.name_run(self._plan.naming, self._request(started))
                 self._plan = self._job.named(self._plan, reply)
             await self._sleep_if_early()
-            # The sleep counts from just before `started`, and a wait that begins in the future is a second too long.
+            # The wait begins when the sleep ends. The sleep counts from just before `started`, so `started + early` can
+            # still be in the future, and the wait would then be rounded up to a second too long.
             request = self._request(min(started + self._plan.early, now()))
             for _ in range(LATE_GRANTS_MAX):
                 try:
@@ -223,7 +245,9 @@ class OnceCall:
             checking.cancel()
 
     async def _sleep_if_early(self) -> None:
-        # A test has replaced the clock, as freezegun does. No sleep brings its tick closer, and no timer may fire.
+        """Sleeps until the call's tick or period begins. It raises :class:`Closed` if the client closes meanwhile."""
+        # If a test has replaced the clock, as freezegun does, sleeping brings the tick no closer, and timers may never
+        # fire.
         if not inspect.isbuiltin(time.monotonic):
             return
         while (left := self._called_monotonic + self._plan.early - time.monotonic()) > 0:
@@ -232,14 +256,16 @@ class OnceCall:
                 raise Closed("the client is closed")
 
     def _request(self, started: float) -> Request:
+        """Returns the request for a wait that began at ``started``."""
         now, deadline = asyncio.get_running_loop().time(), started + self._plan.wait
         request = self._job.request._replace(deadline=deadline, label=self._plan.command.label or b"")
-        # A call that has spent its wait on the name of its run still gets one try.
+        # A call that has used up its wait while its run was being named still gets one try.
         is_try = request.is_immediate or now >= deadline
         return request._replace(is_immediate=True, deadline=now + TRY_TIMEOUT) if is_try else request
 
     async def _warn_without_leader(self, backend: Backend, started: float) -> None:
-        """A queued acquire gets no reply, so only a request of its own tells a long run from an outage."""
+        """Logs one warning if no leader can be reached while the call waits. A queued acquire gets no reply, so only a
+        separate request can tell another caller's long run from an outage."""
         now = asyncio.get_running_loop().time
         try:
             # A call that ends sooner reports the outage in its error.
@@ -251,12 +277,15 @@ class OnceCall:
                 _log.warning("the run %r is still waiting for a leader: %s", self._record_key, error)
 
     def _time_attributes(self) -> wire.Attributes:
+        """Returns the attributes of a begin, by which the cluster orders the runs and knows when the next one is
+        due."""
         if self._plan.ticks is None:
             return wire.DETAILS
         grace = {} if self._job.grace is None else {"grace": str(math.ceil(self._job.grace))}
         return {**self._plan.ticks, **grace, "now": str(int(time.time()))}
 
     def _command(self, ticket: Ticket, step: wire.Step, outcome: str | None, added: wire.Attributes) -> wire.Command:
+        """Returns one step of the run, under the ticket's grant. With an ``outcome``, it carries the record's label."""
         shared, claim = self._plan.command, ticket._grants[0].claim.secret
         label = cut_label(shared.label or b"", f" {outcome}".encode()) if outcome else None
         return shared._replace(step=step, label=label, token=ticket.token, claim=claim, attributes=added)
@@ -271,11 +300,13 @@ class OnceCall:
 
 
 async def _step(ticket: Ticket, command: wire.Command, timeout: float) -> tuple[str | None, wire.Attributes]:
+    """Sends a step, and retries it for ``timeout`` seconds. See :meth:`Backend.step` for the result."""
     return await ticket._binding.backend().step(command, asyncio.get_running_loop().time() + timeout)
 
 
 async def _report_retry(ticket: Ticket, finish: wire.Command) -> ReleaseOutcome:
-    """Reports a failure, and leaves the run to the next caller. No error may replace that of the work."""
+    """Finishes a failed run with ``retry_failed``: reports the failure, and releases the key without a record. If that
+    fails, it tries a plain release. It raises no :class:`Error`, which would hide the work's own exception."""
     try:
         await _step(ticket, finish._replace(attributes={**finish.attributes, "retry": ""}), TRY_TIMEOUT)
     except LockLost:

@@ -1,8 +1,15 @@
 """The backend for real servers: what each call sends, and what it does when a connection fails.
 
-An acquire whose outcome is unknown is repeated only if its caller asked for that. It is repeated under its claim,
-so the leader replaces a grant that nobody received, and it is withdrawn if the call ends without a ticket.
-All other requests are safe to repeat, so they go to whichever node leads until one answers.
+It sits between the client and ``Connections``, whose ``route`` returns the leader's session. It sends three kinds of
+request, which differ in when they may be repeated:
+
+- An *attempt* is one acquire request. If its outcome is unknown, another follows only if the caller asked for
+  ``retry``. All attempts of a call share a claim, so the leader replaces a grant that nobody received. If the call ends
+  without a ticket, the claim is withdrawn.
+- A *cleanup* is a release or a withdrawal. It runs in the background, and closing waits for it.
+- A *query* is a renewal, a poll, or a command for a sticky lock or a run.
+
+Cleanups and queries are safe to repeat, so they go to whichever node leads until one replies.
 """
 
 from __future__ import annotations
@@ -51,7 +58,7 @@ RELEASE_TIMEOUT = 5.0
 BUSY_PAUSE_FIRST = 0.05
 BUSY_PAUSE_MAX = 1.0
 
-#: Seconds without an answer after which the message of a loss counts a renewal as failed.
+#: Seconds without a reply after which a renewal counts as failed. This affects only the message of a later loss.
 RENEWAL_OVERDUE = 0.25
 
 #: The maximum number of tickets that watch their key: a quarter of what a session may have.
@@ -67,22 +74,27 @@ class _Call:
 
     def __init__(self, claim: Claim) -> None:
         self.claim = claim
-        #: True if a server that led had an attempt in its queue.
+        #: True if a leader had one of the attempts in its queue.
         self.was_queued = False
 
     def explain(self, error: Error) -> Error:
         """Returns the error of the whole call, whose last attempt ended with ``error``."""
-        # A leader answers `T` only if the claim does not hold the key.
+        # A timeout from the leader proves that no earlier attempt of this call holds the key. A refusal as forbidden,
+        # or because the name holds the key, is also reported as it is.
         is_open = self.claim.open_attempts > 0 and not isinstance(error, (LockTimeout, Forbidden, HeldByName))
+        # The last attempt surely failed, but an earlier one may hold the key. So the call as a whole is in doubt.
         if error.is_definitive and (is_open or self.claim.stray_attempts > 0):
             return Indeterminate(f"an earlier attempt had no answer, and then: {error}")
+        # A leader had queued the call before it went away, so the call reports an ordinary timeout.
         if self.was_queued and isinstance(error, (NoLeader, NotConnected, UnknownReason)) and error.is_definitive:
             return timed_out(self.claim.key)
         return error
 
 
 class Remote:
-    """The calls of one client in one event loop. It starts to connect when it is created."""
+    """The ``Backend`` of one client in one event loop. It starts to connect when it is created.
+
+    ``_backend.py`` describes what its public methods return and raise."""
 
     def __init__(self, settings: _settings.Settings) -> None:
         self.spare_watches = TICKET_WATCHES_MAX
@@ -92,9 +104,13 @@ class Remote:
         #: The releases and withdrawals in progress.
         self._cleanups: set[asyncio.Future[Any]] = set()
         self._backlog = Backlog(self._send_withdrawal)
+        #: The number of open :meth:`acquiring` contexts.
         self._acquires = 0
+        #: The number of queries in progress.
         self._queries = 0
+        #: False once the client has warned that the server forgets sticky locks and runs at a restart.
         self._is_durable = True
+        #: The grants that were received. While a ticket holds one, the client is in demand.
         self._grants: weakref.WeakSet[Grant] = weakref.WeakSet()
         self._is_closing = False
         self._closing: asyncio.Task[None] | None = None
@@ -106,7 +122,7 @@ class Remote:
     # Acquiring.
 
     def acquiring(self) -> Remote:
-        # A context manager that is made of a generator would cost several times as much.
+        # This object is its own context manager, because one made of a generator would cost several times as much.
         return self
 
     def __enter__(self) -> None:
@@ -115,9 +131,11 @@ class Remote:
     def __exit__(self, *_: object) -> None:
         self._acquires -= 1
         if self._is_closing:
+            # `drain` may be waiting for this acquire to end.
             self._connections.notify()
 
     async def acquire(self, key: bytes, request: Request) -> Grant:
+        """Acquires one key under a new claim. If the call fails or is cancelled, it withdraws any open attempt."""
         call = _Call(Claim(key, self._withdraw_in_background))
         call.claim.has_backlog = request.retry and not (request.holder or request.is_run)
         with self.acquiring():
@@ -131,9 +149,12 @@ class Remote:
                 raise explained from error
 
     async def _make_attempts(self, call: _Call, request: Request) -> Grant:
+        """Sends attempts until one is granted, or until an error ends the call."""
         pause = BUSY_PAUSE_FIRST
         while True:
             session = await self._connections.route(request.deadline, outlasts_rotation=request.retry)
+            # One request can wait for 255 s at most. If the call has longer, the end of that wait is not the end of the
+            # call.
             outlasts_frame = request.deadline - self._loop.time() > wire.WAIT_SECONDS_MAX
             try:
                 answer = await session.acquire(call.claim, request)
@@ -146,6 +167,8 @@ class Remote:
             except Busy as error:
                 pause = await self._pause_or_raise(error, request, pause)
             except (Indeterminate, UnknownReason) as error:
+                # The attempt may hold the key. Only a call with `retry` and time left sends another, which replaces any
+                # grant of this one.
                 if isinstance(error, Indeterminate) and self._is_closing:
                     raise Indeterminate("the client was closed while the call was waiting for the lock") from None
                 if isinstance(error, Indeterminate) and not request.retry:
@@ -156,13 +179,16 @@ class Remote:
                 if isinstance(answer, Grant):
                     self._grants.add(answer)
                     return answer
+                # The attempt was refused without being executed, so another is safe even without `retry`.
                 call.was_queued |= answer.was_queued
                 if self._left(request.deadline) <= 0:
                     raise self._connections.unserved()
 
     async def _pause_or_raise(self, error: Busy, request: Request, pause: float) -> float:
-        """Waits before a retry at a busy server, and returns the next pause."""
-        # A refusal without a cause may be one that waiting does not fix.
+        """Waits before a retry at a busy server, and returns the next pause. It raises ``error`` if no retry
+        follows."""
+        # Waiting fixes neither a missing right nor the limit of sticky locks. A refusal without a cause may be of that
+        # kind too.
         if not request.retry or request.is_immediate or error.cause in (None, "forbidden", "sticky_limit"):
             raise error
         await self._connections.pause(min(random.uniform(pause / 2, pause), self._left(request.deadline)))
@@ -174,7 +200,7 @@ class Remote:
         return deadline - self._loop.time()
 
     async def _result_by(self, answer: asyncio.Future[Result], deadline: float, missing: Result) -> Result:
-        """Returns the answer, or ``missing`` at the deadline. This costs less than ``asyncio.wait``."""
+        """Returns the result of ``answer``, or ``missing`` at the deadline. This costs less than ``asyncio.wait``."""
         if deadline == math.inf:
             return await answer
         timer = self._timers.call_at(deadline, lambda: None if answer.done() else answer.set_result(missing))
@@ -195,11 +221,14 @@ class Remote:
         return task
 
     async def _release(self, key: bytes, token: int, grant: Grant | None, deadline: float) -> ReleaseOutcome:
-        """Returns ``NOT_CURRENT`` only if the reply shows that something else ended the grant. A loss that came before
-        the release is for the ticket to report."""
+        """Sends a release to one leader after another, until one replies or the deadline has passed.
+
+        Returns ``NOT_CURRENT`` only if the reply shows that something else ended the grant. A loss that came before the
+        release is for the ticket to report."""
         # True if an earlier try may have ended the grant.
         was_sent = False
         while True:
+            # A grant without a claim is released by its token, which is unsafe once the grant is lost.
             if grant is not None and not grant.claim.is_stored and _level1.must_not_release(grant):
                 return ReleaseOutcome.OVER
             try:
@@ -209,6 +238,7 @@ class Remote:
                     raise Indeterminate(f"there was no answer to the release, and then: {error}") from error
                 raise
             is_by_claim = grant is not None and grant.claim.is_stored and not session.level1.is_needed
+            # Check again: the grant may have been lost during the wait for a session, or this leader may be of level 1.
             if grant is not None and not is_by_claim and _level1.must_not_release(grant):
                 return ReleaseOutcome.OVER
             answer = await self._release_at(session, key, token, grant if is_by_claim else None, deadline)
@@ -225,30 +255,34 @@ class Remote:
     async def _release_at(
         self, session: Session, key: bytes, token: int, grant: Grant | None, deadline: float
     ) -> ReleaseAnswer:
-        """Sends one release: by the claim of ``grant``, or without one by the token alone."""
+        """Sends one release on ``session``: by the claim of ``grant``, or without a grant by the token alone."""
         if grant is not None:
             reply = await self._result_by(session.queries.withdraw(grant.claim, token), deadline, None)
             if reply is None:
                 return session.unanswered_release()
+            # The reply to a withdrawal reports whether it ended a grant.
             return ReleaseAnswer.RELEASED if reply.op == "d" and reply.numbers[1] else ReleaseAnswer.NOT_CURRENT
         return await self._result_by(session.release(key, token), deadline, ReleaseAnswer.UNANSWERED)
 
     def _withdraw_in_background(self, claim: Claim) -> None:
+        """Starts the withdrawal of a claim whose call has ended without a ticket."""
         # The garbage collector may end a call after its loop was closed.
         if self._loop.is_closed():
             return
         task = self._loop.create_task(self._withdraw(claim))
         # `asyncio.run` cancels the calls of a client that was never closed. Their withdrawals are still sent, but the
-        # loop closes before the answers, which asyncio would report as a bug in the program.
+        # loop closes before the replies, which asyncio would report as a bug in the program.
         with contextlib.suppress(AttributeError):
             task._log_destroy_pending = False  # type: ignore[attr-defined]
         self._track(task, claim, 0, lambda: f"withdrawing from {claim.key.decode()!r}")
 
     async def _withdraw(self, claim: Claim) -> None:
+        """Ends whatever the claim holds or waits for. It is tried for 5 s."""
         deadline = self._loop.time() + RELEASE_TIMEOUT
         try:
             reply = await self._send_withdrawal(claim, 0, deadline)
         except Error:
+            # A grant that arrives later must be able to start another withdrawal.
             claim.is_withdrawing = False
             raise
         if reply.op == "b":
@@ -258,15 +292,17 @@ class Remote:
         return await self._query(lambda at: at.queries.withdraw(claim, token), deadline, is_cleanup=True)
 
     def _track(self, task: asyncio.Future[Any], claim: Claim | None, token: int, what: Callable[[], str]) -> None:
+        """Registers a cleanup, so that closing waits for it. ``what`` describes it for the log, in case it fails."""
         self._cleanups.add(task)
         _eager.when_done(task, functools.partial(self._cleanup_ended, claim, token, what))
 
     def _cleanup_ended(
         self, claim: Claim | None, token: int, what: Callable[[], str], task: asyncio.Future[Any]
     ) -> None:
+        """Logs a cleanup that has failed, and passes it to the backlog if its call had ``retry``."""
         self._cleanups.remove(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            # A refusal is an answer.
+            # `Busy` means that the server replied with a refusal. The backlog is only for requests without a reply.
             if claim is not None and not isinstance(error, Busy) and self._backlog.add(claim, token):
                 _log.warning("%s failed; retrying while the client is open: %s", what(), error)
             else:
@@ -281,10 +317,11 @@ class Remote:
             raise _level1.unsupported()
 
         def note_failure() -> None:
+            """Makes the message of a later loss name the reason why no leader replies."""
             grant.obstacle = self._connections.obstacle
 
-        # The lock may be lost before this try ends. After a pause of this process, the loop reads an answer that has
-        # arrived before it runs the timer, so the pause is not blamed on the cluster.
+        # The lock may be lost before this renewal fails, so a timer notes the failure early. If this process was only
+        # paused, the loop reads the reply before it runs the timer, and the cluster is not blamed.
         timer = self._loop.call_later(RENEWAL_OVERDUE, note_failure)
         try:
             await self._query(lambda at: at.queries.renew(grant), deadline, outlasts_rotation=True, is_renewal=True)
@@ -295,11 +332,12 @@ class Remote:
             timer.cancel()
 
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
-        # A watch waits without a deadline. A leader answers version 0 at once.
+        # Only a watch polls without a deadline. The reply is due after `wait_s`, but at once for version 0.
         is_watch, due = deadline == math.inf, wait_s if version else 0
 
         def send(session: Session) -> Answer:
-            # Only an answer counts as contact with a new leader, and the long poll of a quiet key would bring none.
+            # Only a reply proves contact with a new leader, and the long poll of a quiet key would bring none for a
+            # long time. So the first poll there asks for version 0.
             needs_answer = patience < math.inf and not session.has_served
             return session.queries.poll(key, 0 if needs_answer else version, wait_s)
 
@@ -319,8 +357,11 @@ class Remote:
         due: float = 0,
         **kind: bool,
     ) -> wire.Reply:
-        """Sends a query to one leader after another, until it is answered. It gives up early if no leader has had the
-        query for ``patience`` seconds, or if the answer, which is ``due`` seconds after sending, is that late."""
+        """Sends a query to one leader after another, and returns the first reply. ``send`` writes it on a session.
+
+        The reply is expected ``due`` seconds after sending. The query fails before its deadline if that reply is
+        ``patience`` seconds late, or if no leader is found for that long. ``kind`` has the flags for
+        :meth:`Connections.route`."""
         self._queries += 1
         try:
             search_until = self._loop.time() + patience
@@ -334,15 +375,19 @@ class Remote:
                     return reply
                 if self._left(overdue) <= 0:
                     raise Indeterminate("there was no answer")
+                # The session has ended or was superseded. If it did reach a leader, the search gets its full time
+                # again.
                 if session.has_served:
                     search_until = self._loop.time() + patience
         finally:
             self._queries -= 1
 
     async def wait_ready(self, timeout: float) -> None:
+        """Sends a leader check to one node after another, until a leader replies."""
         deadline, answer = self._loop.time() + timeout, ReleaseAnswer.UNANSWERED
         self._queries += 1
         try:
+            # Only a leader replies "not current" to this release of token 0, which changes nothing.
             while answer is not ReleaseAnswer.NOT_CURRENT:
                 session = await self._connections.route(deadline)
                 if self._left(deadline) <= 0:
@@ -371,10 +416,13 @@ class Remote:
         try:
             reply, _, was_sent = await self._command(command, deadline)
         except Indeterminate:
-            # Closing first delivers the other releases, and resets the connection afterwards.
+            # The release may still be in the kernel's buffer, and could arrive after the name has acquired again.
+            # Resetting the connection discards it. A client that is closing first delivers its other releases, and
+            # resets the connection afterwards.
             if not self._is_closing:
                 self._connections.reset_if_unanswered(command)
             raise
+        # The reply reports whether this release ended a grant. If it did not, an earlier try may have.
         if reply.numbers[1]:
             return ReleaseOutcome.RELEASED
         return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
@@ -390,22 +438,28 @@ class Remote:
 
     async def step(self, command: wire.Command, deadline: float) -> tuple[str | None, wire.Attributes]:
         reply, *_ = await self._command(command, deadline)
+        # If the run has a record, the reply's body is the key, a space and the record's label.
         label = reply.body.partition(b" ")[2].decode(errors="replace") if reply.numbers[1] else None
         return label, reply.attributes
 
     async def _read_only_command(self, command: wire.Command, deadline: float) -> wire.Reply:
-        """Sends a command that changes nothing, so that its outcome is never unknown."""
+        """Sends a command that changes nothing. Its outcome is never in doubt, so a missing reply raises
+        :class:`NoLeader`."""
         try:
             return await self._query(lambda at: at.queries.command(command), deadline, outlasts_rotation=True)
         except Indeterminate:
             raise self._connections.no_leader() from None
 
     async def _command(self, command: wire.Command, deadline: float) -> tuple[wire.Reply, clock.Reading, bool]:
-        """Returns the reply, the time before its request was sent, and whether an earlier try may have had effect."""
+        """Sends a command that changes a sticky lock or a run, and raises if the server refuses it.
+
+        Returns the reply, the time just before its request was sent, and whether an earlier try may have taken
+        effect."""
         session: Session | None = None
         sent_at, was_sent = clock.now(), False
 
         def may_be_done() -> bool:
+            """Returns whether any try so far may have taken effect."""
             return was_sent or (session is not None and session.unanswered_release() is ReleaseAnswer.UNANSWERED)
 
         def send(at: Session) -> Answer:
@@ -414,6 +468,7 @@ class Remote:
             return at.queries.command(command)
 
         try:
+            # The finish of a run counts as a cleanup, so it is still sent while the client closes.
             is_finish = command.step is wire.Step.FINISH
             reply = await self._query(send, deadline, outlasts_rotation=True, is_cleanup=is_finish)
         except Error as error:
@@ -427,6 +482,7 @@ class Remote:
             if cause == wire.Cause.ENDED:
                 raise LockLost("the lock is no longer held")
             raise _forbidden(command) if cause == wire.Cause.FORBIDDEN else refusal(cause)
+        # Except for a release, the last field of the reply is 0 if the server keeps its state only in memory.
         if reply.op != "d" and not reply.numbers[-1] and self._is_durable:
             self._is_durable = False
             _log.warning("a single server forgets sticky locks and runs when it restarts: use a one-node cluster")
@@ -435,10 +491,11 @@ class Remote:
     # Closing.
 
     async def drain(self) -> None:
+        """Waits up to 5 s for the cleanups, or up to 1.5 s if only attempts are left."""
         # A `KeyboardInterrupt` may have kept a caller from starting its release.
         for release in [each for each in self._cleanups if isinstance(each, _eager.Flow)]:
             release.start()
-        # A grant may be in flight to a withdrawn call. Closing before it arrives would leave the lock held.
+        # A grant may be in flight to a call that has ended. Closing before it arrives would leave the lock held.
         started = self._loop.time()
         while self._cleanups or self._connections.awaits_late_reply() or (self._is_closing and self._acquires):
             until = started + (RELEASE_TIMEOUT if self._cleanups else LATE_ANSWER_TIMEOUT)
@@ -453,6 +510,7 @@ class Remote:
             self._connections.end_calls()
 
     async def close(self) -> None:
+        # All callers share one task, which continues even if they are cancelled.
         if self._closing is None:
             self._closing = self._loop.create_task(self._close())
         await asyncio.shield(self._closing)

@@ -1,4 +1,8 @@
-"""The options of an acquire, and the checks that every argument passes before anything is sent."""
+"""The options of an acquire, and the checks that every argument passes before anything is sent.
+
+This is the first step of every acquire. :func:`check` turns the caller's :class:`Options` into a :class:`Request`,
+which has all defaults filled in and one deadline for the whole call. A mistake raises ``TypeError`` or ``ValueError``.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ KEYS_MAX = 16
 #: Seconds of a lease that the caller has not chosen.
 LEASE = 30.0
 
-#: Seconds that the answer to an immediate try may take.
+#: Seconds that the reply to an immediate try may take.
 TRY_TIMEOUT = 5.0
 
 _LEASE_NEEDS_RENEWAL = ": for longer work, omit the lease and pass renew=True"
@@ -24,6 +28,7 @@ _LEASE_IS_RENEWED = (
     "To limit the work of a lock or a job, pass max_hold"
 )
 
+#: The options that take True or False.
 _SWITCHES = frozenset(("renew", "retry", "shared", "at_most_once", "retry_failed", "follow_leader"))
 
 
@@ -81,22 +86,26 @@ class Request(NamedTuple):
     lease_s: int
     work_budget: float
     label: bytes
+    #: The maximum number of holders that the caller accepts: 1 if exclusive, its permits, or 1,024 if shared.
     limit: int
     renew: bool
+    #: Infinite if the caller has set none.
     max_hold: float
     retry: bool
-    #: If nobody asked for the renewal: the work budget of the plain lease that replaces it at level 1.
+    #: None unless the lock is renewed only because a block renews by default. On a server of level 1, such a block
+    #: falls back to one lease without renewal, and this is then its work budget.
     plain_budget: float | None
     #: False if the work budget is the default.
     has_chosen_budget: bool
-    #: The name for which a sticky grant is to follow.
+    #: The holder name, if the grant is to be converted into a sticky one.
     holder: bytes = b""
     #: True for the lock of a job.
     is_run: bool = False
 
     @property
     def margin(self) -> float:
-        """Seconds before its deadline at which a renewed lock counts as lost. The other half is left for renewing."""
+        """Seconds before its deadline at which a renewed lock counts as lost. It is at most half of the lease, so that
+        the other half is left for renewing."""
         return min(self.work_budget, self.lease_s / 2, self.max_hold / 2)
 
 
@@ -131,6 +140,8 @@ def check(
     *,
     implies_renewal: bool = False,
 ) -> Request:
+    """Checks the arguments of an acquire that starts at ``now``, and fills in the defaults. ``implies_renewal`` turns
+    renewal on for a block whose caller has not set ``renew``."""
     if options:
         check_names(options, Options.__optional_keys__)
         check_switches(options)
@@ -152,6 +163,7 @@ def check(
         raise ValueError(f"max_hold must be a positive number of seconds, not {max_hold}")
     label = _check_label(options["label"]) if "label" in options else b""
     limit = _check_limit(options.get("shared", False), options.get("permits"))
+    # An immediate try has a wait of 0, but still needs time to connect and to get its reply.
     deadline, is_immediate = now + (wait_s or TRY_TIMEOUT), wait_s == 0
     plain_budget = (work_budget or 0.0) if implies_renewal else None
     max_hold = max_hold or math.inf
@@ -164,12 +176,14 @@ def check(
 
 
 def check_names(options: Iterable[str], known: frozenset[str]) -> None:
+    """Refuses an unknown keyword argument, which ``**options`` would otherwise accept silently."""
     if not known.issuperset(options):
         raise TypeError(f"unexpected keyword argument {min(set(options) - known)!r}")
 
 
 def check_seconds(name: str, value: float) -> float:
-    """Accepts whatever compares with a number, because not every kind of number is a ``numbers.Real``."""
+    """Returns ``value`` if it is a number. Anything that compares with 0 counts, because not every kind of number is a
+    ``numbers.Real``."""
     try:
         _ = value > 0
     except TypeError:
@@ -178,7 +192,7 @@ def check_seconds(name: str, value: float) -> float:
 
 
 def check_switches(options: Mapping[str, object]) -> None:
-    """Refuses text in particular: ``shared="false"`` would share the lock."""
+    """Checks the options that take True or False. Text is the danger: ``shared="false"`` would share the lock."""
     for name, value in options.items():
         if name in _SWITCHES and value not in (True, False, None):
             raise TypeError(f"{name} takes True or False, not {value!r}")
@@ -220,6 +234,7 @@ def check_timeout(timeout: float) -> float:
 
 
 def _check_wait(wait: float | None, retry: bool) -> float:
+    """Returns the wait, rounded up to whole seconds. None becomes infinity."""
     seconds = math.inf if wait is None else check_seconds("wait", wait)
     if not seconds >= 0:
         raise ValueError(f"wait must be 0 or more seconds, not {wait}")
@@ -238,6 +253,7 @@ def _check_label(label: str) -> bytes:
 
 
 def _check_limit(shared: bool, permits: int | None) -> int:
+    """Returns the maximum number of holders that the acquire accepts."""
     if permits is None:
         return wire.HOLDERS_MAX if shared else 1
     if shared:

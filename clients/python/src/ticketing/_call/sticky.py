@@ -1,10 +1,14 @@
-"""The calls for locks that belong to a name and outlive their process.
+"""Acquires and releases sticky locks, which belong to a holder name and outlive their process.
 
-A caller may die while it waits. So it waits for an ordinary grant with a short lease, and converts that once it has
-it. The conversion removes the claim, so a withdrawal is always safe: it ends the short grant or nothing.
+A caller may die while it waits, and must not leave a lock behind that lasts for months. So an acquire has three steps:
+
+1. If the name already holds the key, extend that grant and return it.
+2. Otherwise wait for a *short grant*: an ordinary one with a lease of 10 s.
+3. *Convert* the short grant into a sticky one. That removes its claim, so withdrawing the claim is always safe: it ends
+   the short grant or nothing.
 
 A release may reach the server long after its caller has given up, repeated it and acquired again. So it looks the
-name's token up first, and releases that grant alone.
+name's token up first, and releases only the grant with that token.
 """
 
 from __future__ import annotations
@@ -19,14 +23,15 @@ from .._connection import wire
 from .._errors import Forbidden, HeldByName, Indeterminate, LockLost, timed_out
 from .request import TRY_TIMEOUT, Request, check_key, check_seconds
 
-#: Seconds of the grant that is converted.
+#: The lease of the short grant, in seconds.
 SHORT_LEASE = 10
 
 _log = logging.getLogger("ticketing")
 
 
 def by_name(op: str, key: str, holder: str, lease: float | None = None) -> wire.Command:
-    """Checks the arguments. Without a lease the grant's own applies."""
+    """Checks the arguments, and returns a command with the ``op`` of :class:`wire.Command` that extends or releases a
+    name's grant. Without ``lease``, an extension uses the grant's own lease."""
     if not isinstance(holder, str):
         raise TypeError(f"a holder is a str, not {type(holder).__name__}")
     name = holder.encode()
@@ -35,11 +40,13 @@ def by_name(op: str, key: str, holder: str, lease: float | None = None) -> wire.
     if lease is not None and lease != math.inf and not 0 < check_seconds("lease", lease) <= wire.STICKY_SECONDS_MAX:
         raise ValueError(f"lease must be 1 to {wire.STICKY_SECONDS_MAX} seconds, or math.inf, not {lease}")
     seconds = wire.FOREVER if lease == math.inf else math.ceil(lease or 0)
-    # Only a request with an attribute gets its slot, or the message of a refusal.
+    # A reply has attributes only if its request had one. An extension needs them for its slot, or for the message of a
+    # refusal.
     return wire.Command(op, check_key(key), name, seconds, attributes=wire.DETAILS if op == "s" else {})
 
 
 async def acquire(backend: Backend, command: wire.Command, request: Request) -> StickyGrant:
+    """Returns the name's sticky grant. ``command`` describes that grant, and ``request`` the wait for the short one."""
     if not command.seconds:
         raise ValueError("a sticky lock needs a lease: math.inf has no end")
     with backend.acquiring():
@@ -50,28 +57,35 @@ async def acquire(backend: Backend, command: wire.Command, request: Request) -> 
 
 
 async def _acquire(backend: Backend, command: wire.Command, request: Request) -> StickyGrant:
+    """Runs the three steps, and starts over if another call with the same name or an expiry gets in between."""
     now, deadline = asyncio.get_running_loop().time, request.deadline
     while True:
+        # `LockLost` means that the name does not hold the key.
         with contextlib.suppress(LockLost):
             return await _reacquire(backend, command.as_acquire(request.limit), deadline)
+        # Once the wait has expired, the call gets one last immediate try.
         if now() >= request.deadline:
             if request.is_immediate:
                 raise timed_out(command.key)
             request = request._replace(is_immediate=True, deadline=now() + TRY_TIMEOUT)
+        # Start over if the name has got the key meanwhile (`HeldByName`), or if the short grant has ended without being
+        # converted (`LockLost`).
         with contextlib.suppress(HeldByName, LockLost):
             short = await backend.acquire(command.key, request)
             try:
                 convert = command._replace(token=short.token, claim=short.claim.secret)
                 return await backend.stick(convert, now() + max(short.remaining(), TRY_TIMEOUT))
             except BaseException as error:
+                # After any other failure, the short grant may still block the key.
                 if not isinstance(error, LockLost):
                     short.claim.withdraw_if_open()
                 raise
+        # Step 1 needs time for its reply, even if the wait has expired.
         deadline = max(request.deadline, now() + TRY_TIMEOUT)
 
 
 async def _reacquire(backend: Backend, command: wire.Command, deadline: float) -> StickyGrant:
-    """Returns the grant that the name has already, if it satisfies the acquire."""
+    """Extends and returns the grant that the name already has, if it satisfies the acquire."""
     try:
         return await backend.stick(command, deadline)
     except HeldByName:
@@ -81,6 +95,7 @@ async def _reacquire(backend: Backend, command: wire.Command, deadline: float) -
 
 
 async def release(backend: Backend, command: wire.Command) -> ReleaseOutcome:
+    """Releases the name's grant. If ``command`` has a token other than 0, the grant must have that token."""
     now = asyncio.get_running_loop().time
     try:
         token = await backend.look_up(command.key, command.name, now() + TRY_TIMEOUT)

@@ -1,4 +1,15 @@
-"""The connections to the nodes of one server or cluster, and the choice among them."""
+"""Keeps a connection to every node, and gives each request the leader's session.
+
+:class:`Connections` has three parts:
+
+- The *dispatcher* is ``route``. A call awaits it before each request, and waits there while no leader is connected.
+- A *connector* is a task that keeps one address connected. It *dials*, waits for the session to end, pauses, and dials
+  again.
+- Sessions report what they learn, such as a node's announcement of the leader. Those reports update ``Routes``, which
+  makes the choice, and wake the calls that wait.
+
+It also remembers why each address is not connected, so that a call that times out can name the cause.
+"""
 
 from __future__ import annotations
 
@@ -35,19 +46,20 @@ FOLLOWED_MAX = 8
 #: Seconds that connecting to a resolved name may take, TLS and the handshake included.
 CONNECT_TIMEOUT = 5.0
 
-#: The longest pause before a new dial after a connection that worked, and after a dial that failed.
+#: The maximum pause before a new dial, in seconds, after a connection that worked. It doubles with repeated failures.
 PAUSE_FIRST = 0.1
 
-#: The longest pause before a new dial, in seconds.
+#: The limit of that doubling.
 PAUSE_MAX = 3.2
 
-#: The same while the client holds a lock or has a call pending.
+#: The maximum pause while the client is *in demand*, which means that it holds a lock or has a call in progress. A
+#: client that is well connected ignores this, see ``_rest``.
 PAUSE_IN_DEMAND_MAX = 0.2
 
 #: Seconds that a leader has to reply after another node has named it. Then the former leader is checked.
 HEARSAY_TIMEOUT = 1.0
 
-#: Seconds after which a connection counts as one that worked, even if nothing was asked on it.
+#: Seconds after which a connection counts as one that worked, even if it carried no request.
 WORKING_AFTER = 5.0
 
 _NO_LEADER = "no server that leads took the request"
@@ -69,18 +81,22 @@ class _Connector:
 
     def __init__(self, task: asyncio.Task[None]) -> None:
         self.task = task
+        #: Set to end the pause before the next dial.
         self.dial_now = asyncio.Event()
         #: The sockets of the newest dial, and its session that completed the handshake first.
         self.sockets: list[socket.socket] = []
         self.winner: Session | None = None
+        #: The credentials that the newest dial used.
         self.credentials: _settings.Credentials | None = None
         #: The reason why the address is not connected; None while it is, or was not tried yet.
         self.failure: Error | None = None
-        #: The address, if TCP has connected without TLS and no challenge has arrived. A server for TLS or HTTP waits
-        #: for its client to speak. It is set during the dial, because a call may end before that does.
+        #: The address, if TCP has connected without TLS and no challenge has arrived. That suggests a server for TLS or
+        #: HTTP, which waits for its client to speak first. It is set during the dial, because a call may time out
+        #: before the dial does.
         self.mute_address: str | None = None
 
     async def rest(self, seconds: float) -> None:
+        """Sleeps for ``seconds``, or until ``dial_now`` is set."""
         with contextlib.suppress(asyncio.TimeoutError):
             await asyncio.wait_for(self.dial_now.wait(), seconds)
 
@@ -95,20 +111,22 @@ class Connections:
         self._settings = settings
         self._credentials = settings.credentials
         self._is_in_demand = is_in_demand
-        #: The connectors whose pause a call may end.
+        #: The connectors in a long pause, which the next call ends.
         self._resting: set[_Connector] = set()
         self._release = release
         self._loop = asyncio.get_running_loop()
         self._routes: Routes[Session] = Routes(settings.addresses, FOLLOWED_MAX if settings.follows_leader else 0)
         self._connectors: dict[int, _Connector] = {}
         self._sessions: set[Session] = set()
-        #: The address to which a node last referred a request, until a leader serves.
+        #: The leader's address from the latest redirect, for error messages. It is cleared when a leader serves.
         self._referred_to: str | None = None
+        #: The unlisted leader that was last logged, so that the warning is not repeated.
         self._logged_leader: str | None = None
         #: The newest refusal of the auth token, until a leader serves.
         self._auth_refusal: Error | None = None
+        #: The future that :meth:`notify` completes.
         self._changed: asyncio.Future[None] | None = None
-        #: Done once only releases, withdrawals and the requests of running jobs are sent.
+        #: Done once the client is closing. From then on, only cleanups and renewals are sent.
         self._closing: asyncio.Future[None] = self._loop.create_future()
         self._is_closed = False
         for index in range(len(settings.addresses)):
@@ -117,13 +135,14 @@ class Connections:
     # Closing.
 
     def end_calls(self) -> None:
-        """Ends all calls but those that :meth:`route` still serves."""
+        """Begins the closing: ends all calls except the cleanups and renewals that :meth:`route` still serves."""
         self._closing.set_result(None)
         for session in self._sessions:
             session.end_calls()
         self.notify()
 
     def awaits_late_reply(self) -> bool:
+        """Returns whether a grant may still arrive for a call that has ended."""
         return any(session.awaits_late_reply() for session in self._sessions)
 
     def reset_if_unanswered(self, command: wire.Command) -> None:
@@ -132,6 +151,7 @@ class Connections:
             session.end_as_silent()
 
     async def close(self) -> None:
+        """Stops the connectors, and ends all sessions."""
         self._is_closed = True
         connectors = [connector.task for connector in self._connectors.values()]
         for task in connectors:
@@ -147,6 +167,7 @@ class Connections:
         await asyncio.sleep(0)
 
     def close_without_loop(self) -> None:
+        """Closes the sockets directly, because their event loop is closed and can no longer do it."""
         for session in self._sessions:
             if session.must_reset():
                 session.reset_on_close()
@@ -166,14 +187,19 @@ class Connections:
         outlasts_rotation: bool = False,
         is_renewal: bool = False,
     ) -> Session:
-        """Returns the connection for the next request, with its level known. From ``search_until`` on it raises
-        :class:`NoLeader`, whatever the cause.
+        """Waits for the session that should get the next request, and returns it once its protocol level is known.
 
-        A cleanup is still sent while the client closes. It and a lasting call outlast a refused token or certificate,
-        which may be in rotation. No caller could retry a cleanup, so it also outlasts a protocol error, which may be
-        what made it necessary. A client that was never accepted is misconfigured, and fails at once.
-        A renewal is sent while the client closes too, because a running job needs it.
-        """
+        At ``deadline`` it raises the error that names the cause. At ``search_until`` it raises :class:`NoLeader`,
+        whatever the cause. It fails sooner if no address is connected and one has failed permanently. The flags make
+        exceptions:
+
+        - ``outlasts_rotation``: keep waiting after a refused token or certificate, which may be in rotation.
+        - ``is_cleanup``: keep waiting after those, and after a protocol error too. No caller could retry a cleanup, and
+          that error may be what made it necessary. A cleanup is also sent while the client closes.
+        - ``is_renewal``: send it while the client closes, because a running job needs it.
+
+        A client that no node has ever accepted is misconfigured, so no flag makes it wait after a permanent failure."""
+        # The client is in demand now, so the connectors must not sit out a long pause.
         while self._resting:
             self._resting.pop().dial_now.set()
         while True:
@@ -184,12 +210,15 @@ class Connections:
             if session is not None:
                 if session.level:
                     return session
-                # Only now: a node of level 1 that does not lead would refuse the hello on every new connection.
+                # The hello is sent only once a session is chosen. A follower of level 1 refuses a hello, so sending it
+                # at once would end every new connection to that node.
                 session.negotiate()
+            # Only the finish of a run has both flags.
             if is_cleanup and outlasts_rotation:
                 self._restart_cancelled()
             permanent = self._permanent_failure()
             may_pass = is_cleanup or (outlasts_rotation and isinstance(permanent, (AuthRefused, TlsError)))
+            # Before failing, read the credentials again: their files may have been replaced.
             if permanent is not None and not (may_pass and self._settings.was_accepted) and not self._reread():
                 raise permanent
             if now >= deadline:
@@ -199,6 +228,7 @@ class Connections:
             await self.wait_for_change(min(deadline, search_until, until or math.inf))
 
     async def wait_for_change(self, until: float) -> None:
+        """Returns at the next :meth:`notify`, or at the time ``until``."""
         if self._changed is None or self._changed.done():
             self._changed = self._loop.create_future()
         await self.wait(self._changed, until)
@@ -217,11 +247,12 @@ class Connections:
             self._changed.set_result(None)
 
     def _failures(self, kind: type[Error] | tuple[type[Error], ...]) -> list[Error]:
+        """Returns the current failures of all addresses that are of this kind."""
         return [each.failure for each in tuple(self._connectors.values()) if isinstance(each.failure, kind)]
 
     def _permanent_failure(self) -> Error | None:
-        """Returns the reason why no address will serve: each was tried, none is connected, and at least one
-        failed in a way that waiting does not fix."""
+        """Returns an error if no address will serve: each was tried, none is connected, and at least one failed in a
+        way that waiting does not fix. The error is a copy, because many calls may raise it."""
         if len(self._failures(Error)) < len(self._connectors):
             return None
         permanent = self._failures(AuthRefused) or self._failures(ProtocolError)
@@ -229,12 +260,13 @@ class Connections:
 
     def unserved(self) -> Error:
         """Returns the error of a call that timed out before it could be sent."""
-        # A node that is dialled again counts as connected until it has refused the token again.
+        # A node that is dialled again counts as connected until it has refused the token again. So the last refusal
+        # still applies while no session has had a reply.
         is_unanswered = not any(session.replies for session in tuple(self._sessions))
         permanent = self._permanent_failure() or (copy.copy(self._auth_refusal) if is_unanswered else None)
         if permanent is not None:
             return permanent
-        # A refusal ends the connection, but that node was reached.
+        # A follower's refusal ends its connection, but shows that the node can be reached.
         if self._routes.is_connected() or self._failures(NoLeader):
             return self.no_leader()
         unknown = self._failures(UnknownReason)
@@ -246,6 +278,7 @@ class Connections:
         return NotConnected(f"no server could be reached: {causes}")
 
     def no_leader(self) -> NoLeader:
+        """Returns the error for a call that reached a node but no leader, with any known cause."""
         causes = [_NO_LEADER, *map(str, self._failures((AuthRefused, TlsError))[:1])]
         leader = self._referred_to
         if leader is not None and leader not in self._settings.addresses:
@@ -254,7 +287,7 @@ class Connections:
         return NoLeader(": ".join(causes))
 
     def obstacle(self) -> str:
-        """Returns why requests get no answer. Any thread may call this."""
+        """Returns the reason why requests get no reply, as text for a message. Any thread may call this."""
         return "" if self._is_closed else str(self.unserved())
 
     def _reread(self) -> bool:
@@ -277,7 +310,8 @@ class Connections:
         self._connectors[index] = _Connector(task)
 
     def _restart_cancelled(self) -> None:
-        """A shutdown often cancels all tasks, and the finish of a run still needs a connection after that."""
+        """Restarts the connectors that were cancelled and have no session. A shutdown often cancels all tasks, and the
+        finish of a run still needs a connection after that."""
         for index, connector in list(self._connectors.items()):
             if connector.task.cancelled() and connector.winner not in self._sessions:
                 self._start_connector(index)
@@ -286,14 +320,14 @@ class Connections:
                     self._connectors[index].task._log_destroy_pending = False  # type: ignore[attr-defined]
 
     async def _keep_connected(self, index: int) -> None:
-        """Dials, waits for the end of the connection, dials again. The pauses are random, so that many
-        clients do not come back to a node at the same moment."""
-        # With eager tasks this starts before its connector is registered.
+        """The task of a connector: dials, waits for the session to end, pauses, and dials again. The pauses are random,
+        so that many clients do not return to a node at the same moment."""
+        # With an eager task factory, this coroutine starts before `_start_connector` has registered its connector.
         await asyncio.sleep(0)
         connector, address = self._connectors[index], self._routes.address(index)
         failures = 0
         logged = None
-        # A cancellation can get lost in `wait_for` before Python 3.12.
+        # `close` cancels this task, but before Python 3.12 `wait_for` can lose a cancellation. So check the flag too.
         while not self._is_closed:
             started = self._loop.time()
             session = await self._dial(index)
@@ -303,10 +337,12 @@ class Connections:
                 if session.has_served or self._loop.time() >= started + WORKING_AFTER:
                     failures, logged = 0, None
             elif self._routes.stop_following(index):
+                # The dial failed, and this address was only followed as a leader's. No node names it any more.
                 del self._connectors[index]
                 return
             cause = str(_failure_of(session, address))
-            # A node that stays down is reported once. A refusal is part of every change of leader.
+            # A node that stays down gets one warning. A follower's refusal gets none, because it is part of every
+            # change of leader. Nor does a connection that the client has replaced itself.
             is_news = cause != logged and not isinstance(connector.failure, NoLeader) and not self._is_closed
             is_news &= session.end_reason is not EndReason.REPLACED
             _dial_log.log(logging.WARNING if is_news else logging.DEBUG, "no connection: %s", cause)
@@ -320,8 +356,14 @@ class Connections:
             connector.dial_now.clear()
 
     async def _rest(self, connector: _Connector, left: float) -> None:
-        """Pauses before a dial. A call does not end the first step, so that many calls do not cause as many dials.
-        A client that is well connected does not hurry, because thousands of holders would flood a node that is down."""
+        """Pauses for up to ``left`` seconds before a dial, in steps of 0.1 to 0.2 s.
+
+        A new call never ends the first step, so that many calls do not cause as many dials. After each step:
+
+        - A client that is well connected continues the pause, because thousands of holders would flood a node that is
+          down.
+        - Otherwise a client that is in demand dials now.
+        - Any other client sleeps for the rest of the pause, unless a call begins."""
         step = random.uniform(PAUSE_IN_DEMAND_MAX / 2, PAUSE_IN_DEMAND_MAX)
         while True:
             await connector.rest(min(left, step))
@@ -336,7 +378,8 @@ class Connections:
             self._resting.discard(connector)
 
     async def _dial(self, index: int) -> Session:
-        """Connects and authenticates. If that fails, the session has ended."""
+        """Resolves the address, connects and authenticates. Returns the open session, or else an ended one whose
+        ``end_reason`` explains the failure."""
         connector, address = self._connectors[index], self._routes.address(index)
         host, port = _settings.split(address)
         auth_token, tls = connector.credentials = self._credentials
@@ -346,18 +389,21 @@ class Connections:
         finished: list[Session] = []
 
         async def try_target(target: sockets.Target) -> bool:
+            """Connects to one IP address. Returns whether its session was the first to complete the handshake."""
             session = Session(self, index, auth_token)
             with _ending_on_error(session, address):
                 connection = await sockets.connect(target)
                 connector.sockets.append(connection)
                 connector.mute_address = address if tls is None else None
                 await self._loop.create_connection(lambda: session, sock=connection, ssl=tls, server_hostname=name)
-                # Shielded, because a session that finds this done takes its next bytes for replies.
+                # A cancellation must not reach `opened`. The session would find it done, and read the challenge as a
+                # reply.
                 await asyncio.shield(session.opened)
             finished.append(session)
             return session is connector.winner
 
-        # Carries the failure if no attempt finishes.
+        # This session never connects. It only carries the failure if no target finishes, as when the name does not
+        # resolve.
         unreached = Session(self, index, auth_token)
         with _ending_on_error(unreached, address):
             await happy_eyeballs.race(await sockets.resolve(host, port), CONNECT_TIMEOUT, try_target)
@@ -366,16 +412,17 @@ class Connections:
         if connector.winner is not None:
             return connector.winner
         unreached.end(EndReason.LOST, "no answer")
-        # A reply explains more than silence.
+        # Prefer a failure with a specific cause, such as a bad certificate, to a connection that was only lost.
         failed = min(finished, key=lambda session: session.end_reason is EndReason.LOST, default=unreached)
         self._disconnected(failed)
         return failed
 
-    # What sessions report.
+    # What sessions report. `SessionOwner` in session.py describes these methods.
 
     def session_opened(self, session: Session) -> None:
         connector = self._connectors[session.index]
         if self._is_closed or connector.winner is not None:
+            # The client has closed, or another IP address of this dial was faster.
             return session.end(EndReason.CLOSED)
         self._sessions.add(session)
         connector.winner, connector.failure = session, None
@@ -383,12 +430,13 @@ class Connections:
         self.notify()
 
     def session_ended(self, session: Session) -> None:
-        # One that never opened is only an attempt, and its dial may still succeed.
+        # A session that never opened is only one target of a dial, which may still succeed with another.
         if session in self._sessions:
             self._sessions.remove(session)
             self._disconnected(session)
 
     def _disconnected(self, session: Session) -> None:
+        """Records why an address has no connection, and updates the routes."""
         self._settings.was_accepted |= session.level > 0 or session.has_served
         failure = _failure_of(session, self._routes.address(session.index))
         connector = self._connectors[session.index]
@@ -401,6 +449,7 @@ class Connections:
         self.notify()
 
     def leader_announced(self, session: Session, address: str) -> bool:
+        """Handles an announcement: moves requests away from the connections that it outdates, and to the new leader."""
         former = self._routes.leader()
         for outdated in self._routes.compare_announcement(session.index, address, self._loop.time()):
             outdated.superseded()
@@ -409,24 +458,30 @@ class Connections:
         return self._routes.is_other_node(session.index, address)
 
     def _leader_named(self, session: Session, address: str, former: Session | None) -> None:
+        """Handles the news from ``session`` that the node at ``address`` leads. ``former`` was the leader's session
+        until now."""
         self._follow(address)
         self._dial_leader(self._routes.leader_announced(session.index, address, self._loop.time()))
         if address != self._referred_to:
             self._referred_to = None
-        # The leader's alias keeps its calls when its own name connects. A repeated release would not report success.
+        # `former` may be a listed alias of the very leader that the client now follows under its announced name. It
+        # then keeps its requests, because a release that is repeated on the new session would not report success.
         if former is None or former is session or not self._routes.names_followed_leader(former.index):
             self._supersede(former)
         named = self._routes.leader()
         if former is not None and named is not None and named not in (former, session):
+            # The new leader was named by another node, whose news may be old.
             self._loop.call_later(HEARSAY_TIMEOUT, self._check_former_leader, named, named.replies, former)
 
     def _check_former_leader(self, named: Session, replies: int, former: Session) -> None:
-        """An outdated announcement may name a leader that has gone silent. The true one does not announce itself
-        again."""
+        """Asks ``former`` whether it still leads, if the newly ``named`` leader has sent nothing since its count of
+        ``replies``. An old announcement may name a node that has gone silent, and the true leader does not announce
+        itself again."""
         if self._routes.leader() is named and named.replies == replies and self._routes.announces_itself(former.index):
             former.ask_if_leading()
 
     def moved(self, session: Session, address: str) -> None:
+        """Handles a redirect: dials the leader at ``address``, or warns if the client may not follow it."""
         former = self._routes.leader()
         is_unlisted = address not in self._settings.addresses and not self._settings.follows_leader
         if is_unlisted and address != self._logged_leader:
@@ -435,11 +490,12 @@ class Connections:
         self._referred_to = address
         self._follow(address)
         self._dial_leader(self._routes.moved(session.index, address, self._loop.time()))
-        # The refusal ends its own session, with an answer that is more exact.
+        # The redirect is about to end its own session, which tells the requests there more exactly what became of them.
         if former is not session:
             self._supersede(former)
 
     def _supersede(self, former: Session | None) -> None:
+        """Moves the requests away from ``former``, unless it still counts as the leader's session."""
         if former is not None and former is not self._routes.leader():
             former.superseded()
 
@@ -463,11 +519,13 @@ class Connections:
         self._leader_named(session, self._routes.address(session.index), self._routes.leader())
 
     def _follow(self, address: str) -> None:
+        """Starts a connector for a leader's address, if that is new and the client follows leaders."""
         index = self._routes.follow(address) if _settings.is_address(address) else None
         if index is not None:
             self._start_connector(index)
 
     def _dial_leader(self, leader: int | None) -> None:
+        """Ends the pause of the leader's connector, and wakes the calls that wait for a route."""
         if leader is not None:
             self._connectors[leader].dial_now.set()
         self.notify()
@@ -513,6 +571,7 @@ def _ending_on_error(session: Session, address: str) -> Iterator[None]:
 
 
 def _failure_of(session: Session, address: str) -> Error:
+    """Returns the error that describes why a session has ended."""
     reason = session.end_reason
     if reason is EndReason.AUTH:
         return AuthRefused(f"the auth token was refused by {address}")

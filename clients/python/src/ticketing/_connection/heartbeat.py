@@ -1,19 +1,24 @@
-"""The signs of life in both directions of a connection on which an acquire or a watch waits.
+"""Shows the server that the client is alive, and finds out whether a connection is dead. Each session has a heartbeat.
 
-Handles:
+While an acquire or a watch waits, a timer *ticks* every 0.5 s:
 
-- A frozen client, whose acquires would each block their key for a lease. It pings, so the server can drop them.
-- A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a quiet
-  connection repeats its hello as a probe. The server answers that at once, without a commit and
-  whatever the identity's rights.
-- A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server with a
-  backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
-- An outdated connection whose machine was reset. It would never announce that its node now leads, so it gets one
-  keep-alive, which that machine answers with a reset. Not at once: a former leader may be closing the connection, and a
-  reset could discard its refusals.
-- A keep-alive that is never acknowledged. The kernel then stops its own probes, and keeps the dead connection for
-  minutes, until its node may lead again. So a connection that is still outdated, silent and idle 5 s later is replaced.
-  That is safe: it has no call to lose, and a healthy node would have announced the new leader.
+- With an acquire, each tick sends a *ping*, which has no reply. If the pings stop, the server drops the session's
+  waiters. Otherwise each acquire of a frozen client would block its key for a lease.
+- After 3 s without a byte from the server, the session sends a *probe*. That is a repeated hello, which the server
+  answers at once, without a commit and whatever the identity's rights. After another 5 s of silence the connection is
+  dead, for example because a firewall has forgotten it.
+
+A false alarm would fail the calls that do not retry. So any received byte counts as a sign of life, and an overloaded
+server keeps its connection. The silence is counted in ticks, so a pause of this process counts as only one.
+
+The second job concerns an idle connection that is *outdated*: its node still names a former leader (see routes.py). If
+that node's machine was reset, the connection would never announce that the node now leads. So:
+
+1. After one tick the session writes a *keep-alive*, to which such a machine replies with a TCP reset. The tick is
+   needed because a former leader may be closing the connection, and a reset could discard its refusals.
+2. If the connection is still outdated, silent and idle 5 s later, it is replaced. An unacknowledged keep-alive stops
+   the kernel's own probes, so the dead connection would stay for minutes, until its node may lead again. Replacing it
+   is safe: it has no call to lose, and a healthy node would have announced the new leader.
 """
 
 from __future__ import annotations
@@ -26,13 +31,13 @@ from . import wire
 #: Seconds between two ticks, and so between two pings. The server drops a session's waiters after 3 s without a byte.
 TICK = 0.5
 
-#: The quiet ticks before a probe, which takes the place of a ping: 3 s. Every probe costs the leader a write.
+#: The number of quiet ticks before a probe: 3 s. The probe takes the place of a ping, and costs the leader a write.
 PROBE_AFTER_TICKS = 6
 
-#: The same for the first request after an idle time, during which the connection may have died.
+#: The first probe after an idle time comes after only 1 s, because the connection may have died meanwhile.
 FIRST_PROBE_AFTER_TICKS = 2
 
-#: The ticks for which the answer is awaited: 5 s, as long as a release is tried.
+#: The number of ticks to wait for a byte after a probe or a keep-alive: 5 s, as long as a release is tried.
 ANSWER_TICKS = 10
 
 
@@ -49,9 +54,11 @@ class Connection(Protocol):
 
     def write(self, frame: bytes) -> None: ...
 
-    def found_dead(self) -> None: ...
+    def found_dead(self) -> None:
+        """Replaces the connection, because its probe got no reply."""
 
-    def replace_if_outdated(self) -> None: ...
+    def replace_if_outdated(self) -> None:
+        """Replaces the connection if its node still names a former leader."""
 
 
 class Heartbeat:
@@ -61,29 +68,34 @@ class Heartbeat:
         self._connection = connection
         self._timer: asyncio.TimerHandle | None = None
         self._keep_alive_timer: asyncio.TimerHandle | None = None
+        #: True while the ticks send pings.
         self._is_pinging = False
+        #: The number of ticks since the server's last byte.
         self._quiet_ticks = 0
         #: True if no byte has arrived since the connection became outdated.
         self._is_silent = False
 
     def before_acquire(self) -> None:
+        """Starts the pings. The first one precedes the acquire, because the server checks only a session that has
+        pinged."""
         if not self._is_pinging and self._connection.level == wire.LEVEL:
             self._is_pinging = True
             self._connection.write(wire.PING)
         self.start()
 
     def start(self) -> None:
-        """Notes a request whose reply may take long."""
+        """Starts the ticks, for a request whose reply may take long."""
         if self._timer is None and self._connection.level == wire.LEVEL:
             self._quiet_ticks = PROBE_AFTER_TICKS - FIRST_PROBE_AFTER_TICKS
             self._timer = asyncio.get_running_loop().call_later(TICK, self._tick)
 
     def received(self) -> None:
+        """Notes that bytes have arrived from the server."""
         self._quiet_ticks = 0
         self._is_silent = False
 
     def schedule_keep_alive(self) -> None:
-        """Writes a keep-alive after one tick, if the connection is idle then."""
+        """Notes that the connection has become outdated. It gets a keep-alive after one tick, if it is idle then."""
         self._is_silent = True
         if self._keep_alive_timer is not None:
             self._keep_alive_timer.cancel()
@@ -100,6 +112,7 @@ class Heartbeat:
             self._connection.write(wire.KEEP_ALIVE)
 
     def _await_byte(self, ticks_left: int) -> None:
+        """Counts down the ticks after a keep-alive, and has the connection replaced if no byte arrives."""
         if not self._is_silent:
             return
         if ticks_left:
@@ -108,6 +121,7 @@ class Heartbeat:
             self._connection.replace_if_outdated()
 
     def _tick(self) -> None:
+        """Sends a ping or a probe, or reports the connection as dead. The ticks stop once no request waits."""
         connection = self._connection
         self._timer = None
         self._is_pinging = connection.has_acquires()
@@ -118,7 +132,7 @@ class Heartbeat:
             return connection.found_dead()
         self._timer = asyncio.get_running_loop().call_later(TICK, self._tick)
         if self._quiet_ticks == PROBE_AFTER_TICKS:
-            # Its `H` needs no bookkeeping: a server may push one anyway.
+            # The session need not track this hello, because a server may send its level unasked anyway.
             connection.write(wire.encode_release(0, wire.HELLO_KEY))
         elif self._is_pinging:
             connection.write(wire.PING)

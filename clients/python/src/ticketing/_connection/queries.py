@@ -1,4 +1,11 @@
-"""The requests on one connection that are safe to repeat elsewhere: renewals, withdrawals, polls and commands."""
+"""Sends the queries of one session, and matches their replies to them.
+
+A *query* is a request that is safe to repeat on any connection: a renewal, a withdrawal, a poll, or a command for a
+sticky lock or a run. Each method of :class:`Queries` writes one, and returns a future for its reply. If the session
+ends or another node leads, that future gets None, and ``remote.py`` sends the query again on the next session.
+
+The two functions at the end turn a server's refusal into an error.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +24,10 @@ from . import wire
 from .heartbeat import Heartbeat
 from .timers import Timer, Timers
 
-#: Seconds after which a connection is closed on which a request that does not wait has no answer.
+#: Seconds that a reply may take, beyond its request's own wait, before a silent connection is closed.
 ANSWER_TIMEOUT = 6.5
 
-#: Numbers the requests of all sessions.
+#: The source of owner ids, for all sessions. A reply echoes the owner id of its request.
 OWNERS = itertools.count(1)
 
 #: The server's reply. None tells the caller to try the next leader.
@@ -46,19 +53,23 @@ class Connection(Protocol):
     def deliver(self, answer: Answer, result: wire.Reply) -> None: ...
 
     def suspect(self, replies: int, patience: float) -> None:
-        """A renewal that was sent after ``replies`` replies has had no answer for ``patience`` seconds."""
+        """Handles a renewal that has had no reply for ``patience`` seconds. ``replies`` is the count when it was
+        sent."""
 
     def end_as_silent(self) -> None: ...
 
 
 @dataclasses.dataclass
 class _Query:
+    """A query that was sent, and has no reply yet."""
+
     key: bytes
-    #: The op of its answer, unless that is a refusal.
+    #: The op of the expected reply. A refusal may come in its place.
     op: str
     answer: Answer
-    #: Gets the reply at once, also if no caller waits any more.
+    #: Gets the reply as soon as it is read, even if no caller waits any more.
     apply: Callable[[wire.Reply], None]
+    #: The first one runs ``_overdue``. A renewal has a second one.
     timers: list[Timer | asyncio.TimerHandle]
     command: wire.Command | None = None
 
@@ -76,12 +87,16 @@ class Queries:
         return len(self._sent)
 
     def has_watches(self) -> bool:
+        """Returns whether a poll is waiting for its reply."""
         return any(query.op == "h" for query in self._sent.values())
 
     def releases_by_name(self) -> list[wire.Command]:
+        """Returns the unanswered releases of sticky locks."""
         return [query.command for query in self._sent.values() if query.command and query.command.op == "x"]
 
     def renew(self, grant: Grant) -> Answer:
+        """Sends a renewal. Its reply extends the grant from the time of sending, and a refusal marks the grant as
+        lost."""
         sent_at, owner, lease_s = clock.now(), next(OWNERS), grant.next_lease_s()
 
         def apply(reply: wire.Reply) -> None:
@@ -92,6 +107,8 @@ class Queries:
 
         frame = wire.encode_renew(lease_s, owner, grant.token, grant.claim.secret, grant.key)
         query = self._send(owner, grant.key, frame, "k", apply)
+        # A renewal is sent with two thirds of the time until the lost signal left. If half of that passes without a
+        # reply, the rest is used to look for another leader.
         patience = (grant.lease_s - grant.margin) / 3
         timer = self._loop.call_later(patience, self._connection.suspect, self._connection.replies, patience)
         query.timers.append(timer)
@@ -108,12 +125,17 @@ class Queries:
         return self._send(owner, claim.key, frame, "d", apply).answer
 
     def poll(self, key: bytes, version: int, wait_s: int) -> Answer:
+        """Asks for a key's holders. The server replies when their version differs from ``version``, or after
+        ``wait_s``."""
         owner = next(OWNERS)
         frame = wire.encode_watch(wait_s, owner, version, key)
         self._connection.heartbeat.start()
         return self._send(owner, key, frame, "h", lambda _: None, wait_s).answer
 
     def command(self, command: wire.Command) -> Answer:
+        """Sends a command for a sticky lock or a run."""
+        # A release by name gets the same reply as a withdrawal. The other replies have their request's op in upper
+        # case.
         owner, op = next(OWNERS), "d" if command.op == "x" else command.op.upper()
         frame = wire.encode_attributes(command.attributes) + command.encode(owner)
         query = self._send(owner, command.key, frame, op, lambda _: None)
@@ -123,6 +145,7 @@ class Queries:
     def _send(
         self, owner: int, key: bytes, frame: bytes, op: str, apply: Callable[[wire.Reply], None], wait_s: int = 0
     ) -> _Query:
+        """Registers and writes a query. ``op`` is that of its reply, which the server may hold back for ``wait_s``."""
         overdue = self._loop.time() + wait_s + ANSWER_TIMEOUT
         timer = self._timers.call_at(overdue, self._overdue, owner, self._connection.replies)
         query = self._sent[owner] = _Query(key, op, _eager.Future(loop=self._loop), apply, [timer])
@@ -130,13 +153,16 @@ class Queries:
         return query
 
     def _overdue(self, owner: int, replies: int) -> None:
+        """Handles a late reply. The session ends only if its count of ``replies`` has not changed in all that time."""
         if self._connection.replies == replies:
             return self._connection.end_as_silent()
-        # A server that still answers has a backlog, which sending everything again would only make longer.
+        # A server that still replies to other requests is only overloaded. Sending everything again would make that
+        # worse.
         timer = self._timers.call_at(self._loop.time() + ANSWER_TIMEOUT, self._overdue, owner, self._connection.replies)
         self._sent[owner].timers[0] = timer
 
     def answered(self, reply: wire.Reply) -> None:
+        """Passes a reply to its query."""
         query = self._sent.get(reply.numbers[0])
         if query is None or query.key != reply.body.partition(b" ")[0] or reply.op not in (query.op, "b"):
             raise wire.MalformedFrame("an answer to no request")
@@ -148,12 +174,14 @@ class Queries:
             self._connection.deliver(query.answer, reply)
 
     def hand_back(self, *, keep_withdrawals: bool = False) -> None:
-        """Tells the callers to stop waiting for this connection. The answers are still read."""
+        """Gives the waiting callers None, so that they look for a session again. The replies are still read and
+        applied. With ``keep_withdrawals``, withdrawals and releases by name keep waiting."""
         for query in self._sent.values():
             if not query.answer.done() and not (keep_withdrawals and query.op == "d"):
                 query.answer.set_result(None)
 
     def end(self) -> None:
+        """Hands back and forgets all queries, because the session has ended."""
         self.hand_back()
         for query in self._sent.values():
             for timer in query.timers:
@@ -162,7 +190,8 @@ class Queries:
 
 
 def named_refusal(reply: wire.Reply) -> Error | None:
-    """Returns the error for a ``b`` whose cause is an attribute. That cause replaces the number."""
+    """Returns the error for a refusal that names its cause in an attribute, which then overrides the numeric cause.
+    Returns None for any other reply."""
     cause = reply.attributes.get("cause")
     if cause is None or reply.op != "b":
         return None
@@ -171,7 +200,7 @@ def named_refusal(reply: wire.Reply) -> Error | None:
 
 
 def refusal(cause: int) -> Error:
-    """Returns the error for a ``b``."""
+    """Returns the error for a refusal with this numeric cause."""
     if cause == wire.Cause.FORBIDDEN:
         return Forbidden("forbidden: the identity lacks the right or the prefix, or the lease exceeds its maximum hold")
     if cause == wire.Cause.HELD_BY_NAME:
@@ -182,4 +211,5 @@ def refusal(cause: int) -> Error:
         return error
     if cause in (wire.Cause.UNKNOWN, wire.Cause.SUPERSEDED):
         return Busy("the request was replaced or withdrawn" if cause else "the server is busy")
+    # No other cause is expected here, so the client cannot be sure that nothing is held.
     return Indeterminate(f"the server refused the request as {wire.Cause(cause).name.lower()}")

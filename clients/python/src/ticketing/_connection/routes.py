@@ -1,54 +1,60 @@
-"""Chooses the connection for the next request. Plain data: events in, a choice out.
+"""Tracks who leads, and chooses the session for the next request.
 
-There is a connection to each address. Nodes announce who leads, and the newest announcement counts. It
-can be wrong: a leader that was cut off still announces itself. That costs one refusal. It can be missing,
-too, as each node announces a leader only once. So:
+This is plain data without I/O: ``Connections`` reports events, and calls ``choose``. A node is known by the index of
+its address. That address is either *configured* by the user, or *followed*: a client that follows the leader adds the
+addresses that nodes announce. A followed address is dropped when a dial fails and no node names it as the leader.
 
-- The last announcement of each connection is kept. When the leader's connection ends, the newest of those
-  that can still be true counts, first that of a node that announced itself.
-- When no leader was connected for ``LEADER_TIMEOUT``, which is longer than an election, every connected
-  node is tried in turn.
-- A node that refused a request counts as the leader again only when it announces itself, which it does as
-  soon as it can serve.
+Each node *announces* the leader that it knows, and the newest announcement counts. It can be wrong, because a leader
+that was cut off still announces itself. That costs one refusal. It can also be missing, because a node announces each
+leader only once. So:
 
-Where no node announces a leader at a known address (a single server), any connection is tried after a short
-pause. An address that is not configured is dialled only by a client that follows the leader. It is dropped when a
-dial fails and no node names it as the leader any more.
+- The last announcement of each connection is kept. When the leader's connection ends, the newest one that can still be
+  true counts. A node that announced itself is preferred.
+- When no leader was connected for ``LEADER_TIMEOUT``, which is longer than an election, every connected node is tried
+  in turn.
+- A node that refused a request counts as the leader again only when it announces itself, which it does as soon as it
+  can serve.
+- If no node announces a leader at a known address, as with a single server, any connection is tried after 50 ms.
 
-A listed address may be an alias of a node that announces another one, so announcements are also compared with each
-other. When one connection changes from naming X to naming Y, and they are not both listed, all that still name X
-are outdated. They are not chosen, their announcements do not count, and their calls move. That avoids a silent
-leader, and spares the successor's connection until it can serve. The first announcement on a connection outdates
-nothing, because it may be old news. A connection stops being outdated when it announces anything, when X is
-announced again without dispute, or when its turn comes after ``LEADER_TIMEOUT``.
+A configured address may be an *alias* of a node that announces another name, so announcements are also compared with
+each other. Suppose that the client lists a, b and c, which all announce the leader X. Then X goes silent, and b
+announces Y. The client cannot tell which of its connections leads to X. So, unless X and Y are both configured, it
+marks a and c, which still name X, as *outdated*. They are not chosen, their announcements do not count, and their
+requests move. That avoids the silent leader, and spares the successor's connection until it can serve.
+
+The first announcement on a connection outdates nothing, because it may be old news. A connection stops being outdated
+when it announces anything, when X is announced again without dispute, or when its turn comes after ``LEADER_TIMEOUT``.
 """
 
 from __future__ import annotations
 
 from typing import Generic, TypeVar
 
-#: Seconds that a new connection has for an announcement before its node is tried without one.
+#: Seconds to wait for an announcement on a new connection, before its node is tried without one.
 ANNOUNCEMENT_TIMEOUT = 0.05
 
-#: The same in a cluster, whose nodes announce a leader as soon as they know one.
+#: Seconds to wait for news of a leader in a cluster, whose nodes announce one as soon as they know it.
 LEADER_TIMEOUT = 3.0
 
 Session = TypeVar("Session")
 
 
 class _Node(Generic[Session]):
+    """One address, and what its current connection has shown."""
+
     def __init__(self, address: str) -> None:
         self.address = address
         self.session: Session | None = None
         self.connected_at = 0.0
-        #: The number of its last announcement on this connection; 0 without one.
+        #: The sequence number of its last announcement on this connection, counted over all nodes; 0 without one.
         self.announced = 0
-        #: The leader that it announced; None if that is not at a known address.
+        #: The index of the leader that it announced; None if that is not at a known address.
         self.leader: int | None = None
         #: True if it refused a request and has neither announced itself nor served since.
         self.refused = False
-        #: The address in its last ``L`` on this connection.
+        #: The address in its last announcement on this connection. A redirect does not change this.
         self.named: str | None = None
+        #: True if it still names a leader that another connection has stopped naming.
         self.is_outdated = False
         #: True if the connection to the leader that it announced has ended since.
         self.awaits_news = False
@@ -60,17 +66,22 @@ class Routes(Generic[Session]):
     def __init__(self, addresses: list[str], followed_max: int = 0) -> None:
         self._configured = len(addresses)
         self._followed_max = followed_max
-        #: The configured nodes, then the followed ones. A place without an address is free.
+        #: The configured nodes, then the followed ones. An entry with an empty address is free.
         self._nodes: list[_Node[Session]] = [_Node(address) for address in addresses]
+        #: The node that counts as the leader by the announcements. It may not be connected.
         self._leader: int | None = None
-        #: The node that answered last, if no connected one counts as the leader.
+        #: The node that last served a request. It is used while no connected node counts as the leader.
         self._served: int | None = None
+        #: The time since which neither of those two is connected.
         self._leaderless_since: float | None = None
-        #: When a call first found no leader after connections became outdated. Their timeout starts no earlier, or a
-        #: client that was idle would begin with the silent node.
+        #: The time at which a call first found no leader after connections became outdated. Their timeout starts no
+        #: earlier, or a client that was idle would begin with the silent node.
         self._searching_since: float | None = None
+        #: True once a node has shown that it is not a single server.
         self._is_cluster = False
+        #: The number of announcements so far.
         self._announcements = 0
+        #: The node with which the search begins when nodes are tried in turn.
         self._next = 0
 
     def address(self, index: int) -> str:
@@ -113,6 +124,7 @@ class Routes(Generic[Session]):
         return self._nodes[index].session is not None and self._nodes[index].leader == index
 
     def names_followed_leader(self, index: int) -> bool:
+        """Returns whether the leader is at a followed address, and the node at ``index`` announces it."""
         leader = self._leader
         return leader is not None and leader >= self._configured and self._nodes[index].leader == leader
 
@@ -137,7 +149,7 @@ class Routes(Generic[Session]):
         self._update_leaderless(now)
 
     def disconnected(self, index: int, refused: bool, now: float) -> None:
-        """The connection has ended, or could not be made. ``refused``: the node refused to serve."""
+        """Notes that a connection has ended, or could not be made. ``refused`` is True if the node refused to serve."""
         node = self._nodes[index]
         if node.session is not None:
             for other in self._nodes:
@@ -153,19 +165,22 @@ class Routes(Generic[Session]):
         self._update_leaderless(now)
 
     def compare_announcement(self, source: int, address: str, now: float) -> list[Session]:
-        """Takes an ``L`` before :meth:`leader_announced` does. Returns the connections that it outdates."""
+        """Compares an announcement with the previous one of the node ``source``, and returns the sessions that become
+        outdated. Call this before :meth:`leader_announced`."""
         announcing = self._nodes[source]
         former, announcing.named, announcing.is_outdated = announcing.named, address, False
         outdated = []
         if former is not None and former != address:
             are_listed = self._is_configured(self._find(former)) and self._is_configured(self._find(address))
             outdated = [] if are_listed else self._outdate(former, now)
+        # If no up-to-date connection disputes this leader, those that name it are no longer outdated.
         if all(node.is_outdated or node.named in (None, address) for node in self._nodes):
             for node in self._nodes:
                 node.is_outdated &= node.named != address
         return outdated
 
     def _outdate(self, former: str, now: float) -> list[Session]:
+        """Marks the connections that still name the leader ``former`` as outdated, and returns their sessions."""
         outdated = []
         for index, node in enumerate(self._nodes):
             if node.session is not None and node.named == former and not node.is_outdated:
@@ -180,8 +195,8 @@ class Routes(Generic[Session]):
         return outdated
 
     def leader_announced(self, source: int, address: str, now: float) -> int | None:
-        """The node ``source`` says that the node at ``address`` leads. Returns that node if it is worth
-        dialling now."""
+        """Notes that the node ``source`` names ``address`` as the leader. Returns the index of that address, which is
+        worth dialling now, or None if it is unknown."""
         self._is_cluster = True
         self._announcements += 1
         leader = self._find(address)
@@ -193,7 +208,8 @@ class Routes(Generic[Session]):
         node = self._nodes[leader]
         if leader == source:
             node.refused = node.is_outdated = False
-        # Until a followed address is connected, it may be an unreachable name of the node that serves.
+        # Until a followed address is connected, it may be an unreachable name of the node that already serves. So the
+        # client stays with that node.
         is_unproven = node.session is None and not self._is_configured(leader) and self.leader() is not None
         if node.refused or node.is_outdated or is_unproven:
             return leader
@@ -203,18 +219,20 @@ class Routes(Generic[Session]):
         return leader
 
     def moved(self, source: int, address: str, now: float) -> int | None:
-        """The node ``source`` refused a request because the node at ``address`` leads."""
+        """Notes that the node ``source`` has redirected a request to ``address``. Returns what :meth:`leader_announced`
+        does."""
         if self._nodes[source].address == address:
-            # It says that it leads, but its refusal proves the opposite.
+            # The node names itself as the leader, but its refusal proves the opposite.
             self._is_cluster = True
             return None
         return self.leader_announced(source, address, now)
 
     def no_leader_known(self) -> None:
+        """Notes that a node knows no leader, which only a node of a cluster reports."""
         self._is_cluster = True
 
     def served(self, index: int) -> None:
-        """The lock table answered on the connection of this node."""
+        """Notes that this node has executed a request. Unless a leader is connected, it gets the next ones too."""
         node = self._nodes[index]
         node.refused = False
         if node.session is not None and not node.is_outdated and self._connected_leader() is None:
@@ -223,12 +241,14 @@ class Routes(Generic[Session]):
             self._leaderless_since = None
 
     def choose(self, now: float) -> tuple[Session, None] | tuple[None, float | None]:
-        """Returns the connection to ask or, without one, the time from which on there may be one."""
+        """Returns the session for the next request. Without one, it returns the time at which to call again, or None if
+        only an event can help."""
         index, until = self._choose_node(now)
         session = None if index is None else self._nodes[index].session
         return (None, until) if session is None else (session, None)
 
     def _choose_node(self, now: float) -> tuple[int | None, float | None]:
+        """Like :meth:`choose`, but returns the node's index."""
         if len(self._nodes) == 1 and self._nodes[0].session is not None:
             return 0, None
         known = self._connected_leader()
@@ -238,6 +258,7 @@ class Routes(Generic[Session]):
             return known, None
         if self._searching_since is None:
             self._searching_since = now
+        # No leader is connected. Try the first connected node whose time has come.
         earliest: float | None = None
         for offset in range(len(self._nodes)):
             index = (self._next + offset) % len(self._nodes)
@@ -249,6 +270,7 @@ class Routes(Generic[Session]):
                 earliest = tried_from if earliest is None else min(earliest, tried_from)
                 continue
             node.is_outdated = False
+            # If an announcement can still be true, its leader is a better choice than this node.
             leader = self._announced_leader()
             if leader is not None:
                 self._leader = leader
@@ -259,13 +281,17 @@ class Routes(Generic[Session]):
         return None, earliest
 
     def _tried_from(self, node: _Node[Session], searching_since: float) -> float:
+        """Returns the time from which a node may be tried although it is not known to lead.
+
+        That is almost at once if no usable announcement can be expected. Otherwise an election gets time to finish."""
         leaderless_since = node.connected_at if self._leaderless_since is None else self._leaderless_since
         if node.is_outdated:
             return max(searching_since, leaderless_since) + LEADER_TIMEOUT
         if node.announced:
             # A followed address may be unreachable from here, and another name of a configured one.
             is_leader_unknown = not self._is_configured(node.leader) and not self._is_configured(self._leader)
-            # One that has just worked is worth the wait, because this node may have gone silent long ago.
+            # But if the leader's connection has only just ended, wait for news: this node may have gone silent long
+            # ago.
             is_leader_unknown &= not node.awaits_news
         else:
             is_leader_unknown = not self._is_cluster
@@ -274,7 +300,8 @@ class Routes(Generic[Session]):
         return max(node.connected_at, leaderless_since) + LEADER_TIMEOUT
 
     def _announced_leader(self) -> int | None:
-        """Returns the leader by the newest announcement that can still be true."""
+        """Returns the leader by the announcements that can still be true: that leader is connected, has not refused,
+        and is not outdated. A node that announces itself wins, and then the newest announcement."""
         found = []
         for source, node in enumerate(self._nodes):
             if node.session is None or node.leader is None or node.is_outdated:
@@ -289,6 +316,7 @@ class Routes(Generic[Session]):
         return self._leader if is_connected else None
 
     def _update_leaderless(self, now: float) -> None:
+        """Starts or stops counting the time without a leader."""
         if self._connected_leader() is not None or self._served is not None:
             self._leaderless_since = None
         elif self._leaderless_since is None:

@@ -1,4 +1,7 @@
-"""Resolves names and opens TCP connections in any event loop, and keeps those out of forked children."""
+"""Resolves names and opens TCP connections for a dial, in any event loop.
+
+It also keeps a list of the sockets that it has opened, so that a forked child can let go of its copies.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from .. import _forks, _threads
 #: Seconds that resolving a name may take. If a host's first name server is down, the second is asked only after 5 s.
 RESOLVE_TIMEOUT = 30.0
 
-#: Each socket, with the file that its descriptor named at first, and the id of its event loop.
+#: For each socket: the identity of its file when it was opened, and the id of its event loop. See ``_drop_inherited``.
 _SOCKETS: weakref.WeakKeyDictionary[socket.socket, tuple[os.stat_result, int]] = weakref.WeakKeyDictionary()
 
 
@@ -31,9 +34,10 @@ async def resolve(host: str, port: int) -> list[Target]:
 
 
 async def _getaddrinfo(host: str, port: int) -> list[Any]:
-    """Uses a thread of its own. The application may keep the loop's executor busy, and no executor accepts work once
-    the main thread has returned."""
+    """Resolves a name in a thread of its own. The loop's executor will not do: the application may keep it busy, and no
+    executor accepts work once the main thread has returned."""
     getaddrinfo = _threads.original("socket", "getaddrinfo")
+    # An IP address needs no name server, and so no thread.
     with contextlib.suppress(socket.gaierror):
         return list(getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST))
     loop = asyncio.get_running_loop()
@@ -61,6 +65,7 @@ async def _getaddrinfo(host: str, port: int) -> list[Any]:
 
 
 async def connect(target: Target) -> socket.socket:
+    """Returns a non-blocking socket that is connected to ``target``."""
     connection = socket.socket(target.family, socket.SOCK_STREAM)
     # This fails on Windows, which has no forks.
     with contextlib.suppress(OSError):
@@ -87,8 +92,10 @@ def reset_on_close(connection: socket.socket) -> None:
 
 
 def _drop_inherited() -> None:
-    """A child's copy of a socket would keep the parent's session open after the parent has gone. The descriptors
-    are replaced, not closed, so that the objects that still name them cannot touch a file that reuses the number."""
+    """Runs in a forked child, and points the descriptors of the parent's sockets at the null device.
+
+    The child's copy of a socket would keep the parent's session open after the parent has gone. The descriptors are
+    replaced and not closed, because socket objects still have their numbers, and could touch a file that reuses one."""
     for connection, (file, loop) in list(_SOCKETS.items()):
         # A child that runs its parent's loop could not unregister a replaced socket, and would spin on its EOF.
         if loop == id(asyncio._get_running_loop()):

@@ -1,7 +1,8 @@
 """Timeouts that cost little if they are cancelled soon, as those of nearly all requests are.
 
-A distant timeout first waits in a list. One timer passes those that are left to the event loop before any is due, so
-none is rounded.
+A distant timeout is first only *collected* in a dictionary, which is cheaper than a timer of the event loop. Within
+0.25 s, one shared timer passes those that are left on to the loop. So a timeout of 6.5 s whose reply arrives after 1 ms
+usually never reaches the loop. None fires late, because a timeout that is due sooner goes to the loop directly.
 """
 
 from __future__ import annotations
@@ -9,17 +10,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-#: The longest time, in seconds, for which a timeout stays in the list.
+#: The maximum time, in seconds, for which a timeout stays collected.
 COLLECT_FOR = 0.25
 
 
 class Timer:
-    """A timeout. It has the one method of asyncio's that the client uses."""
+    """One timeout. Like asyncio's ``TimerHandle``, it can be cancelled."""
 
     __slots__ = ("_collected", "handle")
 
     def __init__(self, collected: _Collected) -> None:
         self._collected = collected
+        #: The loop's own timer, once the timeout has been passed on.
         self.handle: asyncio.TimerHandle | None = None
 
     def cancel(self) -> None:
@@ -37,9 +39,11 @@ class Timers:
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
         self._collected: _Collected = {}
+        #: The time of the next :meth:`_pass_on`; None if none is scheduled.
         self._passed_on_at: float | None = None
 
     def call_at(self, when: float, callback: Callable[..., object], *args: object) -> Timer:
+        """Like the event loop's ``call_at``."""
         if self._passed_on_at is None:
             self._passed_on_at = self.loop.time() + COLLECT_FOR
             self.loop.call_at(self._passed_on_at, self._pass_on)
@@ -51,6 +55,7 @@ class Timers:
         return timer
 
     def _pass_on(self) -> None:
+        """Gives each collected timeout a timer of the event loop."""
         self._passed_on_at = None
         while self._collected:
             timer, (when, callback, args) = self._collected.popitem()

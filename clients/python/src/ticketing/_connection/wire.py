@@ -1,4 +1,21 @@
-"""The frames and the handshake as bytes, see docs/reference/PROTOCOL.md. No I/O."""
+"""Encodes requests and decodes replies, without any I/O. docs/reference/PROTOCOL.md specifies the bytes.
+
+A *frame* is one letter (its *op*), a binary header whose size the op fixes, a body and a newline. *Attributes* are
+frames with the op ``+``, which add a name and a value to the next frame. A request's ``owner`` is an id that its reply
+echoes.
+
+The replies, with the fields of their headers, which become ``Reply.numbers``::
+
+    g  a grant: token, owner, waited_ms        R  released: token
+    T  a timeout: owner                        N  not current: token
+    b  a refusal: owner, cause                 H  the level on offer: level
+    k  renewed: owner, lease_ms                L  an announcement of the leader
+    d  withdrawn: owner, released              M  a redirect to the leader
+    h  the holders: owner, version, count      E  an error, which ends the session
+    e  one of those holders: token             A  a grant at level 1: token, owner
+    U  a step: owner, recorded, durable        B  busy, at level 1: owner
+    S  a sticky grant: owner, token, left_ms, durable
+"""
 
 from __future__ import annotations
 
@@ -36,11 +53,11 @@ Attributes = Mapping[str, str]
 #: Asks for the attributes of the reply.
 DETAILS: Attributes = {"details": ""}
 
-#: A lease without an end in a request, and in a reply.
+#: A lease without an end: as the seconds of a request, and as the milliseconds left in a reply.
 FOREVER = 2**32 - 1
 NO_END = 2**64 - 1
 
-#: The token of an ``s`` that acquires by name or looks a token up.
+#: The special token of a sticky command that acquires by name, or looks a token up.
 BY_NAME_TOKEN = 2**64 - 1
 
 #: A release of token 0 with this key asks for the server's level.
@@ -49,12 +66,13 @@ HELLO_KEY = b"\0level2"
 #: Shows the server that a client with a queued acquire is alive.
 PING = b"p\n"
 
-#: Every server ignores it.
+#: An empty line, which every server ignores.
 KEEP_ALIVE = b"\n"
 
 _CHALLENGE = b"SHA-256 "
 _NONCE_BYTES = 8
 
+# The header of each reply, in the notation of `struct`. Short frames are those of level 1.
 _SHORT_FRAMES = {"A": "QQ", "T": "Q", "B": "Q", "R": "Q", "N": "Q", "M": "", "L": "", "E": ""}
 _LONG_FRAMES = {"H": "B", "g": "QQI", "b": "QB", "k": "QI", "d": "QB", "h": "QQH", "e": "Q", "S": "QQQB", "U": "QBB"}
 _LONG_FRAMES["+"] = ""
@@ -68,9 +86,9 @@ _LAYOUTS = {
 
 
 class Cause(enum.IntEnum):
-    """The cause in a ``b``."""
+    """The reason for a refusal."""
 
-    #: No frame has this one.
+    #: No frame has this value. It stands for "busy" from a server of level 1, which gives no cause.
     UNKNOWN = 0
     LIMIT = 1
     QUARANTINE = 2
@@ -85,7 +103,7 @@ class Cause(enum.IntEnum):
 
 
 class Step(enum.IntEnum):
-    """The step in a ``u``."""
+    """A step of a run."""
 
     BEGIN = 1
     BEGIN_AT_MOST_ONCE = 2
@@ -93,12 +111,14 @@ class Step(enum.IntEnum):
 
 
 class Command(NamedTuple):
-    """An ``s``, ``x`` or ``u``."""
+    """A request about a sticky lock or a run. Its ``op`` is ``s`` to extend, convert or look up a sticky grant, ``x``
+    to release one by name, or ``u`` for a step of a run."""
 
     op: str
     key: bytes
     #: The holder's name, or the run's id.
     name: bytes
+    #: The lease of the sticky grant, or the lifetime of the run's record.
     seconds: int = 0
     #: None leaves the label as it is.
     label: bytes | None = None
@@ -108,7 +128,8 @@ class Command(NamedTuple):
     attributes: Attributes = MappingProxyType({})
 
     def as_acquire(self, limit: int) -> Command:
-        """Returns this ``s`` in the form that the server refuses unless the name's grant satisfies the acquire."""
+        """Turns an extension into an acquire by name, which the server refuses unless the name's grant satisfies
+        ``limit``. The limit travels in the claim's field."""
         return self._replace(token=BY_NAME_TOKEN, claim=limit.to_bytes(CLAIM_BYTES, "big"))
 
     def encode(self, owner: int) -> bytes:
@@ -132,7 +153,7 @@ class Reply:
     numbers: tuple[int, ...]
     #: A key, an address or a reason.
     body: bytes
-    #: The tokens and labels that follow an ``h``.
+    #: For a list of holders: the token and label of each.
     holders: tuple[tuple[int, str], ...] = ()
     attributes: Attributes = dataclasses.field(default_factory=dict)
 
@@ -144,7 +165,7 @@ def number(attributes: Attributes, name: str) -> int | None:
 
 
 def look_up(key: bytes, name: bytes) -> Command:
-    """Returns the ``s`` that asks for the token of a name's grant."""
+    """Returns the command that asks for the token of a name's grant. The special token and claim select that form."""
     return Command("s", key, name, seconds=1, token=BY_NAME_TOKEN, claim=b"\xff" * CLAIM_BYTES)
 
 
@@ -168,6 +189,7 @@ def encode_claimed(
     label: bytes,
     holder: bytes = b"",
 ) -> bytes:
+    """Encodes an attempt under a claim. With ``holder`` it asks for the short grant of a sticky acquire."""
     header = struct.pack(">BBQH16sI", wait_s, lease_s, owner, limit, claim, attempt)
     frame = b"n" + header + key + b" " + holder if holder else b"a" + header + key
     return frame + b" " + label + b"\n" if label else frame + b"\n"
@@ -186,8 +208,9 @@ def encode_watch(wait_s: int, owner: int, version: int, key: bytes) -> bytes:
 
 
 def decode(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
-    """Decodes one reply from ``start`` on. Returns it, or None if bytes are missing, and where the
-    rest begins."""
+    """Decodes one reply from ``start`` on, with its attributes and any list of holders. Returns the reply, or None if
+    it is incomplete, and the offset at which to continue."""
+    # Skip keep-alives.
     while start < len(buffer) and buffer[start] == 0x0A:
         start += 1
     reply, end = _decode_frame(buffer, start)
@@ -206,6 +229,7 @@ def decode(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
         raise MalformedFrame(f"an invalid frame {reply.op}")
     if reply.op != "h":
         return reply, end
+    # A list of holders continues with one frame for each.
     holders = []
     for _ in range(reply.numbers[2]):
         entry, end = _decode_frame(buffer, end)
@@ -219,6 +243,7 @@ def decode(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
 
 
 def _decode_frame(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
+    """Like :func:`decode`, for exactly one frame."""
     if start == len(buffer):
         return None, start
     op = buffer[start]
@@ -236,6 +261,7 @@ def _decode_frame(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
 
 
 def _is_valid(reply: Reply) -> bool:
+    """Checks the ranges of a reply's fields. A holder's entry is invalid outside its list."""
     if reply.op in "Hg":
         return reply.numbers[0] > 0
     if reply.op == "b":

@@ -1,4 +1,8 @@
-"""Calls back when a time that depends on grants has run out."""
+"""Calls back when a hold is lost or released. ``Ticket.lost`` waits for an alarm, and a block is cancelled by one.
+
+A plain timer will not do, because the time moves: a renewal puts it off, and a refusal or a release brings it forward.
+So the alarm computes the time left again whenever its timer fires, or a grant wakes it.
+"""
 
 from __future__ import annotations
 
@@ -8,14 +12,16 @@ from collections.abc import Callable
 from .._connection.timers import Timer
 from .grant import Grant
 
-#: Seconds between two checks of the clock that leases are counted on: timers stop while a machine sleeps.
+#: The maximum number of seconds between two checks. The loop's timers stop while a machine sleeps, but a lease does
+#: not.
 LEASE_CHECK_INTERVAL = 1.0
 
 
 class Alarm:
-    """Has the event loop call ``callback`` once no seconds are left. It checks whenever one of the grants changes.
+    """Has the event loop call ``callback`` once ``seconds_left`` returns 0. The alarm is a listener of each grant.
 
-    Closures that call each other would leave the ticket of every block to the garbage collector."""
+    It is a class because closures that call each other form a cycle, which would leave the ticket of every block to the
+    garbage collector."""
 
     __slots__ = ("_call_later", "_callback", "_grants", "_loop", "_seconds_left", "_timer")
 
@@ -42,6 +48,8 @@ class Alarm:
             grant.listeners.discard(self)
 
     def _check(self) -> None:
+        """Fires the alarm if no time is left, and otherwise sets the timer again."""
+        # The alarm has been cancelled, or has fired, since this check was scheduled.
         if self not in self._grants[0].listeners:
             return
         self._timer.cancel()

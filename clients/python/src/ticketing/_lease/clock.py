@@ -1,8 +1,8 @@
 """The clock that leases are counted on.
 
-``time.monotonic`` stops while a machine sleeps, and time daemons change its speed. So two clocks are
-read where the system has them, one that goes on during sleep and one whose speed is not changed. The
-one on which more time has passed counts: an error can only make a lease look shorter.
+``time.monotonic`` stops while a machine sleeps, and time daemons change its speed. So two clocks are read where the
+system has them: one that keeps running during sleep, and one whose speed is never adjusted. The one on which more time
+has passed counts, so an error can only make a lease look shorter.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ Reading = tuple[float, float]
 
 
 def _reader(name: str) -> Callable[[], float]:
+    """Returns a function that reads the system clock ``name``, or ``time.monotonic`` if the system lacks it."""
     return functools.partial(time.clock_gettime, getattr(time, name)) if hasattr(time, name) else time.monotonic
 
 

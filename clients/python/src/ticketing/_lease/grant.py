@@ -1,12 +1,19 @@
-"""A grant's lease as the client counts it.
+"""Counts the lease of one grant, and decides when the lock is lost.
 
-A lease ends for the client no later than for the server: each term is counted from before its request was sent, and
-only an answer extends it. A loss is final, because the holder may already have acted on it.
+A lease must end for the client no later than for the server. So each *term* of it counts from before its request was
+sent, and only a reply starts a new one. The end of the term is the *deadline*. The lost signal comes one *margin*
+earlier, so that the work has time to stop. With the defaults, the deadline is 30 s after the last renewal, and the
+signal 20 s after it. A loss is final, because the holder may already have acted on it.
 
-The default margin is for an outage. A process that has stalled past it has seen none, so its signal waits until a
-renewal has gone unanswered, for at most half of the time that is left. That is safe, because nobody else has the lock
-before the deadline. Work that asks must not start a step meanwhile: a blocking check waits for the outcome, and any
-other reports the lock as lost. A margin that the caller chose never waits, because the next step may need all of it.
+The default margin is meant for an outage. Suppose instead that the process stalls, and resumes with 8 s left. No
+renewal has failed, and nobody else can have the lock before the deadline. So the signal is held back until a renewal
+has gone unanswered, for at most half of the time left: here 4 s. There are two exceptions:
+
+- Work that *checks* for a loss must not start a step meanwhile. The blocking client's check waits for the renewal, and
+  any other check reports the lock as lost.
+- If the caller chose the margin, the signal never waits for a renewal, because the next step may need all of it.
+
+Nothing here has a timer. Whoever calls ``remaining`` first after the time has come records the loss.
 """
 
 from __future__ import annotations
@@ -51,44 +58,50 @@ class Grant:
         self.key = claim.key
         self.token = token
         self.lease_s = lease_s
-        #: The number of holders that it accepts.
+        #: The maximum number of holders that its acquire accepted: 1 for an exclusive lock.
         self.limit = 1
         self.slot: int | None = None
         #: Seconds before the deadline at which the lock counts as lost, so that the work has time to stop.
         self.margin = 0.0
-        #: With the default margin: returns whether a renewal will be tried.
+        #: Returns whether a renewal will be tried. It is set only for a renewed lock with the default margin, whose
+        #: signal may be held back.
         self.will_renew: Callable[[], bool] | None = None
-        #: True if a renewal has gone unanswered since the last answer.
+        #: True if a renewal has gone unanswered since the last reply.
         self.is_unanswered = False
         #: True once a block or a job runs under it.
         self.has_block = False
-        #: True once a wait of the same client behind it is logged.
+        #: True once ``holdings.py`` has logged that another call of this client waits behind it.
         self.has_warned = False
-        #: False once its caller has got it without automatic renewal, until the caller renews it by hand.
+        #: False if nothing renews it: the caller got it without renewal, and has not renewed it by hand. The message of
+        #: a loss then advises renewal.
         self.is_renewed = True
-        #: Returns what keeps renewals from a leader. It is empty unless one has failed since the last answer.
+        #: Returns the reason why renewals reach no leader, for the message of a loss. Until a renewal fails this is
+        #: ``str``, which returns "".
         self.obstacle: Callable[[], str] = str
         #: Describes the loss, once there is one.
         self.explanation = ""
-        #: Called, in any thread, when the lease ends early.
+        #: Called, in any thread, when the lock is lost or released, or when the lost signal may have moved forward.
         self.listeners: set[Callable[[], object]] = set()
-        #: Has one item while a ticket holds the grant and no loss is logged. One thread alone can pop it.
+        #: Not empty while a ticket holds the grant and no loss is logged. This flag is a list because ``pop`` is
+        #: atomic, so only one thread logs the loss.
         self.in_use: list[None] = []
-        #: A moment, and the seconds that the grant lasts from then. One value, so that threads read a matching pair.
+        #: The current term: a moment, and the seconds that the grant lasts from then. It is one value, so that threads
+        #: read a matching pair.
         self._term = since, waited + lease_s
-        #: The caller's maximum hold, in the same form.
+        #: The caller's maximum hold, also as a moment and a length.
         self._max_hold = since, math.inf
-        #: The work's first budget, in the same form.
+        #: The first work budget, also as a moment and a length. It begins with the work.
         self._first_budget = since, 0.0
-        #: Seconds before the deadline at which the signal stops waiting for a renewal; None outside the margin.
+        #: While the signal is held back for a renewal: the seconds before the deadline at which that ends.
         self._try_until: float | None = None
         #: True once the server has cut a renewal short at the identity's maximum hold.
         self._is_last_term = False
         self._loss: Loss | None = None
 
     def remaining(self, is_check: bool = False) -> float:
-        """Returns the seconds that are surely left of the lease, within the maximum hold; 0 once it is lost.
-        ``is_check`` is for a check by the work, which waits for no renewal."""
+        """Returns the seconds that are surely left of the lease, within the maximum hold; 0 once the lock is lost. It
+        records the loss if the signal is due. ``is_check`` is for a check by the work, for which the signal is never
+        held back for a renewal."""
         left = _left(self._term) if self._max_hold[1] == math.inf else min(_left(self._term), _left(self._max_hold))
         if left <= self.margin and self._until_signal(left, is_check) <= 0:
             self._lose(Loss.EXPIRED if self.is_extendable() else Loss.MAX_HOLD)
@@ -113,8 +126,10 @@ class Grant:
         self._max_hold = clock.now(), math.inf
 
     def start_work(self, budget: float, margin: float, max_hold: float) -> None:
-        """Notes that the work begins now. However it is renewed, the lease ends after ``max_hold``, unless an earlier
-        one is still set. Unless the deadline comes first, a block or a maximum hold leaves it ``budget``."""
+        """Notes that the work begins now, and sets the margin.
+
+        However it is renewed, the lease ends after ``max_hold``, unless an earlier maximum hold is still set.
+        ``budget`` is the first work budget, see :meth:`_until_signal`."""
         now = clock.now()
         if self._max_hold[1] == math.inf:
             self._max_hold = now, max_hold
@@ -122,7 +137,7 @@ class Grant:
         self.margin = margin
 
     def is_extendable(self) -> bool:
-        """Returns whether the lease ends before any maximum hold."""
+        """Returns whether a renewal can still help, because the lease ends before any maximum hold."""
         return not self._is_last_term and (self._max_hold[1] == math.inf or _left(self._term) < _left(self._max_hold))
 
     def next_lease_s(self) -> int:
@@ -130,42 +145,51 @@ class Grant:
         return max(1, math.ceil(min(self.lease_s, _left(self._max_hold))))
 
     def loss(self) -> Loss | None:
+        """Returns the reason why the lock was lost, or None while it is held."""
         return None if self.remaining() > 0 else self._loss
 
     def extend(self, since: clock.Reading, requested_s: int, granted: float) -> None:
-        """Applies the answer to a renewal that was sent after ``since``."""
+        """Applies the reply to a renewal that was sent after ``since``. It has no effect once the lock is lost."""
         if self.remaining() > 0:
+            # The server grants less than was requested only at the identity's maximum hold.
             self._is_last_term |= granted < requested_s
+            # Two threads may renew, and their replies may come in any order. Keep the term that ends later.
             self._term = max(self._term, (since, min(granted, requested_s)), key=_left)
             self.is_unanswered, self._try_until, self.obstacle = False, None, str
 
     def end(self, loss: Loss, explanation: str = "") -> None:
-        """Ends the lease now. ``explanation`` replaces the usual description of the loss."""
+        """Ends the lease now. An earlier loss keeps its own reason. ``explanation`` replaces the usual description."""
         self._lose(self.loss() or loss, explanation)
 
     def wake(self) -> None:
+        """Calls the listeners."""
         for listener in tuple(self.listeners):
             # Its event loop may be closed.
             with contextlib.suppress(RuntimeError):
                 listener()
 
     def report(self, text: str) -> None:
-        """Logs that the holder has lost the lock, at most once."""
+        """Logs that the holder has lost the lock: at most once, and only while a ticket holds the grant."""
         with contextlib.suppress(IndexError):
             self.in_use.pop()
             _log.warning("lost %r with token %d: %s", self.key.decode(), self.token, text)
 
     def _until_signal(self, left: float, is_check: bool = False) -> float:
-        """Returns the seconds until the lost signal, when ``left`` remain until the deadline, within the margin."""
+        """Returns the seconds until the lost signal, for a lease that is within its margin and has ``left`` seconds.
+        The signal is due at once, except in the two cases below."""
         is_extendable, will_renew = self.is_extendable(), self.will_renew
         if is_extendable and not (is_check or self.is_unanswered) and will_renew is not None and will_renew():
+            # No renewal has failed, so the process has probably stalled. The renewal gets half of the time that was
+            # left when this was first noticed.
             try_until = self._try_until = self._try_until or max(left, 0) / 2
             return left - try_until
-        # A block that fits into the budget that it chose must be able to finish. So must any work under a maximum hold.
+        # The first work budget is not cut short, unless the deadline comes first. That applies to a block that chose
+        # its budget, and to any work that a maximum hold ends: work that fits into the budget must be able to finish.
         has_budget = not is_extendable or (self.has_block and will_renew is None)
         return min(left, _left(self._first_budget)) if has_budget else 0.0
 
     def _lose(self, loss: Loss, explanation: str = "") -> None:
+        """Records and logs the first loss, and wakes the listeners."""
         if self._loss is None:
             detail = (self.obstacle() or self._remedy()) if loss is Loss.EXPIRED else ""
             self.explanation = explanation or (f"{loss.value}: {detail}" if detail else loss.value)
@@ -174,6 +198,7 @@ class Grant:
             self.wake()
 
     def _remedy(self) -> str:
+        """Returns the advice for a lease that has expired because nothing renewed it, or else ""."""
         if self.is_renewed:
             return ""
         if self.claim.is_stored:
@@ -182,5 +207,6 @@ class Grant:
 
 
 def _left(term: tuple[clock.Reading, float]) -> float:
+    """Returns the seconds that are left of a span, given as its start and its length. The result may be negative."""
     since, seconds = term
     return seconds if seconds == math.inf else seconds - clock.passed(since)

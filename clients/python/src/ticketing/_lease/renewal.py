@@ -1,18 +1,18 @@
-"""Renews a lease in the background.
+"""Renews the lease of one grant in the background, and watches its key for a release by force.
 
-Faults handled:
+With the defaults, the lost signal comes 20 s after the last renewal, and the next renewal starts after 6.7 s. Handles:
 
-- The leader fails. A renewal starts after a third of the time until the lock is lost, which leaves two thirds to find
-  the next leader.
-- The process stalls, also between sending a renewal and reading its answer. So the wait for that answer is counted in
-  ticks, and a stall counts as one. They take a third of what is left of the lease, so a holder that is cut off knows
-  it before the default margin begins.
-- The program keeps no reference to its ticket, and works on. The renewal keeps the ticket alive.
+- The leader fails. Renewing after a third of the time leaves two thirds to find the next leader.
+- The process stalls, perhaps between sending a renewal and reading its reply. That must not look like an outage, so the
+  wait for the reply is counted in four *ticks*, and a stall of any length counts as one. Together they take a third of
+  what is left of the lease. So a holder that really is cut off knows it before the default margin begins.
+- The program keeps no reference to its ticket, and continues to work. The renewal keeps the ticket alive.
 - An operator releases the lock by force. A watch shows that the token is gone, and a renewal confirms it at once. The
   watch alone proves nothing, as a deposed leader may have answered it. Only exclusive locks are watched: n holders of a
   shared one would each receive n entries at every change.
 
-Between two renewals there is only a timer of the event loop. A forked child never runs that loop.
+With the asyncio client, a grant can have two renewals: one in the application's loop, and a later one in the standby
+thread (standby.py). Between two requests there is only a timer of the event loop. A forked child never runs that loop.
 """
 
 from __future__ import annotations
@@ -48,7 +48,8 @@ _log = logging.getLogger("ticketing")
 
 
 class Renewal:
-    """Renews one grant until ``is_wanted`` returns False, which it must after a loss, or :meth:`stop` is called."""
+    """Renews one grant until :meth:`stop` is called or ``is_wanted`` returns False, which it must after a loss.
+    ``due_after`` is the share of the time until the lost signal after which each renewal starts."""
 
     def __init__(
         self,
@@ -60,7 +61,7 @@ class Renewal:
         self._backend = backend
         self._grant = grant
         self._is_wanted = is_wanted
-        #: Seconds before the margin at which a renewal is due.
+        #: Seconds before the lost signal at which a renewal is due.
         self._ahead = (grant.lease_s - grant.margin) * (1 - due_after)
         self._loop = asyncio.get_running_loop()
         self._renewing: asyncio.Task[None] | None = None
@@ -81,12 +82,14 @@ class Renewal:
                 pending.cancel()
 
     def _due_in(self) -> float:
+        """Returns the seconds until the next renewal is due."""
         # At the maximum hold no renewal is due. The timer then only notices the loss.
         grant = self._grant
         return grant.remaining() - grant.margin - self._ahead if grant.is_extendable() else grant.until_lost()
 
     def _check(self) -> None:
-        # The other of the two threads may have renewed meanwhile.
+        """Runs when the timer fires: starts a renewal if one is due, and otherwise sets the timer again."""
+        # The grant's renewal in the other thread may have extended the lease meanwhile.
         if self._is_wanted() and (due_in := self._due_in()) > 0:
             self._timer = self._loop.call_later(due_in, self._check)
         else:
@@ -95,6 +98,7 @@ class Renewal:
     def _start_renewal(self) -> None:
         if not self._is_wanted():
             return self.stop()
+        # The ticks matter only for a grant whose lost signal may be held back for a renewal.
         if self._tick_timer is None and self._grant.will_renew is not None:
             self._schedule_tick(1)
         self._renewing = self._loop.create_task(self._renew())
@@ -103,11 +107,13 @@ class Renewal:
         self._tick_timer = self._loop.call_later(self._grant.remaining() * TICK_SHARE, self._tick, number)
 
     def _tick(self, number: int) -> None:
+        """Counts one tick without a reply. After the last one, the grant no longer holds back its lost signal."""
         self._tick_timer = None
         if not self._is_wanted():
             return
         if self._due_in() > 0:
-            # The other thread has renewed, or the watch has started this renewal ahead of its time.
+            # No renewal is overdue, so the count starts again. Either the other thread has renewed, or the watch has
+            # started this renewal early.
             self._schedule_tick(1)
         elif number < UNANSWERED_TICKS:
             self._schedule_tick(number + 1)
@@ -116,6 +122,7 @@ class Renewal:
             self._grant.wake()
 
     async def _renew(self) -> None:
+        """Sends one renewal, and sets the timer for the next one, or for a retry."""
         try:
             await self._backend().renew(self._grant, self._loop.time() + self._grant.until_lost())
         except Closed:
@@ -131,6 +138,7 @@ class Renewal:
         self._timer = self._loop.call_later(pause, self._check)
 
     def _start_watch(self) -> None:
+        """Starts the watch, unless too many tickets of this client have one already."""
         backend = self._backend()
 
         def ended(_: object) -> None:
@@ -142,8 +150,9 @@ class Renewal:
             self._watching.add_done_callback(ended)
 
     async def _watch(self) -> None:
+        """Polls the key's holders, and renews at once if this grant is not among them."""
         version = 0
-        # Without the right to watch, the next renewal reports a forced release.
+        # The watch is optional. If it fails, as without the right to watch, the next renewal reports a forced release.
         with contextlib.suppress(Error):
             while True:
                 version, holders = await self._backend().poll(self._grant.key, version, WATCH_WAIT, math.inf)
@@ -152,6 +161,7 @@ class Renewal:
                     self._timer.cancel()
                     self._timer = self._loop.call_later(0, self._start_renewal)
                 elif is_missing:
-                    # The renewal in flight may have been decided before the release, so check again.
+                    # The renewal in flight may have been decided before the release, so check again. A poll for version
+                    # 0 returns at once.
                     version = 0
                 await asyncio.sleep(WATCH_PAUSE)

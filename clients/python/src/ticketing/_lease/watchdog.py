@@ -1,7 +1,8 @@
-"""Ends the election of a leader whose event loop hangs.
+"""Ends the leadership of a program that has won an election, and whose event loop then hangs.
 
-The standby thread would renew it for ever, and no candidate could take over from a leader that does nothing. The lock
-is not released, because the leader may still be at work: it counts as lost, and its last lease runs out.
+The standby thread would renew its lock for ever, and no candidate could take over from a leader that does nothing. So
+that thread also *probes* the application's loop, by scheduling a callback in it. If none runs for three leases, the
+lock counts as lost. It is not released, because the leader may still be at work. Its last lease runs out instead.
 """
 
 from __future__ import annotations
@@ -49,4 +50,5 @@ class Watchdog:
         asyncio.get_running_loop().call_later(self._grant.lease_s / PROBES_PER_LEASE, self.check)
 
     def _turned(self) -> None:
+        """The probe. It runs in the application's loop, and so proves that the loop is not blocked."""
         self._blocked_since = None
