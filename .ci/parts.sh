@@ -531,7 +531,8 @@ install_service_tools() {
     install /usr/share/gocode/src/github.com/lib/pq/go.mod golang-github-lib-pq-dev || true
     install /usr/share/gocode/src/github.com/robfig/cron/go.mod golang-github-robfig-cron-dev || true
     install /usr/share/zoneinfo/UTC tzdata
-    python_tools documents boto3==1.43.11 confluent-kafka==2.16.2 'psycopg[binary]==3.3.11' apscheduler==3.11.4 pytest==9.2.0
+    python_tools documents boto3==1.43.11 confluent-kafka==2.16.2 'psycopg[binary]==3.3.11' apscheduler==3.11.4 \
+        celery==5.7.0 pytest==9.2.0
 }
 
 # A test whose tool is missing fails if CI is set, and is reported as skipped otherwise.
@@ -544,9 +545,6 @@ part_recipes() {
     install jq jq || true
     install faketime faketime || true
     install sqlite3 sqlite3 || true
-    install javac default-jdk-headless || true
-    install node nodejs || true
-    install tsc node-typescript || true
     python_tools django django==5.2.20 'psycopg[binary]==3.3.11'
     install_service_tools
     run env SERVER_BINARY="$server" SEED="$seed" python3 -B -m unittest discover --verbose --start-directory tests/documents
@@ -561,6 +559,8 @@ part_service_faults() {
     install faketime faketime || true
     install_service_tools
     run env SERVER_BINARY="$server" python3 -B tests/documents/service_table.py
+    run env SERVER_BINARY="$server" SEED="$seed" python3 -B -m unittest discover --verbose \
+        --start-directory tests/documents --pattern payment_faults.py
 }
 
 # They are compiled here, and not run: no figure of a shared machine is a verdict.

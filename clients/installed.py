@@ -7,7 +7,6 @@ every example of its README unchanged, and those of the last release's README, w
 from __future__ import annotations
 
 import contextlib
-import itertools
 import os
 import re
 import shutil
@@ -18,8 +17,8 @@ import zipfile
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO
 
+from schedulers import NODE_CRON, SPRING
 from servers import BINARY, ROOT, await_that, free_port, read_metric, running
 
 CLIENTS = ROOT / "clients"
@@ -50,6 +49,9 @@ UNTIL_FIRST_LINE = 'exec 3< <(exec "$@"); read -r line <&3 && echo "$line" && ki
 
 #: Debian's Maven plugins, with which no registry is needed.
 DEBIAN_MAVEN = Path("/usr/share/maven-repo")
+
+#: With this argument, a service calls its job at once. Without it, the example ends before its first tick.
+BY_HAND = "now"
 
 
 def source(language: str) -> Path:
@@ -124,6 +126,8 @@ class Project:
         (self.folder / file).write_text(code)
         with follower() as address:
             self.run(*command, file, TICKETING_ADDRS=address, TICKETING_FOLLOW="true")
+            if f'"{BY_HAND}"' in code:
+                self.run(*command, file, BY_HAND, TICKETING_ADDRS=address, TICKETING_FOLLOW="true")
 
 
 def require_licences(files: Iterable[str | Path]) -> None:
@@ -218,12 +222,17 @@ def check_java(project: Project) -> None:
     jar = project.pack(*options)
     require_licences(zipfile.ZipFile(jar).namelist())
     for code in project.examples("java"):
-        project.run_example(code, "Example.java", "java", "-ea", "-cp", jar)
+        libraries = SPRING if "org.springframework" in code else []
+        if not all(map(Path.exists, libraries)):
+            print("not run: the README's scheduled job needs Debian's libspring-context-java")
+            continue
+        project.run_example(code, "Example.java", "java", "-ea", "-cp", ":".join(map(str, [jar, *libraries])))
 
 
 def check_typescript(project: Project) -> None:
     project.run("npm", "install", "--offline", "--no-audit", "--loglevel=error", "--prefix", ".", project.pack())
     require_licences(project.folder.glob("node_modules/ticketing-client/*"))
+    shutil.copytree(NODE_CRON, project.folder / "node_modules/node-cron")
     for code in project.examples("js"):
         project.run_example(code, "example.cjs" if "require(" in code else "example.mjs", "node")
 
@@ -248,55 +257,6 @@ def check_rust(project: Project) -> None:
         if "SignalKind::terminate" in code:
             command = ["bash", "-c", UNTIL_FIRST_LINE, "bash", *command]
         project.run_example(code, "example.rs", *command)
-    check_changed_rust(project)
-
-
-@contextlib.contextmanager
-def rust_service(project: Project, name: str, key: str, changes: dict[str, str]) -> Iterator[IO[str]]:
-    """Yields the output of the README's example with this function, after a reader's changes. TERM must free `key`."""
-    blocks = re.findall(r"(?ms)^```rust,no_run\n(.*?)^```", (source("rust") / "README.md").read_text())
-    [code] = [block for block in blocks if f"async fn {name}(" in block]
-    for old, new in changes.items():
-        if old not in code:
-            sys.exit(f"the example `{name}` lacks {old!r}")
-        code = code.replace(old, new)
-    (project.folder / "example.rs").write_text(code)
-    project.run("cargo", "build", "--quiet", "--target-dir", project.cache)
-    with follower() as address:
-        variables = {**os.environ, "TICKETING_ADDRS": address, "TICKETING_FOLLOW": "true"}
-        # `timeout` ends a service that never prints, and passes TERM on.
-        command = ["timeout", "--foreground", f"--kill-after={COMMAND_TIMEOUT}", str(COMMAND_TIMEOUT)]
-        command.append(str(project.cache / "debug/example"))
-        with subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, text=True) as service:
-            assert service.stdout
-            try:
-                yield service.stdout
-            finally:
-                service.terminate()
-                service.communicate()
-        if service.returncode != 0:
-            sys.exit(f"the example `{name}` ended with {service.returncode} at TERM")
-        # A key that is still held fails this, because no lease has had the time to expire.
-        probe = [BINARY, "lock", "--wait=5", key, "--", "true"]
-        project.run(*probe, TICKETING_ADDRS=address, TICKETING_FOLLOW="true")
-
-
-def check_changed_rust(project: Project) -> None:
-    """A leader gets TERM, and each run of a job lasts past the end of its day, which has 6 s here."""
-    with rust_service(project, "lead", "scheduler", {}) as output:
-        if not output.readline().startswith("leading"):
-            sys.exit("the example `lead` did not lead")
-    slow_work = """
-        let day: u64 = ticket.run().unwrap().id.parse().unwrap();
-        println!("{day}");
-        let end = UNIX_EPOCH + Duration::from_millis((day + 1) * 6000 + 200);
-        tokio::time::sleep(end.duration_since(std::time::SystemTime::now()).unwrap_or_default()).await;
-        let ledger ="""
-    changes = {"86_400": "6", ', "cleanup"': "", "let ledger =": slow_work}
-    with rust_service(project, "nightly", "report", changes) as output:
-        first, second = itertools.islice((int(line) for line in output if line.strip().isdigit()), 2)
-    if second != first + 1:
-        sys.exit(f"the example `nightly` ran on day {first}, and then not before day {second}")
 
 
 CHECKS = {"go": check_go, "java": check_java, "python": check_python, "rust": check_rust, "typescript": check_typescript}

@@ -8,12 +8,10 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from harness import ROOT, require, said
+from harness import require, said
+from schedulers import NODE_CRON, SPRING
 from servers import TARGET
 from service_examples import TREE
-
-SPRING = [Path(f"/usr/share/java/spring3-{name}.jar") for name in ("aop", "beans", "context", "core", "expression")]
-SPRING.append(Path("/usr/share/java/commons-logging.jar"))
 
 # Seconds. The first build of a Rust example compiles its dependencies.
 CARGO_TIMEOUT = 1200
@@ -56,7 +54,7 @@ def node_modules() -> Path:
     (folder / "tsconfig.json").write_text(json.dumps(settings))
     said("tsc", "--project", folder)
     shutil.copy(source / "package.json", package)
-    shutil.copytree(ROOT / "tests/kit/node-cron", folder / "node_modules/node-cron")
+    shutil.copytree(NODE_CRON, folder / "node_modules/node-cron")
     return package.parent
 
 

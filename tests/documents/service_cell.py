@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness import PATIENCE, PATIENT_TIMERS, Cluster, await_that, free_port
+from servers import Single
 from service_examples import Changes, Example
 
 STEP_FAILED = "the step failed"
@@ -79,6 +80,11 @@ class Step:
     began: float
     # None while the step is in progress.
     succeeded: bool | None = None
+
+
+def held_locks(server: Single) -> list[dict]:
+    with urllib.request.urlopen(f"http://127.0.0.1:{server.admin_ports[0]}/v1/locks", timeout=PATIENCE) as page:
+        return json.load(page)["locks"]
 
 
 class Replica:
@@ -169,7 +175,8 @@ class Cell:
 
         def check():
             for name, replica in self.replicas.items():
-                assert name in self.leaving or not replica.has_ended(), f"{name} exited with {replica.process.returncode}"
+                if name not in self.leaving:
+                    assert not replica.has_ended(), f"{name} exited with {replica.process.returncode}"
             return condition()
 
         return await_that(what, check, pause=0.2)
@@ -185,8 +192,7 @@ class Cell:
 
     def lock(self, suffix: str = "") -> dict:
         """Returns the grant of the service's key, or with `@RUN` a run's record. It is empty if there is none."""
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.cluster.admin_ports[0]}/v1/locks", timeout=PATIENCE) as page:
-            return next((lock for lock in json.load(page)["locks"] if lock["key"] == self.service.key + suffix), {})
+        return next((lock for lock in held_locks(self.cluster) if lock["key"] == self.service.key + suffix), {})
 
     def finished(self) -> Counter[tuple[str, str]]:
         """Counts how often each step of each run has succeeded."""

@@ -67,11 +67,15 @@ def stop_during_step(cell: Cell, active: str) -> None:
     assert cell.lock().get("token") != token, "the key stays held until its lease ends"
 
 
-def every_other_minute(cell: Cell, lead_time: float) -> float:
-    """Sets such a schedule. Returns its next tick, which is the first full minute after the lead time."""
+def tick_every(cell: Cell, minutes: int, lead_time: float) -> float:
+    """Sets the schedule. Returns its next tick, which is the first full minute after the lead time."""
     minute = int(time.time() + lead_time) // 60 + 1
-    cell.environment["SCHEDULE"] = f"{','.join(map(str, range(minute % 2, 60, 2)))} * * * *"
+    cell.environment["SCHEDULE"] = f"{','.join(map(str, range(minute % minutes, 60, minutes)))} * * * *"
     return minute * 60
+
+
+def every_other_minute(cell: Cell, lead_time: float) -> float:
+    return tick_every(cell, 2, lead_time)
 
 
 def await_record(cell: Cell, run: str, outcome: str) -> None:
@@ -107,12 +111,14 @@ def job_step_fails_once(cell: Cell) -> None:
 
 
 def job_step_always_fails(cell: Cell) -> None:
-    """The ticks are two minutes apart, so that a service which calls each minute would repeat the first step."""
-    tick = every_other_minute(cell, lead_time=10)
+    """The ticks are three minutes apart, so that a service which calls each minute would repeat the first step."""
+    tick = tick_every(cell, minutes=3, lead_time=20)
     cell.fails = lambda step: step.name == cell.service.steps[-1]
     cell.start("a", "b")
+    # A replica that starts too slowly for this tick must have enough patience left for the next.
+    cell.await_time(tick + 60)
     failed = cell.await_step("a step fails", lambda step: step.succeeded is False and step.began >= tick)
-    cell.await_time(failed.began // 60 * 60 + 110)
+    cell.await_time(failed.began // 60 * 60 + 170)
     cell.fails = lambda _: False
     assert_repeats(cell, len(cell.replicas))
     await_later_run(cell, failed.run)
@@ -133,6 +139,7 @@ def job_starts_with_changed_schedule(cell: Cell) -> None:
     said(BINARY, "once", f"--schedule={old}", "--tz=UTC", cell.service.key, "--", "true", env=cell.environment)
     tick = every_other_minute(cell, lead_time=50)
     cell.start("a")
+    cell.await_that("the tick comes", lambda: cell.steps or time.time() >= tick)
     first = cell.await_step("the job begins", lambda _: True)
     assert first.began >= tick, f"the job ran at the start, as {first.run}"
     await_record(cell, first.run, "ok")
@@ -242,7 +249,13 @@ FAULTS = ("fails-once", "always-fails", "outage", "changed-schedule", "term")
 
 # For each kind of service, in the order of FAULTS: a check, or the reason why the fault makes no sense.
 CHECKS: dict[type[Service], tuple[Check | str, ...]] = {
-    Job: (job_step_fails_once, job_step_always_fails, job_ends_in_outage, job_starts_with_changed_schedule, job_gets_term),
+    Job: (
+        job_step_fails_once,
+        job_step_always_fails,
+        job_ends_in_outage,
+        job_starts_with_changed_schedule,
+        job_gets_term,
+    ),
     Leader: (
         leader_step_fails_once,
         leader_step_always_fails,

@@ -4,6 +4,7 @@ import re
 import time
 
 from service_builds import build_java, build_node, build_rust
+from service_calendar import BERLIN, CALENDAR_CELLS
 from service_cell import Cell, Job, Leader, Service, Task
 from service_examples import Example
 
@@ -67,6 +68,17 @@ def run_past_the_end_of_its_period(cell: Cell) -> None:
     assert int(second.run) == int(first.run) + 1, f"the run {first.run} was followed by {second.run}"
 
 
+def import_loses_its_lock(cell: Cell) -> None:
+    """The release fails in this outage too, but the work has not ended."""
+    cell.holds = lambda _: True
+    cell.start("a")
+    cell.await_step("the import begins", cell.holds)
+    cell.leaving.add("a")
+    cell.cluster.kill(0)
+    cell.await_exit("a", 1)
+    assert re.search("(?s)removing the partial import.*LockLost", cell.replicas["a"].output())
+
+
 SERVICES: list[Service] = [
     Job(
         name="java-job",
@@ -83,11 +95,17 @@ SERVICES: list[Service] = [
         steps=("write", "book"),
         complaint="did not complete",
         retries=True,
+        extras=CALENDAR_CELLS,
     ),
     Leader(
         name="java-leader",
         example=Example(JAVA, ".elect("),
-        changes={'System.out.println("leading with token " + leadership.token());': 'step("-", "-");', **JAVA_SERVICE},
+        changes={
+            'System.out.println("leading with token " + leadership.token());': 'step("-", "-");',
+            # Like a call to a database, this step does not throw at an interrupt.
+            "Thread.sleep(1000); // One step": "java.util.concurrent.locks.LockSupport.parkNanos(1_000_000_000); //",
+            **JAVA_SERVICE,
+        },
         build=build_java,
         key="scheduler",
         clean_exit=JVM_AFTER_TERM,
@@ -97,6 +115,7 @@ SERVICES: list[Service] = [
         example=Example(NODE, "chargeFees"),
         changes={
             '"0 0 * * *"': "process.env.SCHEDULE",
+            '"UTC"': f'"{BERLIN}"',
             re.compile(r"console.log\(`charged fee/.*"): "await step(run.id, account);",
             **NODE_SERVICE,
         },
@@ -105,6 +124,7 @@ SERVICES: list[Service] = [
         steps=("ann", "bob"),
         complaint="fees: (?!done)",
         retries=True,
+        extras=CALENDAR_CELLS,
     ),
     Leader(
         name="node-leader",
@@ -154,6 +174,7 @@ SERVICES: list[Service] = [
         },
         build=build_rust,
         key="import",
+        extras={"loss": import_loses_its_lock},
     ),
 ]
 

@@ -45,7 +45,7 @@ def run_cell(name: str, service: Service, command: list[str], check: Check) -> s
         try:
             cell = Cell(service, command, stack)
             check(cell)
-        except Exception:
+        except Exception:  # noqa: BLE001 - one failure must not hide the others.
             return failure(name, cell.describe() if cell else "")
     print(f"{name} passed in {time.monotonic() - began:.0f} s", flush=True)
     return "ok"
@@ -71,7 +71,7 @@ def main(patterns: list[str]) -> int:
             folder.mkdir()
             try:
                 command = service.build(service.example.changed(service.changes), folder)
-            except Exception:
+            except Exception:  # noqa: BLE001 - one failure must not hide the others.
                 results |= dict.fromkeys(checks, failure(service.name))
             else:
                 cells += [(name, service, command, check) for name, check in checks.items()]

@@ -59,7 +59,8 @@ async fn main() -> Result<(), Error> {
     println!("the store says: {}", store.value);
     assert!(!written);
 
-    let outcome = next.release().await?;
+    // The write is done, so a release that fails must not fail the program.
+    let outcome = next.release().await;
     println!("the next holder releases: {outcome:?}");
     client.close().await;
     Ok(())
